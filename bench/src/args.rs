@@ -85,6 +85,9 @@ pub struct VerifyArgs {
     /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
     #[arg(long, requires = "vdisk")]
     pub(crate) faults: bool,
+    /// Keep the older records only in a bucket, which is a directory on the same disk
+    #[arg(long, conflicts_with = "faults")]
+    pub(crate) tiers: bool,
     /// Start the broker with this mutation, to see the run fail; a release build has no mutations
     #[arg(long, hide = true, value_name = "NAME")]
     pub(crate) mutation: Option<String>,

@@ -6,6 +6,7 @@
 //! the caller's thread, and the load on its own tokio threads.
 
 mod broker_log;
+mod bucket;
 mod content;
 mod disk;
 mod ending;
@@ -22,6 +23,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 pub use broker_log::Recoveries;
+use bucket::Bucket;
 pub use disk::CutWrites;
 use disk::Disk;
 use fixture::Fixture;
@@ -90,6 +92,8 @@ pub struct VerifyReport {
     pub failure: Option<String>,
     /// Path of the data and logs, if they were kept.
     pub kept: Option<PathBuf>,
+    /// Path of the bucket, if it was kept outside of the disk.
+    pub kept_bucket: Option<PathBuf>,
     /// Path of the disk's image, if there was a disk and it was kept.
     pub kept_image: Option<PathBuf>,
 }
@@ -140,6 +144,7 @@ pub fn run(args: &VerifyArgs, say: &mut dyn FnMut(&str)) -> Result<VerifyReport>
         if args.keep || report.failure.is_some() {
             fixture.embedded.kill();
             report.kept = Some(fixture.embedded.keep());
+            report.kept_bucket = fixture.bucket.as_mut().and_then(Bucket::keep);
             report.kept_image = fixture.disk.as_mut().map(Disk::keep);
         }
     }
@@ -169,6 +174,9 @@ impl VerifyReport {
         }
         if let Some(kept) = &self.kept {
             lines.push(format!("data and log are kept in {}", kept.display()));
+        }
+        if let Some(bucket) = &self.kept_bucket {
+            lines.push(format!("the bucket is kept in {}", bucket.display()));
         }
         if let Some(image) = &self.kept_image {
             lines.push(format!("the disk is kept: mount -o loop {} DIR", image.display()));

@@ -6,10 +6,16 @@ RUN_S_MAX, ROUND_S_MAX = 900, 60
 
 
 def expect_pass(testbed, rounds, seed, *flags):
-    """Fails unless every round runs and passes."""
+    """Fails unless every round runs and passes. Returns the output."""
     status, output = run(testbed, rounds, seed, *flags)
     assert status == 0, failure_in(output) or f"ouzel bench verify ended with {status}"
     assert f"{rounds} passed, 0 failed, 0 skipped" in output.splitlines(), "some rounds did not run"
+    return output
+
+
+def expect_pass_with_tiers(testbed, rounds, seed, *flags):
+    """Fails unless every round passes with a bucket, and some records were only there."""
+    assert "begin in the bucket" in expect_pass(testbed, rounds, seed, "--tiers", *flags), "no record has left the disk"
 
 
 def run(testbed, rounds, seed, *flags):

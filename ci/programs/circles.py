@@ -8,12 +8,15 @@ import re
 # The largest circle that each crate may have, in files. Numbers may only go down.
 LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, "broker/server": 5,
            "broker/transactions": 1, "client": 3, "protocol": 5, "runtime": 2, "security": 1, "storage": 2,
-           "broker/admin-api": 1, "tools/cli": 1, "tools/migration": 2, "tools/toolkit": 1}
+           "broker/admin-api": 1, "tools/cli": 1, "tools/migration": 2, "tools/toolkit": 1, "broker/remote": 1,
+           "broker/bucket": 1}
 # The folders of a crate, from the lowest to the highest. A folder imports only from the folders before it. `*` stands
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
-    "broker/server": ["security", "*", "requests", "memory", "net", "config", "startup", "peers", "replication", "shard",
-                      "health", "cluster", "connection", "partitions", "coordinators", "groups", "transactions", "kafka",
+    "broker/server": ["security", "*", "requests", "memory", "net", "config", "startup", "peers", "replication",
+                      "remote", "shard",
+                      "health", "backup",
+                      "cluster", "connection", "partitions", "tiers", "coordinators", "groups", "transactions", "kafka",
                       "native", "handle", "node"],
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],

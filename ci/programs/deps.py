@@ -21,8 +21,10 @@ ALLOWED = {
     "ouzel-broker-core": "ouzel-protocol",
     "ouzel-groups": "ouzel-protocol ouzel-broker-core",
     "ouzel-transactions": "ouzel-protocol ouzel-broker-core",
+    "ouzel-remote": "ouzel-protocol ouzel-security ouzel-broker-core",
+    "ouzel-bucket": "ouzel-protocol ouzel-remote",
     "ouzel-broker": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups "
-                    "ouzel-transactions",
+                    "ouzel-transactions ouzel-remote",
     "ouzel-admin": "ouzel-protocol ouzel-security ouzel-runtime ouzel-broker-core ouzel-groups ouzel-broker "
                    "ouzel-client ouzel-admin-api",
     "ouzel-client": "ouzel-protocol",
@@ -31,10 +33,10 @@ ALLOWED = {
     "ouzel-migration": "ouzel-client ouzel-protocol ouzel-toolkit",
     "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
-             "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench",
-    "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol",
+             "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket",
+    "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
-                  "ouzel-transactions",
+                  "ouzel-transactions ouzel-remote",
     "ouzel-vdisk": "",
 }
 # Further edges for tests and examples. The broker is tested through the real client and admin server.

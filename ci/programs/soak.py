@@ -55,6 +55,7 @@ def turn(number, data_dir):
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),
+        simulator(f"sim-tiers-{number}", 150, f"cluster --tiers{' --transactions' * (number % 2)} --first {seed} --seconds 150"),
         simulator(f"sim-cluster-{number}", 150, f"cluster --first {seed} --seconds 150"),
     ]
 

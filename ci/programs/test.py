@@ -17,6 +17,7 @@ STEPS = [
     on_dev("suites", 600, "ci/pytest ci/tests --short -n 4 -m 'not timed' --durations 20"),
     simulator("sim-replicas", 100, "replicas --seeds 2000 --mutations"),
     simulator("sim-cluster", 500, "cluster --seeds 500"),
+    simulator("sim-tiers", 80, "cluster --tiers --seeds 50"),
     simulator("sim-transactions", 150, "cluster --transactions --seeds 60"),
     nextest("crates", 600, "--profile untimed"),
     cargo_test("crates-doc", 60, "--workspace --doc"),

@@ -5,8 +5,9 @@ from harness import logins, verify
 
 
 @pytest.mark.timeout(0)
-def test_a_kill_loses_moves_and_changes_no_acknowledged_record(testbed, options, seed):
+@pytest.mark.parametrize("expect_pass", [verify.expect_pass, verify.expect_pass_with_tiers], ids=["local", "tiers"])
+def test_a_kill_loses_moves_and_changes_no_acknowledged_record(testbed, options, seed, expect_pass):
     if options.secure:
         logins.secure(testbed.binary, testbed.directory)
 
-    verify.expect_pass(testbed, options.rounds or (6 if options.short else 20), seed)
+    expect_pass(testbed, options.rounds or (6 if options.short else 20), seed)

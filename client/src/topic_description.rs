@@ -1,6 +1,6 @@
 //! The description of a topic as programs see it. It does not change with the layout of the response.
 
-use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition};
+use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier};
 use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardIndex, TopicId};
 
 /// The settings and the partitions of a topic.
@@ -33,8 +33,12 @@ pub struct PartitionDescription {
     pub log_start: Offset,
     /// The high watermark: the offset after the last record that consumers can read.
     pub end_offset: Offset,
-    /// Size of the stored records.
+    /// Size of the records on the leader's disk.
     pub bytes: u64,
+    /// Size of the records in the cluster's bucket. The newest of them may be on disk too.
+    pub remote_bytes: u64,
+    /// The offset after the last record in the bucket, if there is one.
+    pub remote_end: Option<Offset>,
     /// Number of segments.
     pub segments: u32,
     /// Timestamp of the newest record in the oldest segment, in milliseconds since 1970.
@@ -49,14 +53,18 @@ pub struct PartitionDescription {
 
 impl TopicDescription {
     pub(crate) fn of(response: DescribeTopicResponse) -> TopicDescription {
-        let DescribeTopicResponse { name, topic_id, configs, partitions, .. } = response;
-        let partitions = partitions.into_iter().map(PartitionDescription::of).collect();
-        TopicDescription { name, topic_id, configs, partitions }
+        let DescribeTopicResponse { name, topic_id, configs, partitions, tiers, .. } = response;
+        let mut tiers = tiers.0.iter().peekable();
+        let partitions = partitions.into_iter().map(|partition| {
+            let tier = tiers.next_if(|tier| tier.index == partition.index);
+            PartitionDescription::of(partition, tier)
+        });
+        TopicDescription { name, topic_id, configs, partitions: partitions.collect() }
     }
 }
 
 impl PartitionDescription {
-    fn of(described: DescribedPartition) -> PartitionDescription {
+    fn of(described: DescribedPartition, tier: Option<&DescribedTier>) -> PartitionDescription {
         PartitionDescription {
             index: described.index,
             shard: described.shard,
@@ -65,6 +73,8 @@ impl PartitionDescription {
             log_start: described.log_start,
             end_offset: described.end_offset,
             bytes: described.bytes,
+            remote_bytes: tier.map_or(0, |tier| tier.bytes),
+            remote_end: tier.map(|tier| tier.end),
             segments: described.segments,
             oldest_ms: described.oldest_ms,
             newest_ms: described.newest_ms,

@@ -175,6 +175,33 @@ groups:
         annotations:
           summary: Shard {{ $labels.shard }} of {{ $labels.instance }} has forgotten producers that may still retry
           description: A retry may be stored twice. Raise memory.bytes.max; see "A full table" in docs/guides/capacity.md.
+      - alert: OuzelBucketUnusable
+        expr: ouzel_bucket_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} cannot use the bucket'
+          description: Uploads and backups wait. `ouzel cluster status` has the reason; see docs/guides/tiered-storage.md.
+      - alert: OuzelChunksUnreadable
+        expr: ouzel_bucket_unreadable_partitions > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} has met a missing or damaged object in the bucket'
+          description: Consumers of its records wait. See "A missing or damaged object" in docs/guides/tiered-storage.md.
+      - alert: OuzelUploadsFallBehind
+        expr: ouzel_untiered_bytes / ouzel_disk_size_bytes > 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Records that wait for the bucket take over 10% of the disk of {{ $labels.instance }}
+          description: Local retention cannot free them. See "While the bucket is down" in docs/guides/tiered-storage.md.
+      - alert: OuzelBackupOld
+        expr: ouzel_backup_age_seconds > 3 * ouzel_backup_interval_seconds and ouzel_backup_interval_seconds > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} has seen no backup for {{ $value | humanizeDuration }}'
+          description: A restore would lose all later records. `ouzel backup create` names the obstacle.
       - alert: OuzelCertificateExpires
         expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600
         for: 10m

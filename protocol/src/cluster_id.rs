@@ -25,6 +25,16 @@ impl ClusterId {
         if id.letter(0) == '-' { ClusterId(versioned & !(1 << 127)) } else { id }
     }
 
+    /// Parses the text of an id.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<ClusterId> {
+        let value = |letter: &u8| LETTERS.iter().position(|known| known == letter).map(|value| value as u128);
+        let [first @ .., last] = <[u8; LETTER_COUNT]>::try_from(text.as_bytes()).ok()?;
+        let high = first.iter().try_fold(0, |bits: u128, letter| Some(bits << LETTER_BITS | value(letter)?))?;
+        let low = value(&last).filter(|low| low.is_multiple_of(1 << PADDING_BITS))?;
+        Some(ClusterId(high << (LETTER_BITS - PADDING_BITS) | low >> PADDING_BITS))
+    }
+
     fn letter(self, index: usize) -> char {
         let below = (LETTER_COUNT - 1 - index) * LETTER_BITS;
         // The lowest bits of the last letter are the padding after the id.
@@ -60,6 +70,10 @@ mod tests {
             (0xfb00_0000_0000_0000_0000_0000_0000_003e, "-wAAAAAAAAAAAAAAAAAAPg"),
         ] {
             assert_eq!(ClusterId(value).to_string(), expected);
+            assert_eq!(ClusterId::parse(expected), Some(ClusterId(value)));
+        }
+        for text in ["", "AAAAAAAAAAAAAAAAAAAAAB", "AAAAAAAAAAAAAAAAAAAAAAA", "AAAAAAAAAAAAAAAAAAAA/A"] {
+            assert_eq!(ClusterId::parse(text), None, "{text}");
         }
     }
 

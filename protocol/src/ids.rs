@@ -75,8 +75,10 @@ impl FeatureLevel {
     pub const MAINTENANCE: FeatureLevel = FeatureLevel(8);
     /// Journals have sparse entries of replica sets.
     pub const SPARSE_ENTRIES: FeatureLevel = FeatureLevel(9);
+    /// Partitions have tiers in a bucket, and the cluster makes backups.
+    pub const TIERS: FeatureLevel = FeatureLevel(10);
     /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::SPARSE_ENTRIES;
+    pub const NEWEST: FeatureLevel = Self::TIERS;
 }
 
 impl SetId {

@@ -201,6 +201,24 @@ pub enum Mutation {
     ConversionDropsTransaction,
     /// The log continues behind a snapshot of groups at the high watermark, not at the last stable offset.
     SnapshotSkipsPending,
+    /// A chunk ends at the high watermark, not at the last stable offset (rule B1).
+    ChunkPassesStable,
+    /// A tier takes a chunk without a check of the chunk before and of the first leader epoch (rule B2).
+    TierWithoutCompare,
+    /// Local retention removes records that are in no chunk (rule B4).
+    LogStartPassesTier,
+    /// A replica raises its log start before its metadata has the tier (rule B5).
+    LogStartBeforeTier,
+    /// A placeholder batch below the end of the tier is served from the log (rule B6).
+    PlaceholderHidesChunk,
+    /// A partition serves although its log ends below its tier (rule B7).
+    LogEndsBelowTier,
+    /// The coordinators of transactions decide commits during the cut of a backup.
+    CutWithoutHold,
+    /// A backup takes the ends of `__consumer_offsets` after those of the other topics.
+    GroupsCutLast,
+    /// Compaction goes beyond the cut of the last backup, and the next backup does not notice.
+    CompactionPassesCut,
 }
 
 thread_local! {

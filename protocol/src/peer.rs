@@ -1,6 +1,7 @@
 //! The protocol between the nodes of a cluster. Owns its bytes, and never decides on their content. No listener for
 //! clients accepts it. Fields have the encodings of the native protocol. Any core.
 
+mod backups;
 mod compacted;
 mod copy;
 mod digests;
@@ -13,6 +14,7 @@ mod repair;
 mod report;
 mod security;
 
+pub use backups::{BackupStatus, CutId, CutRequest, PackId, PackOutcome, PackRange, PackRequest, PartitionCut, Piece};
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer, ProducersRequest};
 pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};

@@ -4,10 +4,12 @@
 //! | Module | Job |
 //! |---|---|
 //! | `token` | Reads and writes cluster tokens, and derives one key for each purpose. |
+//! | `encryption` | Encrypts the secrets in a backup. |
 //! | `server` | Issues certificates, checks authentications, and proves the token on links. Needs the feature `server`. |
 
 #![forbid(unsafe_code)]
 
+mod encryption;
 #[cfg(feature = "server")]
 pub mod server;
 mod token;

@@ -78,7 +78,7 @@ pub use format::assignment_epoch::AssignmentEpoch;
 pub use format::sets::{BatchOrigin, StoredSet, StoredSets};
 pub use log_offsets::LogOffsets;
 pub use memory_scale::MemoryScale;
-pub use metrics::{PartitionSegments, StoreMeasures, StoreStats};
+pub use metrics::{PartitionSegments, RangeSize, StoreMeasures, StoreStats};
 pub use read::ReadPlan;
 pub use read::digests::DigestScope;
 pub use read::proven::ProvenRange;

@@ -188,3 +188,16 @@ pub struct PartitionSegments {
     /// Bytes written since the last compaction; all bytes if there was none.
     pub uncompacted_bytes: u64,
 }
+
+/// The size and the age of some offsets of a partition, as far as its list of segments tells them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RangeSize {
+    /// The stored bytes, if all records of a segment have the same size.
+    pub bytes: u64,
+    /// The bytes of the segments that have no other offsets.
+    pub bytes_min: u64,
+    /// The number of the offsets.
+    pub offset_count: u64,
+    /// Time of the first append to the first of their segments, in milliseconds since 1970.
+    pub since_ms: i64,
+}

@@ -25,6 +25,7 @@ use crate::error::StorageError;
 use crate::format::commit::EntryKind;
 use crate::format::sets::{BatchOrigin, StoredSets, encode_write};
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
+use crate::metrics::RangeSize;
 use crate::read::digests::{DigestScope, digests};
 use crate::space::admission::Reservation;
 use crate::state::entry::QueuedEntry;
@@ -302,6 +303,31 @@ impl Store {
         raise_log_start(&self.0, id, to).await.map(drop)
     }
 
+    /// Estimates a range of offsets without I/O. Returns `None` if the log has none of them.
+    pub fn range_size(&self, id: PartitionId, offsets: Range<Offset>) -> Option<RangeSize> {
+        let handle = self.0.partitions.find(id).ok()?;
+        let partition = handle.borrow();
+        let from = offsets.start.max(partition.log_start);
+        let first = partition.segments.partition_point(|segment| segment.end_offset <= from);
+        let parts = partition.segments.range(first..).filter_map(|segment| {
+            let count = segment.end_offset.min(offsets.end).0.saturating_sub(segment.base.max(from).0);
+            let all_count = segment.end_offset.0.saturating_sub(segment.base.0);
+            let all_bytes = segment.end - segment.start;
+            (count > 0).then(|| RangeSize {
+                bytes: (u128::from(all_bytes) * u128::from(count) / u128::from(all_count)) as u64,
+                bytes_min: if count == all_count { all_bytes } else { 0 },
+                offset_count: count,
+                since_ms: segment.times.first_append_ms,
+            })
+        });
+        parts.reduce(|sum, part| RangeSize {
+            bytes: sum.bytes + part.bytes,
+            bytes_min: sum.bytes_min + part.bytes_min,
+            offset_count: sum.offset_count + part.offset_count,
+            ..sum
+        })
+    }
+
     /// Returns the progress of a partition's compaction. A partition that is not open has made none.
     pub fn compaction_progress(&self, id: PartitionId) -> CompactionProgress {
         let progress = self.0.partitions.find(id).map(|of| compaction::progress(&of.borrow(), self.0.shard.wall_ms()));
@@ -335,14 +361,20 @@ impl Store {
         self.0.compaction_bytes_max()
     }
 
-    /// Does the same as [`Store::expire`], but leaves the log start to the partition's leader. Returns the log start
-    /// that the rules want, if it is a new one.
+    /// Ends the active segment if it is old enough. Returns the log start that the rules want, if it is a new one.
+    ///
+    /// # Errors
+    /// [`StorageError::UnknownPartition`].
+    pub fn roll(&self, id: PartitionId, keep: Retention) -> Result<Option<Offset>, StorageError> {
+        retention::roll(&self.0, id, keep)
+    }
+
+    /// Removes the segments below the log start.
     ///
     /// # Errors
     /// The errors of [`Store::expire`].
-    pub async fn tidy(&self, id: PartitionId, keep: Retention) -> Result<Option<Offset>, StorageError> {
-        let wanted = retention::roll(&self.0, id, keep)?;
-        retention::remove_expired(&self.0, id).await.map(|_| wanted)
+    pub async fn tidy(&self, id: PartitionId) -> Result<(), StorageError> {
+        retention::remove_expired(&self.0, id).await.map(drop)
     }
 }
 

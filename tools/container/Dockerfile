@@ -1,7 +1,7 @@
 # The images of ouzel. `tools/release --only image --only minimal` makes the contexts and builds this file.
 # All programs are static, so the images need no distribution: they have no package manager and no libraries.
 FROM scratch AS minimal
-LABEL org.opencontainers.image.title=ouzel org.opencontainers.image.licenses=Apache-2.0
+LABEL org.opencontainers.image.title=ouzel org.opencontainers.image.licenses="Apache-2.0 AND MPL-2.0"
 COPY root/ /
 # A new volume gets the owner and the mode of its directory in this archive.
 ADD data.tar /
@@ -16,7 +16,7 @@ CMD ["serve"]
 
 # The default image adds a shell, and the scripts that the users of Kafka's images call.
 FROM minimal AS image
-LABEL org.opencontainers.image.licenses="Apache-2.0 AND GPL-3.0-or-later AND GPL-2.0-only AND MIT"
+LABEL org.opencontainers.image.licenses="Apache-2.0 AND GPL-3.0-or-later AND GPL-2.0-only AND MIT AND MPL-2.0"
 COPY programs/ /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin
 ENTRYPOINT ["/usr/libexec/ouzel/entrypoint"]

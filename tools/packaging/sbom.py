@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 LOCKED = re.compile(r'name = "(.+)"\nversion = "(.+)"\nsource = .*\nchecksum = "(.+)"')
-PACKAGE_LICENCES = {"bash-static": "GPL-3.0-or-later", "busybox-static": "GPL-2.0-only", "tini": "MIT"}
+PACKAGE_LICENCES = {"bash-static": "GPL-3.0-or-later", "busybox-static": "GPL-2.0-only", "ca-certificates": "MPL-2.0", "tini": "MIT"}
 
 
 def main(triple, binary, glibc, *packages):
@@ -46,8 +46,10 @@ def main(triple, binary, glibc, *packages):
 def program_of_image(package):
     fields = "${Package}|${Version}|${Architecture}|${Built-Using}"
     name, version, architecture, linked = subprocess.check_output(["dpkg-deb", "--show", "--showformat", fields, package], text=True).split("|")
+    is_data = architecture == "all"
     return library(name, version, PACKAGE_LICENCES[name]) | {
-        "type": "application", "scope": "optional", "description": f"Only in the default image. Contains {linked or 'glibc'}.",
+        "type": "file" if is_data else "application", "scope": "optional",
+        "description": "Only in the images." if is_data else f"Only in the default image. Contains {linked or 'glibc'}.",
         "purl": f"pkg:deb/debian/{name}@{quote(version, safe=':')}?arch={architecture}",
         "hashes": hashes(hashlib.sha256(Path(package).read_bytes()).hexdigest())}
 

@@ -14,6 +14,7 @@ use rand::RngExt;
 use rand::rngs::SmallRng;
 use tokio::runtime::Runtime;
 
+use super::bucket::{self, Bucket};
 use super::disk::{CutWrites, Disk};
 use super::ending::{End, Ending, Moment};
 use super::layout;
@@ -43,6 +44,7 @@ pub(super) struct Fixture<'a> {
     pub(super) seed: u64,
     pub(super) embedded: Embedded,
     pub(super) disk: Option<Disk>,
+    pub(super) bucket: Option<Bucket>,
     pub(super) shards: u16,
     pub(super) layout: layout::Layout,
     pub(super) ledger: Arc<Mutex<Ledger>>,
@@ -68,8 +70,10 @@ impl<'a> Fixture<'a> {
         let start_disk =
             |program: &PathBuf| Disk::start(program, &parent, args.sizes().disk, &args.file_system, disk_seed);
         let disk = args.vdisk.as_ref().map(start_disk).transpose()?;
+        let bucket = args.tiers.then(|| Bucket::create(&parent, disk.as_ref())).transpose()?;
         // The journal is small, so that it wraps.
         let mut arguments = vec!["--set".into(), "journal.bytes.max=32MiB".into()];
+        arguments.extend(bucket.iter().flat_map(Bucket::arguments));
         if let Some(name) = &args.mutation {
             arguments.push(format!("--mutation={name}").into());
         }
@@ -87,8 +91,9 @@ impl<'a> Fixture<'a> {
         let names = layout::partition_names();
         let ends = vec![Offset::ZERO; names.len()];
         let ledger = Arc::new(Mutex::new(Ledger::new(seed, PRODUCERS, names)));
+        let configs = if args.tiers { bucket::TOPIC_CONFIGS } else { &[] };
         let layout = runtime.block_on(async {
-            layout::create_topics(&bootstrap, &args.security).await?;
+            layout::create_topics(&bootstrap, &args.security, configs).await?;
             layout::discover(&bootstrap, &args.security).await
         })?;
         let fixture = Fixture {
@@ -97,6 +102,7 @@ impl<'a> Fixture<'a> {
             seed,
             embedded,
             disk,
+            bucket,
             shards,
             layout,
             ledger,
@@ -121,7 +127,7 @@ impl<'a> Fixture<'a> {
         Ok(self.ledger.lock().started(&epochs)?)
     }
 
-    /// Returns the size of all partition files in the data directory.
+    /// Returns the size of all partition files in the data directory, and of all objects in the bucket.
     pub(super) fn stored_bytes(&self) -> u64 {
         fn size(directory: &std::path::Path) -> u64 {
             let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
@@ -132,7 +138,7 @@ impl<'a> Fixture<'a> {
             });
             sizes.sum()
         }
-        size(&self.embedded.data_dir().join("partitions"))
+        size(&self.embedded.data_dir().join("partitions")) + self.bucket.as_ref().map_or(0, |one| size(one.path()))
     }
 
     /// Loads the broker, ends it, starts it with `shards_next` shards, and reads everything. Returns a summary in one
@@ -155,6 +161,7 @@ impl<'a> Fixture<'a> {
         let start_ms = started.elapsed().as_millis();
         let shards = std::mem::replace(&mut self.shards, shards_next);
         let acked_and_sent = self.ledger.lock().totals();
+        let remote_count = bucket::count_shortened(&self.embedded.data_dir())?;
         let lost = self.read_everything(loss)?;
         if ending.cut_after_reading {
             self.cut(Moment::Now)?;
@@ -172,6 +179,9 @@ impl<'a> Fixture<'a> {
             acked_and_sent.records_sent - before.records_sent,
             acked_and_sent.records_acked - before.records_acked,
         );
+        if self.bucket.is_some() && remote_count > 0 {
+            line += &format!("; {remote_count} partitions begin in the bucket");
+        }
         if lost.records() > 0 {
             let oldest_ms = lost.age_ms_max();
             line += &format!("; {} of level written lost, the oldest {oldest_ms} ms old: {lost}", lost.records());

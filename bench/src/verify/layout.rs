@@ -29,6 +29,8 @@ pub(super) const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
 const SEGMENT_BYTES: usize = 8 * 1024 * 1024;
 /// Bytes that one fetch of a pass requests.
 const PASS_FETCH_BYTES: u32 = 4 * 1024 * 1024;
+/// Time for which such a fetch waits for the bucket.
+const PASS_FETCH_WAIT_MS: u32 = 10_000;
 
 /// A partition, as the running broker reports it.
 #[derive(Clone, Debug)]
@@ -56,7 +58,8 @@ pub(super) fn partition_names() -> Vec<(String, Durability)> {
     TOPICS.into_iter().flat_map(of_topic).collect()
 }
 
-pub(super) async fn create_topics(bootstrap: &str, security: &ClientSecurity) -> Result<()> {
+/// Creates the topics, with further settings.
+pub(super) async fn create_topics(bootstrap: &str, security: &ClientSecurity, configs: &[(&str, &str)]) -> Result<()> {
     let admin = Client::connect(bootstrap, client_config(security)).await?.admin();
     for (name, durability) in TOPICS {
         let topic = NewTopic::named(name)
@@ -67,7 +70,7 @@ pub(super) async fn create_topics(bootstrap: &str, security: &ClientSecurity) ->
             // The timestamps of the records are years old, and the ledger expects every record.
             .config("retention.ms", "-1")
             .config("segment.bytes", SEGMENT_BYTES.to_string());
-        admin.create_topic(topic).await?;
+        admin.create_topic(configs.iter().fold(topic, |topic, (key, value)| topic.config(*key, *value))).await?;
     }
     Ok(())
 }
@@ -191,7 +194,7 @@ async fn fetch(wire: &mut Wire, target: &Target, offset: Offset) -> Result<(Vec<
     let partition_request =
         FetchPartition { topic_id: target.topic_id, partition: target.partition, offset, max_bytes: PASS_FETCH_BYTES };
     let request = FetchRequest {
-        max_wait_ms: 0,
+        max_wait_ms: PASS_FETCH_WAIT_MS,
         min_bytes: 1,
         max_bytes: PASS_FETCH_BYTES,
         partitions: vec![partition_request],

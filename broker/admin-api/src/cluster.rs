@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::bucket::Bucket;
+
 /// The cluster as one node sees it. A single node has no replica sets.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct ClusterStatus {
@@ -19,6 +21,8 @@ pub struct ClusterStatus {
     /// The first node is the one that responds.
     pub nodes: Vec<Node>,
     pub replica_sets: Vec<ReplicaSet>,
+    /// Null if the responding node has no bucket.
+    pub bucket: Option<Bucket>,
 }
 
 impl ClusterStatus {

@@ -6,6 +6,7 @@
 #![expect(missing_docs, reason = "the names of most fields suffice")]
 
 mod access;
+mod bucket;
 pub mod client;
 mod cluster;
 mod error;
@@ -23,6 +24,7 @@ mod usage;
 mod verifications;
 
 pub use access::*;
+pub use bucket::*;
 pub use cluster::*;
 pub use error::*;
 pub use groups::*;

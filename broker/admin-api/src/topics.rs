@@ -41,8 +41,11 @@ pub struct TopicSummary {
     pub unknown_partitions: u64,
     /// Offsets from the log starts to the ends. Compacted records and transaction markers count too.
     pub records: Option<u64>,
-    /// The size of one copy.
+    /// The size of one copy on disk.
     pub bytes: Option<u64>,
+    /// The size of the records in the bucket.
+    #[serde(default)]
+    pub remote_bytes: u64,
     pub bytes_in_per_s: Option<f64>,
     pub records_in_per_s: Option<f64>,
     pub bytes_out_per_s: Option<f64>,
@@ -73,6 +76,11 @@ pub struct Partition {
     pub end_offset: Option<u64>,
     pub last_stable_offset: Option<u64>,
     pub bytes: Option<u64>,
+    /// The size of the records in the bucket. The newest of them may count in `bytes` too.
+    #[serde(default)]
+    pub remote_bytes: u64,
+    /// The offset after the last record in the bucket.
+    pub remote_end: Option<u64>,
     pub segments: Option<u64>,
     pub oldest_ms: Option<i64>,
     pub newest_ms: Option<i64>,

@@ -12,6 +12,10 @@ pub struct NewVerification {
     /// Whether replicas that differ are rewritten.
     #[serde(default)]
     pub repair: bool,
+    /// Whether all chunks in the bucket are read and checked too.
+    // A node with an older binary refuses the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remote: bool,
 }
 
 /// The progress of a verification, and its result.
@@ -30,6 +34,15 @@ pub struct Verification {
     pub read_bytes: u64,
     pub findings: Vec<PartitionFinding>,
     pub left_out: u64,
+    /// With `remote`, the chunks that were read without a fault.
+    #[serde(default)]
+    pub intact_chunks: u64,
+    /// Chunks that are missing or damaged, and partitions whose chunks were not read.
+    #[serde(default)]
+    pub chunk_failures: u64,
+    /// The first of those failures, each as a sentence.
+    #[serde(default)]
+    pub chunk_findings: Vec<String>,
 }
 
 /// A partition that differs, has differed, or was not compared.

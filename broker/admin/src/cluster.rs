@@ -14,9 +14,9 @@ use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::{Finding, Health, TopicHealth};
 
-use super::Admin;
 use super::gate::HttpClient;
 use super::responses::{HandlerResult, Json};
+use super::{Admin, bucket};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::process;
 
@@ -45,6 +45,7 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
         leaderless_partitions: health.total(|topic| topic.leaderless),
         nodes,
         replica_sets: view.sets().map(replica_set).collect(),
+        bucket: bucket::of(&admin, &view, responses.first().and_then(|first| first.as_deref().ok())),
     }))
 }
 

@@ -9,6 +9,8 @@
 
 mod access;
 mod api_thread;
+mod backups;
+mod bucket;
 mod changes;
 mod cluster;
 mod configuration;
@@ -87,6 +89,8 @@ struct Admin {
     history: history::History,
     lag_history: lag_history::LagHistory,
     registry: Option<schemas::Registry>,
+    bucket: Option<bucket::Location>,
+    backups: backups::Requests,
 }
 
 impl Admin {
@@ -134,6 +138,8 @@ impl AdminServer {
             history: history::History::default(),
             lag_history: lag_history::LagHistory::default(),
             registry: config.schema_registry.as_deref().map(schemas::Registry::new),
+            bucket: bucket::Location::of(config),
+            backups: backups::Requests::default(),
         });
         let (end, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(move || {

@@ -10,6 +10,7 @@
 //! instead.
 
 mod bounded_tables;
+mod bucket;
 mod cluster;
 #[cfg(test)]
 mod documents;
@@ -93,6 +94,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     }
     if let Some(view) = view {
         cluster::write(&mut text, view);
+        bucket::write(&mut text, &known, view);
         let kept = Arc::new(kept_topics(&view.image));
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();

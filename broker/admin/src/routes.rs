@@ -14,9 +14,9 @@ use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, N
 use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
-    Admin, access, api_thread, changes, cluster, configuration, connections, console, group_summaries, groups, guard,
-    health, history, lag_history, log_level, maintenance, metrics, moves, openapi, quotas, records, security, session,
-    topics, traffic, transactions, usage, verifications,
+    Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, group_summaries,
+    groups, guard, health, history, lag_history, log_level, maintenance, metrics, moves, openapi, quotas, records,
+    security, session, topics, traffic, transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -87,6 +87,9 @@ fn api() -> Routes {
         .add(POST, "/transactions/{id}/abort", Cluster(Alter), transactions::abort)
         .add(POST, "/verifications", Cluster(Alter), verifications::begin)
         .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
+        .add(GET, "/bucket", Cluster(Describe), bucket::describe)
+        .add(POST, "/backups", Cluster(Alter), backups::begin)
+        .add(GET, "/backups/{id}", Cluster(Alter), backups::report)
         .add(GET, "/connections", Cluster(Describe), connections::list)
         .add(GET, "/configuration", Cluster(DescribeConfigs), configuration::list)
         .add(PATCH, "/configuration", Cluster(AlterConfigs), configuration::change)

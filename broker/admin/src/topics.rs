@@ -67,6 +67,7 @@ pub(super) async fn describe(
     let partitions = topic.indexed().zip(&logs).map(|((index, partition), log)| {
         let led = view.resolve(partition);
         let log = log.as_ref();
+        let tier = view.image.tier_or_default(partition.partition_id);
         let state =
             if led.leader.is_some() { log.map_or(UNKNOWN, |log| &log.state) } else { PartitionStatus::OFFLINE.state };
         api::Partition {
@@ -80,6 +81,8 @@ pub(super) async fn describe(
             end_offset: log.map(|log| log.high_watermark.0),
             last_stable_offset: log.map(|log| log.last_stable.0),
             bytes: log.map(|log| log.bytes),
+            remote_bytes: tier.bytes,
+            remote_end: (!tier.is_empty()).then_some(tier.end.0),
             segments: log.map(|log| log.segments),
             oldest_ms: log.and_then(|log| log.oldest_ms),
             newest_ms: log.and_then(|log| log.newest_ms),

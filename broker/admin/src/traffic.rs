@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::handle::{ClientsReport, RATE_WINDOW_S, Scope, TopicPart, TopicsReport};
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{MetadataImage, Topic};
 
 use super::gate::HttpClient;
 use super::responses::{HandlerResult, Json};
@@ -33,7 +33,7 @@ pub(super) async fn topics(State(admin): State<Arc<Admin>>, client: HttpClient) 
         }
     });
 
-    let topics: Vec<_> = listed.iter().map(|topic| summary(topic, &parts[&topic.topic_id])).collect();
+    let topics: Vec<_> = listed.iter().map(|topic| summary(&view.image, topic, &parts[&topic.topic_id])).collect();
     let unknown_count = topics.iter().map(|topic| topic.unknown_partitions).sum();
     let missing = (unknown_count > 0).then(|| missing::describe(&silent, unknown_count, Vec::new()));
     Ok(Json(api::TopicSummaries { topics, left_out, missing }))
@@ -63,12 +63,13 @@ pub(super) async fn clients(State(admin): State<Arc<Admin>>) -> HandlerResult<ap
     Ok(Json(api::Clients { clients, missing }))
 }
 
-fn summary(topic: &Topic, parts: &[TopicPart]) -> api::TopicSummary {
+fn summary(image: &MetadataImage, topic: &Topic, parts: &[TopicPart]) -> api::TopicSummary {
     let sum = |of: fn(&TopicPart) -> u64| parts.iter().map(of).fold(0, u64::saturating_add);
     let partitions = topic.partitions.len() as u64;
     // During an election, two nodes may report the same partition.
     let unknown_partitions = partitions.abs_diff(sum(|part| part.partitions)).min(partitions);
     let known = |of| (unknown_partitions == 0).then(|| sum(of));
+    let tiers = topic.partitions.iter().filter_map(|partition| image.tier(partition.partition_id));
 
     api::TopicSummary {
         topic: topic.name.clone(),
@@ -77,6 +78,7 @@ fn summary(topic: &Topic, parts: &[TopicPart]) -> api::TopicSummary {
         unknown_partitions,
         records: known(|part| part.records),
         bytes: known(|part| part.bytes),
+        remote_bytes: tiers.map(|tier| tier.bytes).sum(),
         bytes_in_per_s: known(|part| part.recent_bytes_in).map(rate),
         records_in_per_s: known(|part| part.recent_records_in).map(rate),
         bytes_out_per_s: known(|part| part.recent_bytes_out).map(rate),

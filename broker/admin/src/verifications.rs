@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::VerificationReport;
+use ouzel_broker::handle::{VerificationOptions, VerificationReport};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 
 use super::Admin;
@@ -17,8 +17,9 @@ pub(super) async fn begin(
     client: HttpClient,
     body: JsonBody<api::NewVerification>,
 ) -> HandlerResult<api::Verification> {
-    let api::NewVerification { topic, repair } = body.parse("compare replicas")?;
-    match admin.calls().one_slow(ShardIndex(0), |shard| shard.verify(topic.clone(), repair)).await? {
+    let api::NewVerification { topic, repair, remote } = body.parse("compare replicas")?;
+    let options = VerificationOptions { repairs: repair, reads_chunks: remote };
+    match admin.calls().one_slow(ShardIndex(0), |shard| shard.verify(topic.clone(), options)).await? {
         Ok(report) => {
             if repair {
                 let topics = topic.map_or("all topics".to_owned(), |topic| format!("topic {topic}"));
@@ -73,5 +74,8 @@ fn response(report: VerificationReport) -> api::Verification {
         read_bytes: report.read_bytes,
         left_out: report.left_out,
         findings: findings.collect(),
+        intact_chunks: report.intact_chunks,
+        chunk_failures: report.chunk_failures,
+        chunk_findings: report.chunk_findings,
     }
 }

@@ -11,17 +11,23 @@ use crate::topic_config::{ConfigKind, Domain, QUOTED_CHARS_MAX, TopicConfig};
 
 const INT_MAX: i64 = i32::MAX as i64;
 const HALF_AN_HOUR_MS: i64 = 30 * 60 * 1_000;
+const TEN_YEARS_MS: i64 = 3_650 * 86_400_000;
 
 /// A setting of the cluster that is not the default of a topic setting. Its value is a number; a switch has 0 or 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 #[expect(missing_docs, reason = "the broker's table of settings explains each one")]
 pub enum ClusterKey {
     AutoCreate,
+    /// 0 switches the schedule off.
+    BackupIntervalMs,
+    BackupRetentionMs,
     Balance,
     BalanceRate,
     BalanceWindowMs,
+    ChunkBytes,
     ConsumerHeartbeatMs,
     ConsumerSessionMs,
+    DeleteIntervalMs,
     GroupSizeMax,
     OffsetsRetentionMinutes,
     Partitions,
@@ -33,6 +39,7 @@ pub enum ClusterKey {
     SessionMsMin,
     TransactionTimeoutMsMax,
     TransactionalIdExpirationMs,
+    UploadIntervalMs,
 }
 
 impl ClusterKey {
@@ -57,6 +64,12 @@ impl ClusterKey {
     /// Returns the type of the values.
     pub fn kind(self) -> ConfigKind {
         self.row().2.kind()
+    }
+
+    /// Returns whether the setting has an effect only with a bucket.
+    pub fn is_of_bucket(self) -> bool {
+        matches!(self, Self::BackupIntervalMs | Self::BackupRetentionMs)
+            || matches!(self, Self::ChunkBytes | Self::DeleteIntervalMs | Self::UploadIntervalMs)
     }
 
     /// Formats a value for people.
@@ -87,11 +100,15 @@ impl ClusterKey {
         let time = Domain::Time(1, INT_MAX);
         match self {
             Self::AutoCreate => ("auto.create.topics.enable", 1, Domain::Switch),
+            Self::BackupIntervalMs => ("backup.interval.ms", 300_000, Domain::Time(0, INT_MAX)),
+            Self::BackupRetentionMs => ("backup.retention.ms", 86_400_000, Domain::Time(1, TEN_YEARS_MS)),
             Self::Balance => ("balance.enable", 1, Domain::Switch),
             Self::BalanceRate => ("balance.bytes.per.second", 100 << 20, Domain::Bytes(1_024, i64::MAX)),
             Self::BalanceWindowMs => ("balance.window.ms", 300_000, Domain::Time(1_000, INT_MAX)),
+            Self::ChunkBytes => ("remote.storage.chunk.bytes", 4 << 20, Domain::Bytes(1_024, 16 << 20)),
             Self::ConsumerHeartbeatMs => ("group.consumer.heartbeat.interval.ms", 5_000, short_time(1)),
             Self::ConsumerSessionMs => ("group.consumer.session.timeout.ms", 45_000, short_time(1)),
+            Self::DeleteIntervalMs => ("remote.storage.delete.interval.ms", 3_600_000, Domain::Time(100, INT_MAX)),
             Self::GroupSizeMax => ("group.max.size", 1_000, Domain::Number(1, 10_000)),
             Self::OffsetsRetentionMinutes => ("offsets.retention.minutes", 10_080, Domain::Number(1, INT_MAX)),
             Self::Partitions => ("num.partitions", limits::TOPIC_PARTITION_COUNT_DEFAULT.into(), partitions),
@@ -102,6 +119,7 @@ impl ClusterKey {
             Self::SessionMsMin => ("group.min.session.timeout.ms", 6_000, time),
             Self::TransactionTimeoutMsMax => ("transaction.max.timeout.ms", 900_000, time),
             Self::TransactionalIdExpirationMs => ("transactional.id.expiration.ms", 604_800_000, time),
+            Self::UploadIntervalMs => ("remote.storage.upload.interval.ms", 10_000, Domain::Time(50, INT_MAX)),
         }
     }
 }

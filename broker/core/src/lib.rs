@@ -17,6 +17,7 @@
 //! | `estimate` | Estimates the time that the moves still take. |
 //! | `unclean_election` | Chooses the replicas that replace assignments which cannot serve any more. |
 //! | `recovery` | Plans a new cluster from the data directories that have survived an old one. |
+//! | `pending_chunks` | Follows the chunks that a leader has uploaded, until their tier has them. |
 //! | `coordination` | Defines the times and the effects that all coordinators share. |
 //! | `allowance` | Decides how much each holder may add to the state of coordinators. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
@@ -43,6 +44,7 @@ pub mod health;
 pub mod history;
 pub mod limits;
 pub mod metadata;
+mod pending_chunks;
 pub mod planner;
 pub mod recovery;
 pub mod replica;
@@ -58,10 +60,12 @@ pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use metadata::{BatchLimits, LargestBatch};
 pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, ReplicaAssignment, ReplicaDisposition};
+pub use metadata::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};
 pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Record, ShardMove, Topic};
 pub use metadata::{
     DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry, follows_loss,
 };
+pub use pending_chunks::PendingChunks;
 pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};
-pub use topic_config::{TopicConfig, TopicRules, TopicSetting};
+pub use topic_config::{LocalRetention, TieringRules, TopicConfig, TopicRules, TopicSetting};

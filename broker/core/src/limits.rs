@@ -44,6 +44,8 @@ pub const SHARD_COUNT_MAX: u16 = 256;
 pub const ENTRY_RECORD_COUNT_MAX: usize = 1_024;
 /// Largest number of moves in one command or record.
 pub const MOVE_COUNT_MAX: usize = 4_096;
+/// Largest number of changes of tiers in one command or record.
+pub const TIER_CHANGE_COUNT_MAX: usize = 1_024;
 /// Replica sets for each shard of the cluster at which no further manual assignment gets a set of its own.
 pub const SHARD_SET_COUNT_MAX: usize = 64;
 /// Largest number of settings in one command or record.

@@ -9,6 +9,7 @@
 mod apply;
 mod assignment;
 mod batch_limits;
+mod bucket_owner;
 mod cluster;
 #[cfg(test)]
 mod cluster_tests;
@@ -24,6 +25,7 @@ pub mod level;
 mod moves;
 mod node_registry;
 mod node_traits;
+mod owner_id;
 mod placement;
 mod propose;
 mod record;
@@ -32,6 +34,8 @@ mod settings;
 mod shares;
 mod snapshot;
 mod succession;
+mod tier;
+mod tiers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,10 +66,12 @@ pub use entry::{decode_entry, encode_entry};
 pub use factor::NodesDue;
 pub use moves::{Cause, Move, MoveRecord, Phase, ReplicaAssignment};
 pub use node_traits::{Decommission, NodeTraits};
+pub use owner_id::OwnerId;
 pub use record::{Placement, Record, ShardMove};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
 pub use succession::{LogEnd, follows_loss};
+pub use tier::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};
 
 /// All metadata at one version. Equal images respond to the same command with the same record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,6 +94,9 @@ pub struct MetadataImage {
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
     index: Index,
     moves: Moves,
+    tiers: RedBlackTreeMapSync<PartitionId, Tier>,
+    bucket_owner: Option<OwnerId>,
+    predecessors: Arc<[ClusterId]>,
     /// Number of partitions by leader and shard.
     shard_sizes: Counts<(NodeId, ShardIndex)>,
     pub(crate) shares: Shares,
@@ -370,6 +379,7 @@ impl MetadataImage {
             }
         }
         assert!(self.moves().all(|(id, moving)| self.is_possible(id, moving)), "moves fit their partitions");
+        assert!(self.tiers().all(|(id, tier)| ids.contains(&id) && tier.is_sound()), "tiers fit their partitions");
         let mut shares = Shares::default();
         self.topics.values().for_each(|topic| shares.add(&topic.holder, topic.share()));
         assert_eq!(shares, self.shares, "topics are counted by holder");

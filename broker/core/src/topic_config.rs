@@ -6,6 +6,7 @@
 //! next.
 
 mod settings;
+mod tiering;
 mod value;
 mod warnings;
 
@@ -14,14 +15,16 @@ use std::sync::{Arc, LazyLock};
 use ouzel_protocol::{Codec, Durability};
 
 use crate::error::MetadataError;
-use crate::limits::CONFIG_TEXT_BYTES_MAX;
+use crate::limits::{CONFIG_TEXT_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 pub use settings::TopicSetting;
+pub use tiering::{LocalRetention, TieringRules};
 pub use value::ConfigKind;
 pub(crate) use value::Domain;
 pub use warnings::ConfigWarning;
 
 use settings::SETTINGS;
+use tiering::LocalLimit;
 use warnings::WarningContext;
 
 /// Longest part of an illegal value that an error repeats, in characters.
@@ -70,6 +73,8 @@ pub struct TopicRules {
     pub is_deleting: bool,
     /// Rules for keeping only the latest record of each key (`cleanup.policy` has `compact`); `None` if all are kept.
     pub compaction: Option<CompactionRules>,
+    /// Rules for records in the bucket.
+    pub tiering: TieringRules,
     /// The value of `compaction` if the topic is compacted.
     compaction_rules: CompactionRules,
 }
@@ -89,6 +94,25 @@ impl TopicRules {
     /// Returns the rules for compaction, also if the topic is not compacted.
     pub fn compaction_if_compacted(&self) -> CompactionRules {
         self.compaction_rules
+    }
+
+    /// Returns the local retention; `None` if the replicas keep all records that are not deleted.
+    pub fn local_retention(&self) -> Option<LocalRetention> {
+        let TieringRules { has_bucket, is_enabled, local_bytes, local_ms, .. } = self.tiering;
+        let limit = |local, total: Option<u64>| match local {
+            LocalLimit::Total => total.filter(|_| self.is_deleting),
+            LocalLimit::Own(own) => own,
+        };
+        (has_bucket && is_enabled && self.compaction.is_none()).then(|| LocalRetention {
+            bytes: limit(local_bytes, self.retention_bytes),
+            ms: limit(local_ms, self.retention_ms),
+        })
+    }
+
+    /// Returns the size at which a segment ends. Local retention removes whole segments, so they must fit into it.
+    pub fn segment_bytes_max(&self) -> u64 {
+        let local_bytes = self.local_retention().and_then(|local| local.bytes);
+        local_bytes.map_or(self.segment_bytes, |bytes| self.segment_bytes.min(bytes.max(SEGMENT_BYTES_MIN)))
     }
 
     /// Returns whether one of these rules may remove a record that `other` keeps. Each rule counts by itself, because a
@@ -145,6 +169,7 @@ static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
         accepts_loss: false,
         is_deleting: false,
         compaction: None,
+        tiering: TieringRules::default(),
         compaction_rules: CompactionRules { dirty_ratio_min_ppm: 0, lag_ms_min: 0, lag_ms_max: 0, tombstone_ms: 0 },
     };
     for setting in SETTINGS {
@@ -220,9 +245,17 @@ impl TopicConfig {
     /// Returns the same overrides on top of other defaults.
     #[must_use]
     pub fn following(mut self, defaults: &Arc<Self>) -> Self {
-        let is_empty = defaults.overrides.is_empty() && defaults.defaults.is_none();
+        let is_empty =
+            defaults.overrides.is_empty() && defaults.defaults.is_none() && !defaults.rules.tiering.has_bucket;
         self.defaults = (!is_empty).then(|| Arc::clone(defaults));
         self.derive_rules();
+        self
+    }
+
+    /// Returns the last source of settings, for a node with or without a bucket. All that follow it inherit that.
+    #[must_use]
+    pub fn with_bucket(mut self, has_bucket: bool) -> Self {
+        self.rules.tiering.has_bucket = has_bucket;
         self
     }
 
@@ -299,10 +332,16 @@ impl TopicConfig {
         setting: &'static TopicSetting,
         replication_factor: Option<u16>,
     ) -> Option<ConfigWarning> {
-        let (text, _) = self.values(setting, ConfigOrigin::Topic).next()?;
-        let durability = self.rules.durability;
-        let lag_ms_min = self.rules.compaction_rules.lag_ms_min;
-        let predicate = setting.warning(text, WarningContext { durability, lag_ms_min, replication_factor })?;
+        let (text, origin) = self.values(setting, ConfigOrigin::Topic).next()?;
+        let context = WarningContext {
+            durability: self.rules.durability,
+            lag_ms_min: self.rules.compaction_rules.lag_ms_min,
+            replication_factor,
+            tiering: self.rules.tiering,
+            is_compacted: self.rules.compaction.is_some(),
+            is_inherited: origin != ConfigOrigin::Topic,
+        };
+        let predicate = setting.warning(text, context)?;
         Some(ConfigWarning { key, message: format!("{key} {predicate}") })
     }
 

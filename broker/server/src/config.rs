@@ -6,5 +6,6 @@ pub(crate) mod cluster_values;
 pub(crate) mod declared_topics;
 pub(crate) mod descriptors;
 pub(crate) mod host_size;
+pub(crate) mod remote;
 pub(crate) mod settings;
 pub(crate) mod setup;

@@ -24,10 +24,11 @@ pub use snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
-pub use verifications::VerificationReport;
+pub use verifications::{VerificationOptions, VerificationReport};
 pub use view::{SetSummary, View};
 
 pub use crate::coordinators::{CoordinatorError, partition_of};
+pub use crate::health::bucket::BucketSnapshot;
 pub use crate::health::security::SecurityReports;
 pub use crate::health::survey::Reports;
 pub use crate::limits::{

@@ -3,6 +3,7 @@
 //!
 //! Each step waits a little longer than the step below it, so that a fault is blamed on the part that has it.
 
+pub(crate) mod bucket;
 pub(crate) mod node;
 pub(crate) mod security;
 mod set_aside;

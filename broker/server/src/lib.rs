@@ -15,11 +15,14 @@
 //! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches ongoing transactions. |
 //! | `groups` | Makes consumer groups a kind of coordinator; lists and describes them. |
 //! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
+//! | `tiers` | Uploads records to the bucket, and applies retention there. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
 //! | `connection` | Reads frames and sends responses; checks each request; closes clients that are too slow. |
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
+//! | `backup` | Cuts all partitions, and writes packs and backups to the bucket. |
 //! | `health` | Finds the faults of this node, and gathers the reports of all nodes for a verdict. |
 //! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
+//! | `remote` | Gives a shard its access to the bucket. |
 //! | `replication` | Connects a replica to the journal and to the links. |
 //! | `peers` | Carries messages to the shards of other nodes. |
 //! | `startup` | Locks the data directory and binds the listeners. Names the reasons why a start fails. |
@@ -32,6 +35,7 @@
 //! `limits.rs` and `log_limit.rs` are below all folders but `security`.
 #![forbid(unsafe_code)]
 
+mod backup;
 mod cluster;
 mod config;
 mod connection;
@@ -48,11 +52,13 @@ mod net;
 mod node;
 mod partitions;
 mod peers;
+mod remote;
 mod replication;
 mod requests;
 mod security;
 mod shard;
 mod startup;
+mod tiers;
 mod transactions;
 
 pub use config::advertise::{AdvertisedAddress, ListenerConfig};
@@ -60,6 +66,7 @@ pub use config::broker::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use config::declared_topics::DeclaredTopic;
 pub use config::descriptors::{ADMIN_CONNECTION_COUNT_MIN, DescriptorBudget, DescriptorNeeds, TooFewDescriptors};
 pub use config::host_size::HostSize;
+pub use config::remote::{BucketSource, RemoteConfig};
 pub use config::settings::{Kind, SETTINGS, Scope, Setting};
 pub use config::setup::{ClientLimits, ClusterConfig, TopicDefaults};
 pub use log_limit::LogLimit;
@@ -69,6 +76,7 @@ pub use net::loopback::is_loopback;
 pub use node::liveness::{LivenessError, LivenessProbe};
 pub use node::older_data::refuse_older_data;
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
+pub use node::restore::{Restore, RestoreError, RestoredCluster};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
@@ -77,6 +85,7 @@ pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use ouzel_transactions::TransactionConfig;
+pub use remote::status::{BucketStatus, Outage, RequestCounts, WriteAccess};
 pub use security::audit::AUDIT_TARGET;
 pub use security::concessions::{Concessions, ListenerRules, WithoutTls};
 pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};

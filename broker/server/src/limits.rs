@@ -170,6 +170,8 @@ pub(crate) const CHANGING_COUNT_MAX: usize = 16;
 pub(crate) const SURVEYING_COUNT_MAX: usize = 4;
 /// Partitions whose log start one request moves at once.
 pub(crate) const DELETING_COUNT_MAX: usize = 256;
+/// Longest wait of DeleteRecords for a backup that is being packed.
+pub(crate) const PIN_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Longest time that a fetch waits for records. Clients cannot ask for more.
 pub(crate) const FETCH_WAIT_MS_MAX: u32 = 60_000;
 /// Partitions of one fetch session. `ConnectionBudget::session_bytes` limits all sessions of a shard together.
@@ -213,6 +215,16 @@ pub(crate) const CLEANUP_PAUSE_EACH: Duration = Duration::from_micros(100);
 pub(crate) const ERASURE_PAUSE_FACTOR: u32 = 10;
 /// Longest time from a start to its first scrub.
 pub(crate) const SCRUB_DELAY_MAX: Duration = Duration::from_secs(30);
+/// Memory of a shard for blocks of chunks, however large the shard is.
+pub(crate) const REMOTE_CACHE_BYTES_MAX: usize = 224 * 1024 * 1024;
+/// Loads and lookups of one principal and shard that use the bucket at once.
+pub(crate) const REMOTE_TURN_COUNT_MAX: usize = 16;
+/// Loads of one principal and shard that run or wait. Further fetches from the bucket get a retriable error.
+pub(crate) const REMOTE_LOAD_COUNT_MAX: usize = 1_024;
+/// Partitions of a shard for which one fetch begins loads. More blocks would not fit into the next responses.
+pub(crate) const FETCH_LOAD_COUNT_MAX: usize = 8;
+/// Partitions of a shard whose unreadable chunks the status names.
+pub(crate) const UNREADABLE_COUNT_MAX: usize = 64;
 /// Reads of placeholder batches alone that one fetch of a partition skips.
 pub(crate) const SKIPPED_READ_COUNT_MAX: usize = 1024;
 /// Bytes that the scrub reads at once.

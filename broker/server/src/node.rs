@@ -7,6 +7,7 @@
 //! epoch) -> every shard serves. A failure in any step ends the threads and changes no durable data.
 
 mod accept;
+mod bucket_owner;
 mod damage;
 mod declared;
 mod identity;
@@ -16,6 +17,7 @@ mod metadata_repair;
 pub(crate) mod older_data;
 mod open_files;
 pub(crate) mod recovery;
+pub(crate) mod restore;
 mod secure;
 mod set_aside;
 #[cfg(feature = "sim")]

@@ -17,6 +17,7 @@ pub(crate) mod produce;
 pub(crate) mod produce_queues;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
+pub(crate) mod tiered;
 
 use std::cell::RefCell;
 

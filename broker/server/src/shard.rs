@@ -1,5 +1,6 @@
 //! The state that the tasks of one shard share, and the links between shards.
 
+pub(crate) mod backups;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
 pub(crate) mod comparisons;
@@ -25,9 +26,11 @@ pub(crate) mod refusals;
 pub(crate) mod remains;
 pub(crate) mod set_aside;
 mod shard_transfers;
+pub(crate) mod short_logs;
 pub(crate) mod spare_bodies;
 pub(crate) mod state;
 pub(crate) mod status;
 pub(crate) mod topic_table;
 pub(crate) mod traffic;
+pub(crate) mod uploads;
 pub(crate) mod work_memory;

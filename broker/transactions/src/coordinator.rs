@@ -21,7 +21,7 @@ use ouzel_broker_core::allowance::{Ledger, MemoryRequester};
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::heap_bytes;
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::peer::{ResolveRequest, TransactionVerification, VerifyRequest};
+use ouzel_protocol::peer::{CutId, ResolveRequest, TransactionVerification, VerifyRequest};
 use ouzel_protocol::{ErrorCode, Marker, ProducerId, ProducerIdentity};
 
 use crate::limits::{self, TransactionConfig};
@@ -74,6 +74,10 @@ pub struct TransactionCoordinator {
     alarms: BTreeSet<(MonotonicMs, TransactionalId)>,
     open_count: usize,
     ending_count: usize,
+    /// The ending transactions whose outcome is a commit.
+    committing_count: usize,
+    /// The cut for which EndTxn waits, and the time at which a tick ends that wait (rule K1).
+    hold: Option<(CutId, MonotonicMs)>,
     busy_bytes: Ledger,
     room: MemoryHeadroom,
     /// The client of the present request, or the holder of the present record; otherwise unknown.
@@ -101,6 +105,8 @@ impl TransactionCoordinator {
             alarms: BTreeSet::new(),
             open_count: 0,
             ending_count: 0,
+            committing_count: 0,
+            hold: None,
             busy_bytes: Ledger::default(),
             room: MemoryHeadroom::default(),
             caller: Holder::UNKNOWN,
@@ -223,6 +229,23 @@ impl TransactionCoordinator {
         effects
     }
 
+    /// Decides no commit until [`Self::release`], for at most [`limits::HOLD_MS_MAX`]. Replaces an earlier hold.
+    pub fn hold(&mut self, now: Now, cut: CutId) {
+        self.hold = Some((cut, now.monotonic.after(limits::HOLD_MS_MAX)));
+    }
+
+    /// Returns whether a committed transaction may lack a marker.
+    pub fn is_committing(&self) -> bool {
+        self.committing_count > 0
+    }
+
+    /// Lets the next tick end a hold. Returns false if the hold has ended before.
+    pub fn release(&mut self, now: Now, cut: CutId) -> bool {
+        let Some((_, until)) = self.hold.as_mut().filter(|(held, _)| *held == cut) else { return false };
+        *until = now.monotonic;
+        true
+    }
+
     /// Notes that the log accepts no records now. At the next tick, all timeouts begin again.
     pub fn postpone(&mut self) {
         self.is_postponed = true;
@@ -230,13 +253,21 @@ impl TransactionCoordinator {
 
     /// Returns the time at which [`Self::tick`] has something to do.
     pub fn next_deadline(&self) -> MonotonicMs {
-        self.alarms.first().map_or(self.expiry_at, |(at, _)| self.expiry_at.min(*at))
+        let alarm_at = self.alarms.first().map_or(MonotonicMs::NEVER, |(at, _)| *at);
+        let held_until = self.hold.map_or(MonotonicMs::NEVER, |(_, until)| until);
+        self.expiry_at.min(alarm_at).min(held_until)
     }
 
     /// Handles the deadlines that have passed, and removes expired ids.
     pub fn tick(&mut self, now: Now) -> Effects {
         let is_postponed = std::mem::take(&mut self.is_postponed);
         let mut effects = if is_postponed { self.change_busy(now, Producer::begin_timeout) } else { Effects::new() };
+        if self.hold.take_if(|(_, until)| *until <= now.monotonic).is_some() {
+            let waiting = self.busy.values().filter(|one| one.parked().next().is_some());
+            for id in Vec::from_iter(waiting.map(|one| one.id.clone())) {
+                self.change(now, &id, &mut effects, Producer::resume);
+            }
+        }
         while let Some((_, id)) = self.alarms.first().filter(|(at, _)| *at <= now.monotonic).cloned() {
             self.change(now, &id, &mut effects, Producer::tick);
         }
@@ -246,7 +277,7 @@ impl TransactionCoordinator {
         effects
     }
 
-    /// Returns the requests that wait for markers.
+    /// Returns the requests that wait for markers, or for the end of a hold.
     pub fn parked(&self) -> impl Iterator<Item = Waiter> {
         self.alarms.iter().flat_map(|(_, id)| self.busy[id].parked())
     }
@@ -362,7 +393,8 @@ impl TransactionCoordinator {
         let may_pass = self.charge_id(&producer);
         let record_count = effects.records.len();
         let Self { config, counts, room, is_short, loaded_at, .. } = &*self;
-        let mut ctx = Context { now, config, counts, room, is_short, loaded_at: *loaded_at, effects };
+        let is_held = self.hold.is_some();
+        let mut ctx = Context { now, config, counts, room, is_short, is_held, loaded_at: *loaded_at, effects };
         let result = change(&mut producer, &mut ctx);
         let is_refused = || effects.responses.iter().any(|(_, response)| matches!(response, Response::Refused(_)));
         if may_pass && effects.records.len() > record_count && !is_refused() {
@@ -380,6 +412,7 @@ impl TransactionCoordinator {
         self.alarms.remove(&(producer.deadline(), producer.id.clone()));
         self.open_count -= usize::from(producer.state.open.is_some());
         self.ending_count -= usize::from(producer.state.ending.is_some());
+        self.committing_count -= usize::from(producer.is_committing());
         self.busy_bytes.replace(&producer.holder, bytes_of(&producer), 0);
         Some(producer)
     }
@@ -394,6 +427,7 @@ impl TransactionCoordinator {
         self.alarms.extend(Some(producer.deadline()).filter(|at| *at != MonotonicMs::NEVER).map(|at| (at, id.clone())));
         self.open_count += usize::from(producer.state.open.is_some());
         self.ending_count += usize::from(producer.state.ending.is_some());
+        self.committing_count += usize::from(producer.is_committing());
         self.busy_bytes.replace(&producer.holder, 0, bytes_of(&producer));
         self.busy.insert(id.clone(), producer);
     }

@@ -10,7 +10,9 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults:
   journal, segment,         a file gets a flipped bit or a zeroed block, is cut short, or is removed
   index, metadata
   clock                     the time of day jumps by up to six hours, and back
+  bucket, chunks            the bucket is down; some of its objects are damaged, short or missing for a while
 
+Most topics keep their older records only in a bucket. In the end, two backups are restored beside the cluster.
 By default, faults overlap each other and the actions of an operator, on 3 to 5 nodes. The load has the clients of
 --transactions, producers that abort after errors, and slow consumers with default settings.
 With --aged, short-lived clients first fill the tables of producers, transactional ids, groups and fetch sessions.
@@ -49,7 +51,7 @@ from harness import command, install, older, vdisk
 from harness.hosts import transactors
 from harness.network import UNSHARE
 from harness.results import Results, table
-from programs.nemesis import faults, machines, page
+from programs.nemesis import bucket, faults, machines, page
 from programs.nemesis.mistakes.kinds import MISTAKES
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
@@ -61,7 +63,7 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket keep")
 
 
 def arguments():
@@ -75,6 +77,7 @@ def arguments():
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
+    parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups; --upgrade implies it")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
     parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/pytest")
@@ -87,8 +90,12 @@ def arguments():
     asked = parser.parse_args()
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
+    asked.has_bucket &= asked.scenario in WITH_FAULTS and not asked.upgrade
+    if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
+        parser.error("this run has no bucket that could fail")
+    possible = [kind for kind in faults.FAULTS if asked.has_bucket or kind not in bucket.FAULTS]
     # Without a majority, a serial run has no progress to judge.
-    asked.faults = asked.faults or [kind for kind in faults.FAULTS if kind != "pause-most" or asked.scenario == "overlaps"]
+    asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
     asked.faults += MISTAKES if asked.mistakes else []
     if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
         parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
@@ -121,7 +128,7 @@ def main():
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, transactor, stream, asked.aged, asked.keep)
+                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.keep)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

@@ -21,7 +21,7 @@ PARTS = {
 
 def strike(cluster, node, part, chance):
     """Damages one file of a part. Returns a description."""
-    harm, share, takes_more = chance.choice([flip, zero, shorten, remove]), chance.random(), chance.random() < 0.4
+    harm, share, takes_more = chance.choice(HARMS), chance.random(), chance.random() < 0.4
     sizes = {path: size for pattern in PARTS[part].patterns for path in sorted(glob.glob(os.path.join(node.data, pattern)))
              if (size := written_bytes(path)) and not is_damaged_elsewhere(cluster, node, path)}
     if not sizes:
@@ -87,3 +87,6 @@ def shorten(path, at):
 def remove(path, at):
     (shutil.rmtree if os.path.isdir(path) else os.remove)(path)
     return "is missing"
+
+
+HARMS = [flip, zero, shorten, remove]

@@ -11,7 +11,7 @@ import time
 
 from harness import network
 from harness.full_disk import fill
-from programs.nemesis import damage, machines
+from programs.nemesis import bucket, damage, machines
 from programs.nemesis.history import Fault
 
 # Sizes of a jump of the clock. Producers expire after a day.
@@ -197,4 +197,4 @@ def damaged(part, cluster, chance):
 
 FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "wipe": wipe, "pause": pause, "pause-most": pause_most, "hiccups": hiccups,
           "cut": cut, "one-way": one_way, "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
-          **{part: functools.partial(damaged, part) for part in damage.PARTS}}
+          **{part: functools.partial(damaged, part) for part in damage.PARTS}, **bucket.FAULTS}

@@ -8,7 +8,8 @@ import signal
 import sys
 
 from harness import install, logins
-from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, machines, planted, run, silent_leader, slow_links
+from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, silent_leader, slow_links
+from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
 from programs.nemesis.overlaps import run as overlaps
@@ -25,8 +26,9 @@ def main():
         job = pickle.load(file)
     if job.secure:
         logins.secure(job.binary, directory)
+    memory = machines.isolate(directory)
     cluster = machines.Cluster(job.older or job.binary, directory, job.nodes,
-                               memory=machines.isolate(directory), chance=random.Random(job.seed),
+                               memory=memory, bucket=job.has_bucket and bucket.Bucket(memory), chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
                                sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
                                has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
@@ -59,6 +61,8 @@ def play(job, cluster, directory):
         one = kind(*parts, job.transactor, job.stream, job.aged)
     else:
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
+    if job.has_bucket:
+        one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     # The nodes that join have the new binary at once.
     cluster.binary = job.binary
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

@@ -44,7 +44,7 @@ def knows_security(binary):
 class Node(nodes.Node):
     """A node with ext4 on a loop device in memory. `chance` draws its shards, and one of the `sizes`."""
 
-    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, is_aged, chance):
+    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, is_aged, bucket, chance):
         self.is_aged, self.shard_counts = is_aged, AGED_SHARDS if is_aged else SHARDS
         # Three nodes in a row have different numbers of shards, if there are so many.
         unused = sorted(set(self.shard_counts) - {node.shards for node in earlier[-2:]})
@@ -52,7 +52,7 @@ class Node(nodes.Node):
         self.create_machine(self.id, memory)
         self.memory_mib_per_shard, self.journal_mib_per_shard = chance.choice(sizes)
         self.clock, self.snapshot = has_false_clock and os.path.join(memory, f"clock-{self.id}"), f"{self.mount}.snapshot"
-        self.balances, self.flags = balances, []
+        self.balances, self.bucket, self.flags = balances, bucket, []
         # The directories of the partitions in which a segment was damaged.
         self.damaged_partitions = set()
         run("mkfs.ext4", "-q", "-m0", "-b4096", "-Jsize=4", f"{self.mount}.image", f"{disk_bytes >> 20}M")
@@ -80,7 +80,7 @@ class Node(nodes.Node):
         memory_mib = AGED_MEMORY_MIB if self.is_aged else self.shards * self.memory_mib_per_shard
         self.settings = {**SETTINGS, "memory.bytes.max": f"{memory_mib}MiB",
                          "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
-                         "balance.enable": str(self.balances).lower()}
+                         "balance.enable": str(self.balances).lower(), **(self.bucket.settings if self.bucket else {})}
         clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
                  "FAKETIME_DONT_FAKE_MONOTONIC=1"] if self.clock else []
         insecure = ["--insecure"] if not logins.current() and knows_security(self.binary) else []
@@ -150,6 +150,7 @@ class Cluster(nodes.Cluster):
         super().__init__(binary, directory, count, **machine)
         for node in self.nodes:
             node.join(self.nodes)
+        self.bucket = machine["bucket"]
         # The nodes that the next fault must not hit, because another fault has them.
         self.spared = []
 

@@ -7,6 +7,7 @@ import time
 from harness import network, wire
 from harness.results import until
 from programs.nemesis import damage, faults, load, mistakes, probes, records, slow_links
+from programs.nemesis.backups import planted as backups
 from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
 from programs.nemesis.mistakes import planted as planted_mistakes
 from programs.nemesis.overlaps import planted as overlaps
@@ -133,7 +134,7 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
-    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts()]:
+    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts(), *backups.verdicts()]:
         checks[check] = fact
         if reason:
             missed.append(Violation(check, reason))

@@ -8,7 +8,7 @@ import traceback
 
 from harness import kafka, wire
 from harness.results import until
-from programs.nemesis import faults, load, moves, probes, records
+from programs.nemesis import bucket, faults, load, moves, probes, records
 from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
 from programs.nemesis.outcome import Outcome
 
@@ -37,6 +37,8 @@ class Run:
     # Whether the clients keep their own timeouts and back-offs.
     has_defaults = False
     checks = CHECKS
+    # The `Drill` of a run with a bucket.
+    drill = None
 
     def __init__(self, cluster, installed, directory, seed):
         self.cluster, self.installed, self.directory, self.seed = cluster, installed, directory, seed
@@ -66,6 +68,8 @@ class Run:
                 if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
         self.judge_records()
+        if self.drill:
+            self.judge_bucket()
         self.judge_files()
         return self.outcome()
 
@@ -95,7 +99,7 @@ class Run:
             stack.callback(self.groups.host.kill)
             for stream in self.streams:
                 stream.wait_for("read", 0)
-            with self.more_load(), self.records, self.probes:
+            with self.more_load(), self.records, self.probes, self.drill.under_load() if self.drill else contextlib.nullcontext():
                 self.began = time.monotonic()
                 yield
                 self.ended = time.monotonic()
@@ -110,9 +114,13 @@ class Run:
             client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), load.COMMON.items(),
                                  self.factor_of(probes.TOPIC))
             for topic, settings in load.TOPICS.items():
-                client.create_topics([topic], load.PARTITIONS, settings.items(), self.factor_of(topic))
+                client.create_topics([topic], load.PARTITIONS, self.with_tiering(topic, settings).items(), self.factor_of(topic))
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         self.cluster.wait_until_whole()
+
+    def with_tiering(self, topic, settings):
+        """Returns the settings of a topic, with a short local retention if it can have one."""
+        return settings | bucket.TIERING if self.drill and "cleanup.policy" not in settings else settings
 
     def factor_of(self, topic):
         return len(self.cluster.nodes) if topic == load.JAVA else 3
@@ -267,6 +275,9 @@ class Run:
             self.note(records.replica_faults(self.cluster, topic, ledgers[load.KEYS], self.read_copy, self.settled_within_s))
         self.note(records.verify_faults(self.cluster.nodes[0], self.settled_within_s))
         self.heal()
+
+    def judge_bucket(self):
+        self.drill.judge()
 
     def judge_files(self):
         for node in self.cluster.nodes:

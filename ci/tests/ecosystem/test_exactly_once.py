@@ -13,6 +13,8 @@ import confluent_kafka
 import pytest
 
 from harness import nodes
+from harness.backups import Backups
+from harness.kafka import Client
 from harness.program import Jvm
 from harness.results import WITHIN_S, until
 
@@ -179,6 +181,46 @@ class Reader:
 def test_streams_writes_each_count_once(testbed, new_kafka):
     classes = testbed.installed.compiled("ecosystem/streams", packages.path("StreamsCounts.java"), *packages.KAFKA)
     check_exactly_once(testbed, Counts(new_kafka(count=NODES), classes, testbed.directory))
+
+
+def test_streams_continues_from_each_backup(testbed, options, new_kafka):
+    classes = testbed.installed.compiled("ecosystem/streams", packages.path("StreamsCounts.java"), *packages.KAFKA)
+    backups = Backups(testbed)
+    kafka = new_kafka(backups.settings, NODES)
+    for topic in (INPUT, OUTPUT):
+        kafka.create(topic, PARTITIONS)
+    application, reader = Counts(kafka, classes, testbed.directory), Reader(kafka)
+    feeder = Feeder(application, reader)
+    testbed.callback(reader.consumer.close)
+    feeder.start()
+    testbed.callback(feeder.stop)
+    testbed.start(application.program)
+
+    made = []
+    for _ in range(20 if options.long else 2):
+        assert reader.passes(feeder.count), "new results are committed"
+        made.append(backups.create(kafka.broker))
+    feeder.stop()
+    application.program.kill()
+    kafka.broker.kill()
+
+    for backup in made:
+        with backups.restored(backup) as node:
+            check_counts(testbed, Counts(Client(node.bootstrap), classes, testbed.mkdir("streams")))
+
+
+def check_counts(testbed, application):
+    """Adds to the input of a restored node, and lets a new instance count all of it."""
+    kafka = application.kafka
+    application.feed(range(PAGES))
+    assert application.flush() == []
+    counts = collections.Counter(page for _, page in kafka.read(INPUT))
+    expected = [(page, b"%d" % (number + 1)) for page, count in counts.items() for number in range(count)]
+
+    testbed.start(application.program)
+    assert until(0, lambda: kafka.lag("counts", [INPUT])) == 0, "the group continues to the end of the input"
+    assert until({}, lambda: faults(kafka.read(OUTPUT), expected)) == {}, "each result is there once"
+    application.program.kill()
 
 
 def test_flink_copies_each_record_once(testbed, new_kafka):

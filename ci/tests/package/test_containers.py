@@ -37,7 +37,7 @@ def binary(artefacts):
 
 
 def test_the_compose_files_follow_the_specification():
-    execute(tool("check-jsonschema"), "--builtin-schema", "vendor.compose-spec", *COMPOSE_FILES)
+    execute(tool("check-jsonschema"), "--builtin-schema", "vendor.compose-spec", *COMPOSE_FILES, "tools/container/compose-bucket.yaml")
 
 
 @pytest.mark.parametrize("has_profile", [False, True])
@@ -61,6 +61,7 @@ def test_the_minimal_image_keeps_records_and_has_no_other_program(host, artefact
     image = host.podman("load", "--quiet", "--input", artefacts.file("minimal")).split()[-1]
     assert image == f"{host.image}-minimal"
     assert os.listdir(os.path.dirname(artefacts.binary("minimal"))) == ["ouzel"]
+    assert "BEGIN CERTIFICATE" in (Path(artefacts.binary("minimal")).parents[2] / "etc/ssl/certs/ca-certificates.crt").read_text()
 
     host.podman("run", "--detach", "--name=ouzel", "--env=OUZEL_SHARDS=1", image)
     client = Client(host.words("podman", "exec", "--interactive", "ouzel", "ouzel"))

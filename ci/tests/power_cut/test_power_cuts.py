@@ -27,6 +27,14 @@ def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, file_system, 
 
 
 @pytest.mark.timed
+@pytest.mark.timeout(0)
+@only_if(lambda options: not options.mutations)
+@on_each_file_system
+def test_a_real_broker_and_its_bucket_survive_power_cuts(testbed, vdisk_program, file_system, rounds, seed):
+    verify.expect_pass_with_tiers(testbed, max(4, rounds // 10), seed, "--vdisk", vdisk_program, "--file-system", file_system)
+
+
+@pytest.mark.timed
 @only_if(lambda options: options.long)
 @on_each_file_system
 def test_a_real_broker_survives_a_failed_flush_and_a_full_disk(testbed, vdisk_program, file_system, seed):

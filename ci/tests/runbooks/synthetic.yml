@@ -31,6 +31,22 @@ tests:
             exp_annotations:
               summary: Shard 0 of a is stalled for over 1% of the time
               description: The log line "a task stalled its shard" names the task and the request. Report it as a bug.
+  # The nodes of a test share a large disk, and must not fill a tenth of it.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_untiered_bytes{instance="a"}', values: 101+0x20 }
+      - { series: 'ouzel_untiered_bytes{instance="b"}', values: 99+0x20 }
+      - { series: 'ouzel_disk_size_bytes{instance="a"}', values: 1000+0x20 }
+      - { series: 'ouzel_disk_size_bytes{instance="b"}', values: 1000+0x20 }
+    alert_rule_test:
+      - { alertname: OuzelUploadsFallBehind, eval_time: 14m }
+      - alertname: OuzelUploadsFallBehind
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: Records that wait for the bucket take over 10% of the disk of a
+              description: Local retention cannot free them. See "While the bucket is down" in docs/guides/tiered-storage.md.
   # A real fault fires this alert too. Here the group gets a new coordinator at an exact moment of the wait.
   - interval: 1m
     input_series:

@@ -9,7 +9,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use ouzel_protocol::kafka::{ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FRAME_LENGTH_BYTES, Message};
 use ouzel_protocol::native::{
-    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, HelloRequest, HelloResponse, PROTOCOL_VERSION,
+    Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, HelloRequest, HelloResponse, PROTOCOL_VERSION,
     decode_control_response, encode_control, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode};
@@ -170,7 +170,7 @@ impl<'a> Opening<'a> {
         let request = HelloRequest {
             version_min: PROTOCOL_VERSION,
             version_max: PROTOCOL_VERSION,
-            features: if self.config.rack.is_some() { FEATURE_FOLLOWER_READS } else { 0 },
+            features: FEATURE_TIERS | if self.config.rack.is_some() { FEATURE_FOLLOWER_READS } else { 0 },
             client: self.config.name.clone(),
         };
         let body = match self.call(Api::Hello, "hello", |out| request.encode(out)).await {

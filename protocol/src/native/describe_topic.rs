@@ -28,6 +28,8 @@ structures! {
         configs: Vec<(String, String, bool)>;
         /// Partitions of the topic, by index.
         partitions: Vec<DescribedPartition>;
+        /// Empty unless the connection has [`FEATURE_TIERS`](super::FEATURE_TIERS).
+        tiers: DescribedTiers;
     }
 
     /// The description of one partition.
@@ -55,6 +57,37 @@ structures! {
         /// State in one word, such as `online`.
         state: String, cut TEXT_BYTES_MAX;
     }
+
+    /// The records of one partition that are in the bucket.
+    DescribedTier {
+        index: PartitionIndex;
+        /// The offset after the last of them.
+        end: Offset;
+        bytes: u64;
+    }
+}
+
+/// The tiers that have records, by index. An empty list takes no bytes, so that older clients can read the response.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct DescribedTiers(pub Vec<DescribedTier>);
+
+impl Field for DescribedTiers {
+    const BYTES_MIN: usize = 0;
+
+    fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<Self, DecodeError> {
+        if reader.remaining() == 0 {
+            return Ok(Self::default());
+        }
+
+        let tiers: Vec<_> = reader.read(field)?;
+        if tiers.is_empty() { Err(reader.unknown(field, "at least one tier", 0u8)) } else { Ok(Self(tiers)) }
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        if !self.0.is_empty() {
+            self.0.write(out);
+        }
+    }
 }
 
 /// An element of [`DescribeTopicResponse::configs`].
@@ -79,7 +112,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::native::testing::{check_golden, check_round_trip};
+    use crate::native::testing::{check_golden, check_round_trip, hex};
 
     #[test]
     fn describe_has_its_golden_bytes() {
@@ -105,12 +138,21 @@ mod tests {
                 uncompacted_bytes: 11,
                 state: "on".into(),
             }],
+            tiers: DescribedTiers::default(),
         };
         let golden = "0000 0000 0100 74 01000000000000000000000000000000
             01000000 0100 6b 0100 76 01
             01000000 02000000 0300 01 04000000 05000000 0600000000000000 0700000000000000 0800000000000000
             09000000 01 0a00000000000000 00 0b00000000000000 0200 6f6e";
         check_golden(&response, golden, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
+
+        let tiers = DescribedTiers(vec![DescribedTier { index: PartitionIndex(2), end: Offset(7), bytes: 12 }]);
+        let tiered = DescribeTopicResponse { tiers, ..response };
+        let golden = format!("{golden} 01000000 02000000 0700000000000000 0c00000000000000");
+        let mut bytes = Vec::new();
+        tiered.encode(&mut bytes);
+        assert_eq!(hex(&bytes), golden.replace([' ', '\n'], ""));
+        assert_eq!(DescribeTopicResponse::decode(&bytes), Ok(tiered));
     }
 
     proptest! {
@@ -145,6 +187,7 @@ mod tests {
                         state: "online".into(),
                     })
                     .collect(),
+                tiers: DescribedTiers::default(),
             };
             check_round_trip(&describe, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
         }

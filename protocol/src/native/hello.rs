@@ -16,6 +16,8 @@ pub const FEATURE_FOLLOWER_READS: u64 = 1;
 pub const FEATURE_LOGIN_REQUIRED: u64 = 2;
 /// Set by a broker that knows transactions. Only such a broker takes a fetch with `read_committed`.
 pub const FEATURE_TRANSACTIONS: u64 = 4;
+/// Feature bit 3: the description of a topic may end with its tiers.
+pub const FEATURE_TIERS: u64 = 8;
 
 structures! {
     /// The client, and the protocol versions that it speaks. [`HELLO_MAGIC`] precedes the fields, so that any other
@@ -23,7 +25,7 @@ structures! {
     HelloRequest {
         version_min: u16;
         version_max: u16;
-        /// Bits of optional features that the client supports: [`FEATURE_FOLLOWER_READS`].
+        /// Bits of optional features that the client supports: [`FEATURE_FOLLOWER_READS`] and [`FEATURE_TIERS`].
         features: u64;
         /// Name and version of the client, for logs.
         client: String;

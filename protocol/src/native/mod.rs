@@ -32,7 +32,9 @@ pub(crate) mod testing;
 
 pub use crate::kafka::{DecodeError, DecodeProblem};
 pub use control::{decode_control_response, encode_control};
-pub use describe_topic::{DescribeTopicRequest, DescribeTopicResponse, DescribedPartition};
+pub use describe_topic::{
+    DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, DescribedTier, DescribedTiers,
+};
 pub use error_response::ErrorResponse;
 pub use fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchResultHeader, FetchView, append_fetch_response,
@@ -45,7 +47,8 @@ pub use frame::{
 };
 pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth};
 pub use hello::{
-    FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest, HelloResponse,
+    FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest,
+    HelloResponse,
 };
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{

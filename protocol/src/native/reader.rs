@@ -26,7 +26,7 @@ impl<'a> Reader<'a> {
         (self.message, self.at)
     }
 
-    fn remaining(&self) -> usize {
+    pub(super) fn remaining(&self) -> usize {
         self.bytes.len().saturating_sub(self.at)
     }
 

@@ -125,6 +125,10 @@ choices! {
         31: GetProducers;
         32: GetDigests;
         40: QueryShard;
+        50: CreateBackup;
+        51: CutPartitions;
+        52: WritePack;
+        53: EndBackup;
     }
 }
 

@@ -28,7 +28,7 @@ pub enum Operation<'a> {
     LogStart(Offset),
     /// A log start that the leader of this epoch has decided.
     Deletion(Offset, LeaderEpoch),
-    /// The partition, and perhaps others, was frozen at this version of the metadata (rule V1).
+    /// The receiver needs this version of the metadata: it has a freeze (rule V1), or the tier before a log start (B5).
     Barrier(MetadataVersion),
 }
 

@@ -1,5 +1,6 @@
 //! The calls from any shard to the owner of a partition, on any node. Transactions use them.
 
+use super::backups::CutId;
 use super::message::choices;
 use crate::ids::{PartitionId, ProducerId};
 use crate::native::table::structures;
@@ -20,6 +21,10 @@ choices! {
         4: Name(producer: ProducerId);
         /// Tells a coordinator to abort the open transaction of a producer. The response is [`OwnerResponse::Aborted`].
         5: Abort(producer: ProducerIdentity);
+        /// Tells a coordinator to decide no commit. [`OwnerResponse::Held`] says that all commits have their markers.
+        6: Hold(cut: CutId);
+        /// Ends a hold. [`OwnerResponse::Held`] says that it has lasted until now.
+        7: Release(cut: CutId);
     }
 
     /// The response to an [`OwnerCall`].
@@ -31,6 +36,7 @@ choices! {
         3: Unmarked(partitions: Vec<PartitionId>);
         4: Named(transactional_id: String);
         5: Aborted;
+        6: Held;
     }
 }
 

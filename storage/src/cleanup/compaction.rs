@@ -67,6 +67,8 @@ pub struct Compaction {
     pub lag_ms_max: u64,
     /// How long tombstones and markers stay, in milliseconds.
     pub tombstone_ms: u64,
+    /// Segments that end behind this offset stay as they are, and their records replace none.
+    pub end: Offset,
     /// Tombstones from this offset on stay, however old they are.
     pub tombstones_end: Offset,
     /// Markers from this offset on stay.
@@ -83,6 +85,7 @@ impl Compaction {
         lag_ms_min: 0,
         lag_ms_max: u64::MAX,
         tombstone_ms: 0,
+        end: Offset::MAX,
         tombstones_end: Offset(u64::MAX),
         markers_end: Offset(u64::MAX),
         span_ms_max: u64::MAX,

@@ -9,6 +9,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use bytes::Bytes;
+use ouzel_protocol::records::{Inspection, RecordQuery};
 use ouzel_protocol::{BatchError, BatchHeader, Codec};
 use ouzel_runtime::{Shard, pace};
 
@@ -68,6 +70,21 @@ impl CodecRunner {
             ended => return ended,
         }
         Box::pin(on_worker(&memory.outsized, usize::MAX)).await
+    }
+
+    /// Searches a stored batch for a record. If the batch cannot be decoded, returns its own offset, so that at worst a
+    /// reader begins one batch too early.
+    pub async fn search(&self, header: BatchHeader, batch: Bytes, query: RecordQuery) -> Inspection {
+        let searched = self.run(&header, |mut workspace| {
+            let batch = batch.clone();
+            async move {
+                workspace.inspector().begin(&header, &batch, Some(query))?;
+                workspace.inspect(&header, &batch, usize::MAX).await
+            }
+        });
+        let newest_timestamp = header.max_timestamp;
+        let found = Some((header.base_offset.max(query.offset), newest_timestamp));
+        searched.await.unwrap_or(Inspection { newest_timestamp, found, ..Inspection::default() })
     }
 
     /// Returns a workspace without a slot, for work that ends within this turn or holds no records.

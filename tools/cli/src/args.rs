@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::commands::acl::AclCommand;
+use crate::commands::backup::args::BackupCommand;
 use crate::commands::bench::BenchArgs;
 use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::completions::CompletionsArgs;
@@ -110,6 +111,9 @@ pub(crate) enum Command {
     /// Show the status and the settings of a cluster, or try one on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
+    /// Create, list and verify the backups in a bucket
+    #[command(subcommand, after_help = "Examples:\n  ouzel backup create\n  ouzel backup list\n  ouzel backup verify")]
+    Backup(BackupCommand),
     /// Create or rotate the cluster token, or print its CA certificate
     #[command(subcommand, after_help = "Examples:\n  ouzel token create > token\n  ouzel token ca token")]
     Token(TokenCommand),

@@ -1,6 +1,7 @@
 //! The commands: one module for each, with its arguments. The shared code outside this folder never imports from it.
 
 pub(crate) mod acl;
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod completions;

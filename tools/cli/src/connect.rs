@@ -150,7 +150,9 @@ pub(crate) fn bootstrap_behind_command(words: impl IntoIterator<Item = OsString>
         target.push(word);
         if (is_moved && !text.contains('=')) || matches!(&*text, "--log-level" | "--log-format") {
             target.extend(words.next());
-        } else if !text.starts_with('-') && !matches!(&*text, "bench" | "cluster" | "security" | "profile" | "debug") {
+        } else if !text.starts_with('-')
+            && !matches!(&*text, "backup" | "bench" | "cluster" | "security" | "profile" | "debug")
+        {
             break;
         }
     }

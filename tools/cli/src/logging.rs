@@ -118,6 +118,9 @@ fn filter(text: &str) -> Option<Targets> {
     let has_level = |item: &&str| item.contains('=') || item.parse::<LevelFilter>().is_ok();
     let is_valid = items.iter().all(|item| is_plain(item) && has_level(item));
     let targets: Targets = is_valid.then(|| items.join(",").parse().ok())??;
+    // That crate logs each retry. The broker logs the start and the end of an outage instead.
+    let targets =
+        if text.contains("object_store") { targets } else { targets.with_target("object_store", LevelFilter::OFF) };
     Some(targets.with_target(AUDIT_TARGET, LevelFilter::INFO))
 }
 

@@ -12,6 +12,7 @@
 
 mod args;
 mod bounds;
+mod bucket;
 mod commands;
 mod config;
 mod confirm;
@@ -43,8 +44,8 @@ use crate::args::{Cli, Command};
 use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
-    acl, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man, migration,
-    produce, quota, security, serve, token, top, topic, transaction, user, version,
+    acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man,
+    migration, produce, quota, security, serve, token, top, topic, transaction, user, version,
 };
 use crate::logging::LogFormat;
 
@@ -117,6 +118,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Migration(asking) => migration::run(&asking.command, &asking.broker, cli.global.json),
         Command::Top(args) => top::run(&args, cli.global.json),
         Command::Bench(args) => bench::run(args, cli.global.json),
+        Command::Backup(command) => backup::run(&command, cli.global.json),
         Command::Inspect(args) => inspect::run(&args, cli.global.json),
         Command::Config(args) => commands::config::run(&args, cli.global.json),
         Command::Doctor(args) => doctor::run(&args, cli.global.json),

@@ -11,12 +11,14 @@ use crate::commands::kafka_tool::{self, Tool};
 
 /// Paths with commands in backticks, from the root of the repository. Decisions are excluded: they record history, and
 /// commands change.
-const SOURCES: [&str; 14] = [
+const SOURCES: [&str; 16] = [
     "README.md",
     "docs",
     "tools/cli/src",
     "client/src",
     "broker/core/src",
+    "broker/remote/src",
+    "broker/bucket/src",
     "broker/admin/src",
     "broker/groups/src",
     "broker/server/src",
@@ -119,9 +121,9 @@ fn judge(source: &str, line: &str) -> Option<String> {
     }
 }
 
-/// Replaces placeholders in braces by a name, and that of a node by an id.
+/// Replaces placeholders in braces by a name, and those of a node, a partition and an offset by a number.
 fn filled_in(word: &str) -> String {
-    let word = word.replace("{node}", "1");
+    let word = ["{node}", "{index}", "{end}"].iter().fold(word.to_owned(), |word, number| word.replace(number, "1"));
     let mut parts = word.split('{');
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |filled, part| filled + "name" + part.split_once('}').map_or("", |(_, rest)| rest))

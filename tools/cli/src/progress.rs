@@ -23,10 +23,15 @@ impl Progress {
 
     /// Prints the line if one is due, and waits until the next look.
     pub(crate) async fn pause(&mut self, line: String) {
+        self.show(line);
+        tokio::time::sleep(POLL).await;
+    }
+
+    /// Prints the line if one is due.
+    pub(crate) fn show(&mut self, line: String) {
         if self.shown.elapsed() >= LINE_EVERY {
             self.shown = Instant::now();
             print_note(&if self.json { json!({ "progress": line }).to_string() } else { line });
         }
-        tokio::time::sleep(POLL).await;
     }
 }

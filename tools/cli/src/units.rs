@@ -3,11 +3,22 @@
 //! thread.
 
 use chrono::{DateTime, Datelike, SecondsFormat};
+use ouzel_protocol::ClusterId;
 pub(crate) use ouzel_protocol::units::{human_age, human_bytes, parse_bytes};
 
 /// Parses an RFC 3339 time into milliseconds since 1970.
 pub(crate) fn parse_timestamp_ms(text: &str) -> Option<i64> {
     Some(DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis())
+}
+
+/// Parses the value of a flag that takes an RFC 3339 time.
+pub(crate) fn parse_time(text: &str) -> Result<i64, &'static str> {
+    parse_timestamp_ms(text).ok_or("expected a time like 2026-01-31T08:00:00Z")
+}
+
+/// Parses the value of a flag that takes the id of a cluster.
+pub(crate) fn parse_cluster_id(text: &str) -> Result<ClusterId, &'static str> {
+    ClusterId::parse(text).ok_or("expected the id of a cluster, which has 22 characters")
 }
 
 /// Formats milliseconds since 1970 with a fixed width, in UTC. A time outside the calendar stays a number.

@@ -37,6 +37,21 @@ pub(crate) fn peer_frame(bytes: &[u8]) -> Vec<u8> {
     sealed
 }
 
+/// Corrects the CRCs of the first block and of the footer, in a chunk behind the 60 bytes of its entry.
+pub(crate) fn chunk(bytes: &[u8]) -> Vec<u8> {
+    let number =
+        |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |four| u32::from_le_bytes(*four) as usize);
+    let footer = 60 + number(36);
+    let first_block = bytes.get(60..60 + number(footer + 42)).unwrap_or_default();
+    let mut sealed = bytes.to_vec();
+    put(&mut sealed, footer + 46, &crc32c::crc32c(first_block).to_le_bytes());
+
+    let end = bytes.len().saturating_sub(4);
+    let crc = crc32c::crc32c(sealed.get(footer..end).unwrap_or_default());
+    put(&mut sealed, end, &crc.to_le_bytes());
+    sealed
+}
+
 /// Corrects the length and the CRC of a batch. `magic` is the byte of the dialect.
 pub(crate) fn batch(bytes: &[u8], magic: u8) -> Vec<u8> {
     let mut sealed = bytes.to_vec();

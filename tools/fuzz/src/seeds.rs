@@ -5,6 +5,7 @@
 //! thread.
 
 mod batches;
+mod chunks;
 mod groups;
 mod kafka;
 mod logins;
@@ -21,6 +22,7 @@ use crate::corpus::Input;
 pub fn of(target: &str) -> Vec<Input> {
     let seeds = messages::of(target)
         .or_else(|| batches::of(target))
+        .or_else(|| chunks::of(target))
         .or_else(|| groups::of(target))
         .or_else(|| kafka::of(target))
         .or_else(|| request_memory::of(target))

@@ -3,7 +3,9 @@
 //! A new target needs a row here and seeds in `src/seeds.rs`. Then everything that runs targets runs the new one too.
 //! The APIs of Kafka's protocol need no rows. Runs on any thread.
 
+mod backups;
 mod batches;
+mod chunks;
 mod groups;
 mod kafka;
 mod logins;
@@ -110,10 +112,12 @@ const OTHERS: &[Target] = &[
     target("node-state", |bytes| both(store::node_state, bytes, &reseal::node_state(bytes)), PARSE),
     target("segment-check", store::check_file, PARSE),
     target("segment-index", store::index_file, PARSE),
+    target("chunk", |bytes| both(chunks::chunk, bytes, &reseal::chunk(bytes)), PARSE),
     target("metadata-entry", |bytes| both(store::metadata_entry, bytes, &METADATA.finish(bytes)), PARSE),
     target("metadata-log", |bytes| both(store::metadata_log, bytes, &METADATA.finish_chain(bytes)), RECOVER),
     target("metadata-record", metadata::record, PARSE),
     target("metadata-snapshot", metadata::snapshot, PARSE),
+    target("backup", backups::backup, PARSE),
     target("metadata-history", metadata::history, PARSE),
     target("metadata-command", metadata::command, PARSE),
 ];

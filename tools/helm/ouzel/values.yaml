@@ -35,6 +35,17 @@ security:
   # Further names in the certificates. Those of the Services and of `external` are there already.
   tlsNames: []
 
+# The bucket for backups and tiered topics. See docs/reference/bucket.md.
+bucket:
+  # s3://BUCKET/PREFIX. Empty means no bucket.
+  url: ""
+  # The server of a store other than Amazon's, such as https://s3.example.com.
+  endpoint: ""
+  region: ""
+  # A Secret whose key `credentials` has the lines aws_access_key_id=... and aws_secret_access_key=...
+  # Without one, the role of `serviceAccountName` or of the host applies.
+  existingSecret: ""
+
 # The label of a pod that names its rack. Kubernetes 1.35 and newer copy this one from the pod's host.
 # A pod without the label has no rack. An empty name turns racks off.
 rackLabel: topology.kubernetes.io/zone
@@ -106,6 +117,7 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 priorityClassName: ""
+serviceAccountName: ""
 extraArgs: []
 extraEnv: []
 extraVolumes: []

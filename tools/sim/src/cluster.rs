@@ -4,6 +4,7 @@
 //! A seed loses its schedule when the code changes. So a bug that a seed has found gets a test in `scenarios.rs`.
 
 mod admin;
+mod bucket;
 mod busy;
 mod catch_up;
 mod clients;
@@ -24,10 +25,12 @@ mod moves;
 mod nemesis;
 mod nodes;
 mod progress;
+mod restores;
 mod rot;
 mod round;
 #[cfg(test)]
 mod scenarios;
+mod tiers;
 mod transactions;
 
 use std::sync::Mutex;
@@ -86,6 +89,10 @@ pub(crate) struct Options {
     /// Aim the faults at direct writes of adjacent small batches.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "moves", "transactions", "mistakes"])]
     direct_writes: bool,
+    /// Give the cluster a bucket with faults of its own, and end each seed with restores of its backups. With
+    /// --mutations --only, look for that fault in such seeds.
+    #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "mistakes", "direct_writes"])]
+    tiers: bool,
     /// Break each rule in turn; passes only if every fault is caught.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "seconds", "catch_up", "deadlines", "busy", "moves"])]
     mutations: bool,
@@ -111,8 +118,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
     }
     let begun = Instant::now();
     let totals = Mutex::new((0_u64, 0, Counts::new()));
-    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, .. } = *options;
-    let is_random = !(catch_up || deadlines || moves || transactions || mistakes || direct_writes || busy.is_some());
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, .. } = *options;
+    let is_random =
+        !(catch_up || deadlines || moves || transactions || mistakes || direct_writes || tiers || busy.is_some());
     let count = options.seconds.map_or(options.seeds, |_| u64::MAX);
     let range = options.first..options.first.saturating_add(count);
     let seeds = Mutex::new(options.seed.into_iter().chain(range.take_while(|_| options.seed.is_none())));
@@ -151,7 +159,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<bool> {
 }
 
 fn is_caught(fault: Mutation, options: &Options) -> bool {
-    let wants_seeds = (options.transactions || options.mistakes) && !options.only.is_empty();
+    let wants_seeds = (options.transactions || options.mistakes || options.tiers) && !options.only.is_empty();
     if let Some(scenario) = move_scenarios::of(fault).filter(|_| !wants_seeds) {
         let is_caught = on_thread("its scenario".to_owned(), Some(fault), scenario).is_none()
             && on_thread(format!("the scenario of {fault}"), None, scenario).is_some();
@@ -182,15 +190,15 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, .. } = *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
         None if direct_writes => direct_writes::play(seed),
-        None if transactions => transactions::play(seed, moves),
-        None if moves => moves::play(seed),
-        None => round::play(seed, mistakes),
+        None if transactions => transactions::play(seed, moves, tiers),
+        None if moves => moves::play(seed, tiers),
+        None => round::play(seed, mistakes, tiers),
     };
     on_thread(format!("seed {seed}"), fault, move || scenario(seed))
 }

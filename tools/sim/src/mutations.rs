@@ -117,6 +117,15 @@ impl Simulator {
             | Mutation::SnapshotSkipsPending
             | Mutation::OpenRangeNotSaved
             | Mutation::AbortedListNotSaved
+            | Mutation::ChunkPassesStable
+            | Mutation::TierWithoutCompare
+            | Mutation::LogStartPassesTier
+            | Mutation::LogStartBeforeTier
+            | Mutation::PlaceholderHidesChunk
+            | Mutation::LogEndsBelowTier
+            | Mutation::CutWithoutHold
+            | Mutation::GroupsCutLast
+            | Mutation::CompactionPassesCut
             | Mutation::StableFromStagedEnd => Self::Cluster,
             Mutation::StrangerOnFastPath
             | Mutation::MarkerIgnoresNumber

@@ -57,7 +57,7 @@ export function overview() {
   return { title: "Overview", node, refresh, every_ms: EVERY_MS };
 }
 
-function summaryOf({ nodes }, topics, groups) {
+function summaryOf({ nodes, bucket }, topics, groups) {
   const total = (value, format) => known(topics, ({ topics: all, left_out }) =>
     partialSum(all.filter(({ internal }) => !internal).map(value), left_out > 0, format));
   return facts([
@@ -67,7 +67,15 @@ function summaryOf({ nodes }, topics, groups) {
     ["Records", total((topic) => topic.records, count)],
     ["Size of one replica", total((topic) => topic.bytes, bytes)],
     ["Groups", link("#/groups", known(groups, ({ groups: all, complete }) => partialSum([all.length], !complete, count)))],
+    ...(bucket ? bucketFacts(bucket) : []),
   ]);
+}
+
+function bucketFacts({ url, remote_bytes, last_backup_age_ms: age }) {
+  return [
+    ["In bucket", el("span", { title: url }, bytes(remote_bytes))],
+    ["Last backup", age === null ? "none known" : `${duration(age)} ago`],
+  ];
 }
 
 function rankingsOf(topics, clients, groups) {

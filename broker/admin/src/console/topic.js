@@ -9,7 +9,7 @@ import { healthBadge } from "./health.js";
 import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { measure, table } from "./table.js";
-import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
+import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 /** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
 const STABLE_COLUMNS = [
@@ -74,6 +74,7 @@ function described({ topic: name, topic_id, partitions, warnings }) {
       ...(isHeldBack ? STABLE_COLUMNS : []),
       measure("End offset", "end_offset"),
       measure("Size", "bytes", bytes),
+      ...bucketColumns(partitions),
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
       { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },

@@ -15,6 +15,11 @@ const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"
 export const TOPIC_COLUMN = { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) };
 export const TRAFFIC_COLUMNS = [measure("In", "bytes_in_per_s", byteRate), measure("Out", "bytes_out_per_s", byteRate)];
 
+/** Returns the column of the bytes in the bucket, if one of these topics or partitions has any. */
+export function bucketColumns(rows) {
+  return rows.some(({ remote_bytes }) => remote_bytes > 0) ? [measure("In bucket", "remote_bytes", bytes)] : [];
+}
+
 export function topicHash(name) {
   return `#/topics/${encodeURIComponent(name)}`;
 }
@@ -85,6 +90,7 @@ function tableOf(caption, rows) {
     measure("Replicas", "replicas"),
     measure("Records", "records"),
     measure("Size", "bytes", bytes),
+    ...bucketColumns(rows),
     ...TRAFFIC_COLUMNS,
   ], rows);
 }

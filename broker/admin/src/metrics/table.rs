@@ -141,7 +141,7 @@ metrics! {
     PAYLOAD_BYTES = Counter "ouzel_payload_bytes_total" ["shard"] "Bytes of batches that became durable.";
     JOURNAL_BYTES = Counter "ouzel_journal_written_bytes_total" ["shard"] "Bytes written into the journal, padding included.";
     JOURNAL_COMMITS = Counter "ouzel_journal_commits_total" ["shard"] "Commits written.";
-    COMMIT_LIMIT = Gauge "ouzel_device_commit_limit" ["shard"] "Commits a second at which the device throttles, for all shards together; 0 if it does not. Commits are then paced below it.";
+    COMMIT_LIMIT = Gauge "ouzel_device_commit_limit" ["shard"] "Commits a second at which the device throttles, for all shards together; 0 while no limit is confirmed. Commits are paced below it.";
     COMMIT_BATCHES = CountHistogram "ouzel_journal_commit_batches" [] "Batches that one commit made durable together.";
     JOURNAL_WRITE = SecondsHistogram "ouzel_journal_write_seconds" [] "Time to build and write one commit. Most writes include their sync.";
     JOURNAL_SYNCS = Counter "ouzel_journal_syncs_total" ["shard"] "Syncs of the journal.";
@@ -185,6 +185,16 @@ metrics! {
     TOPIC_STORED = Gauge "ouzel_topic_stored_bytes" ["topic"] "Bytes stored on this node, as leader or follower.";
     TOPIC_SEGMENTS = Gauge "ouzel_topic_segments" ["topic"] "Segments of the topic's partitions.";
     TOPIC_UNCOMPACTED = Gauge "ouzel_topic_uncompacted_bytes" ["topic"] "Bytes appended since the last compaction of their partition; all bytes if there was none.";
+    TOPIC_REMOTE = Gauge "ouzel_topic_remote_bytes" ["topic"] "Bytes in the bucket, of the partitions that this node leads. Absent if there are none.";
+
+    BUCKET_UP = Gauge "ouzel_bucket_up" [] "1 if the bucket works and this node may write to it. Absent without a bucket.";
+    BUCKET_REQUESTS = Counter "ouzel_bucket_requests_total" ["request"] "Requests to the bucket, without their retries: put, get, copy, list or delete.";
+    BUCKET_FAILURES = Counter "ouzel_bucket_failures_total" ["request"] "Requests that the bucket has not served.";
+    BUCKET_BYTES = Counter "ouzel_bucket_bytes_total" ["request"] "Bytes written to the bucket (put) and read from it (get).";
+    BUCKET_UNREADABLE = Gauge "ouzel_bucket_unreadable_partitions" [] "Partitions in which a read has met a missing or damaged chunk.";
+    UNTIERED = Gauge "ouzel_untiered_bytes" [] "An estimate of the bytes that this node has yet to upload as chunks.";
+    BACKUP_AGE = Gauge "ouzel_backup_age_seconds" [] "Age of the cluster's newest backup. If this node knows none, the time since its start.";
+    BACKUP_INTERVAL = Gauge "ouzel_backup_interval_seconds" [] "Time between two scheduled backups; 0 without a schedule.";
 
     GROUPS = Gauge "ouzel_consumergroups" [] "Consumer groups that this node coordinates.";
     GROUP_LOGS_UNREAD = Gauge "ouzel_consumergroup_logs_unread" [] "Partitions of __consumer_offsets whose groups are \

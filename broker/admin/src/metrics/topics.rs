@@ -44,6 +44,10 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, kept: &KeptTopics, sha
     write_values(text, VALUES, &rows);
     rows.retain(|(_, totals)| totals.led_partitions > 0);
     write_values(text, LEADER_VALUES, &rows);
+    rows.retain(|(_, totals)| totals.led_remote_bytes > 0);
+    if !rows.is_empty() {
+        write_values(text, &[(&table::TOPIC_REMOTE, |totals| totals.led_remote_bytes)], &rows);
+    }
 }
 
 fn write_values(text: &mut Text, values: &[(&'static Metric, Value)], rows: &[(&str, TopicTotals)]) {

@@ -33,6 +33,9 @@ impl MetadataImage {
             Record::LevelRaised { level } => *level > self.level(),
             Record::NodeAltered { node, traits } => self.traits(*node) != *traits,
             Record::Moved(step) => step.count() > 0,
+            Record::PredecessorsForgotten => !self.predecessors.is_empty(),
+            Record::BucketOwnerSet { owner } => self.bucket_owner != Some(*owner),
+            Record::TiersChanged { tiers } => !tiers.is_empty(),
             Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,
         }
@@ -101,6 +104,12 @@ impl MetadataImage {
             Record::NodeAltered { node, traits } => self.apply_traits(*node, *traits)?,
             Record::NodeRemoved { node } => self.apply_removal(*node)?,
             Record::Moved(step) => self.apply_moves(step, next_version)?,
+            Record::PredecessorsForgotten => self.predecessors = Arc::default(),
+            Record::BucketOwnerSet { .. } if self.level() < FeatureLevel::TIERS => {
+                return Err(self.does_not_fit("the feature level has no bucket".to_owned()));
+            }
+            Record::BucketOwnerSet { owner } => self.bucket_owner = Some(*owner),
+            Record::TiersChanged { tiers } => self.apply_tiers(tiers)?,
             Record::BatchLimitsSet { node, .. } if !self.members.contains_key(node) => {
                 return Err(self.does_not_fit(format!("node {node} is no member")));
             }
@@ -243,6 +252,7 @@ impl MetadataImage {
             let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
             self.first_leader_epoch = self.first_leader_epoch.max(above);
             self.moves.remove(partition.partition_id);
+            self.tiers.remove_mut(&partition.partition_id);
         }
         self.index.remove(topic.partition_ids());
         self.count_out(&topic.partitions);
@@ -257,6 +267,9 @@ impl MetadataImage {
     ) -> Result<(), MetadataError> {
         let missing = self.unknown(topic_id);
         let config = config.clone().following(&self.topic_defaults);
+        if let Some(topic) = self.topics.get(&topic_id).cloned() {
+            self.apply_tiering(&topic, &config);
+        }
         let Some(topic) = self.topics.get_mut(&topic_id) else { return Err(missing) };
         let topic = Arc::make_mut(topic);
         self.shares.remove(&topic.holder, topic.share());

@@ -9,8 +9,9 @@ use ouzel_protocol::{
 
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
+use super::owner_id::OwnerId;
 use super::settings::level_of_setting;
-use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, internal};
+use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, TierChange, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
 use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
@@ -91,6 +92,12 @@ pub enum Command {
     UncleanElection { from: ReplicaAssignment, assignments: Vec<(PartitionId, NodeId)>, term_max: u64 },
     /// Changes users, ACLs or quotas.
     AlterAccess { change: AccessChange },
+    /// Changes tiers. A change that does not fit any more has no effect, and is no error.
+    ChangeTiers { changes: Vec<TierChange> },
+    /// Notes that all chunks of the tiers are under the cluster's own id.
+    ForgetPredecessors,
+    /// Sets the owner of the bucket, unless the metadata has another one than `before`.
+    SetBucketOwner { before: Option<OwnerId>, owner: OwnerId },
     /// Creates a topic, and charges it to a holder. See [`Command::charged_to`].
     ChargedTo { holder: Holder, command: Box<Command> },
 }
@@ -122,7 +129,7 @@ impl Command {
         )
     }
 
-    /// Returns the partitions of the topic that the command creates, changes or deletes. Its time grows with them.
+    /// Returns the number of partitions that the command creates, changes or deletes. Its time grows with them.
     pub fn partition_count(&self, image: &MetadataImage) -> usize {
         let count = match self.uncharged() {
             Self::CreateTopic { partitions: 0, .. } => image.setting(ClusterKey::Partitions) as usize,
@@ -130,6 +137,7 @@ impl Command {
             | Self::AlterTopic { partitions: Some(partitions), .. }
             | Self::AddAssigned { partitions, .. } => *partitions as usize,
             Self::CreateAssigned { replicas, .. } => replicas.len(),
+            Self::ChangeTiers { changes } => changes.len(),
             Self::AlterTopic { name, .. } | Self::DeleteTopic { name } | Self::SetFactor { name, .. } => {
                 image.topic_named(name).map_or(0, |topic| topic.partitions.len())
             }
@@ -149,6 +157,8 @@ impl Command {
             Self::ChargedTo { .. } => FeatureLevel::HISTORY,
             Self::AlterAccess { change: AccessChange::RequireToken { .. } } => FeatureLevel::HISTORY,
             Self::SetMaintenance { .. } => FeatureLevel::MAINTENANCE,
+            Self::ChangeTiers { .. } | Self::ForgetPredecessors => FeatureLevel::TIERS,
+            Self::SetBucketOwner { .. } => FeatureLevel::TIERS,
             _ => FeatureLevel::OLDEST,
         }
     }
@@ -275,6 +285,9 @@ encodings! {
     28 UncleanElection: from, assignments, term_max;
     29 AlterAccess: change;
     30 SetMaintenance: node, is_on;
+    31 ChangeTiers: changes;
+    32 ForgetPredecessors: ;
+    33 SetBucketOwner: before, owner;
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use ouzel_protocol::NodeId;
 use ouzel_protocol::holders::Holdings;
 
 use super::shares::Share;
-use super::{MetadataImage, Partition, Record, Topic, internal};
+use super::{MetadataImage, Partition, Record, Tier, Topic, internal};
 use crate::error::MetadataError;
 use crate::state_kind::heap_bytes;
 use crate::topic_config::TopicConfig;
@@ -18,6 +18,8 @@ const SETTINGS_BYTES_MIN: usize = 512;
 const PARTITION_BYTES: usize = size_of::<Partition>();
 /// Memory of a partition in the storage of a node that has a replica of it, without records.
 const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
+/// Memory of a tier in its map.
+const TIER_BYTES: usize = size_of::<Tier>() + 96;
 
 impl MetadataImage {
     /// Returns the memory that topics and partitions take on `node`, in bytes.
@@ -59,7 +61,7 @@ impl MetadataImage {
 
     /// Returns the measure for the memory of a share on a node. Assumes that each holder's replicas are spread alike.
     fn memory_on(&self, node: NodeId) -> impl Fn(&Share) -> usize {
-        let copy_bytes = self.copy_count(node) * COPY_BYTES;
+        let copy_bytes = self.copy_count(node) * COPY_BYTES + self.tiers.size() * TIER_BYTES;
         let count = self.partition_count().max(1);
         move |share: &Share| {
             share.own_bytes + share.partition_count * PARTITION_BYTES + copy_bytes * share.partition_count / count

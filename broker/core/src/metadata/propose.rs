@@ -133,6 +133,9 @@ impl MetadataImage {
             Command::UncleanElection { from, assignments, term_max } => {
                 Ok(Record::Moved(self.propose_unclean_election(from, assignments, term_max)))
             }
+            Command::ForgetPredecessors => Ok(Record::PredecessorsForgotten),
+            Command::SetBucketOwner { before, owner } => Ok(self.propose_bucket_owner(before, owner)),
+            Command::ChangeTiers { changes } => self.propose_tiers(&changes),
             Command::AlterAccess { change } => self.access.check(&change).map(|()| Record::AccessAltered { change }),
         }
     }
@@ -248,6 +251,7 @@ impl MetadataImage {
             config.set(key, value.as_deref())?;
         }
         self.check_long_lists(&topic.holder, topic.config.long_list_bytes(), &config)?;
+        self.check_tiering(topic, &config)?;
         let added = match partitions {
             None => Vec::new(),
             Some(requested) => {

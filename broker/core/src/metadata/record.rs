@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets created, 11 batch limits set, 12 settings bootstrapped, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder; 7 is an entry of several records, and 8 is unused |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets created, 11 batch limits set, 12 settings bootstrapped, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder, 21 tiers changed, 22 predecessors forgotten, 23 bucket owner set; 7 is an entry of several records, and 8 is unused |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -23,6 +23,8 @@
 //! | step | see `moves.rs` | kind 18 |
 //! | change | see `access/change.rs` | kind 19 |
 //! | the fields of kind 2, holder | as above, text | kind 20 |
+//! | tiers | u32 x (partition id u64, tier), see `tier.rs` | kind 21 |
+//! | owner | u128 | kind 23 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
@@ -37,7 +39,8 @@ use ouzel_protocol::{
 
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
-use super::{MoveRecord, NodeTraits, level};
+use super::owner_id::OwnerId;
+use super::{MoveRecord, NodeTraits, Tier, level};
 use crate::access::AccessChange;
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
@@ -66,6 +69,9 @@ const NODE_REMOVED: u8 = 17;
 const MOVED: u8 = 18;
 const ACCESS_ALTERED: u8 = 19;
 const HELD_TOPIC_CREATED: u8 = 20;
+const TIERS_CHANGED: u8 = 21;
+const PREDECESSORS_FORGOTTEN: u8 = 22;
+const BUCKET_OWNER_SET: u8 = 23;
 const PINNED: u16 = 1 << 14;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
@@ -130,6 +136,12 @@ pub enum Record {
     Moved(MoveRecord),
     /// Users, ACLs or quotas were changed.
     AccessAltered { change: AccessChange },
+    /// Partitions have other tiers.
+    TiersChanged { tiers: Vec<(PartitionId, Tier)> },
+    /// All chunks of the tiers are under the cluster's own id.
+    PredecessorsForgotten,
+    /// The cluster writes to its bucket under another id.
+    BucketOwnerSet { owner: OwnerId },
 }
 
 /// The id, shard and leader of a new partition.
@@ -171,6 +183,9 @@ impl Record {
             | Self::NodeAltered { .. }
             | Self::NodeRemoved { .. }
             | Self::Moved(_)
+            | Self::TiersChanged { .. }
+            | Self::PredecessorsForgotten
+            | Self::BucketOwnerSet { .. }
             | Self::AccessAltered { .. }
             | Self::ClusterConfigured { .. } => None,
         }
@@ -259,6 +274,12 @@ impl Record {
                 MOVED.write(out);
                 step.write(out);
             }
+            Self::PredecessorsForgotten => PREDECESSORS_FORGOTTEN.write(out),
+            Self::BucketOwnerSet { owner } => (BUCKET_OWNER_SET, *owner).write(out),
+            Self::TiersChanged { tiers } => {
+                TIERS_CHANGED.write(out);
+                tiers.write(out);
+            }
             Self::AccessAltered { change } => {
                 ACCESS_ALTERED.write(out);
                 change.write(out);
@@ -326,6 +347,9 @@ impl Record {
             NODE_REMOVED => Self::NodeRemoved { node: reader.read("node")? },
             MOVED => Self::Moved(reader.read("step of moves")?),
             ACCESS_ALTERED => Self::AccessAltered { change: reader.read("change of access")? },
+            TIERS_CHANGED => Self::TiersChanged { tiers: reader.read("tiers")? },
+            PREDECESSORS_FORGOTTEN => Self::PredecessorsForgotten,
+            BUCKET_OWNER_SET => Self::BucketOwnerSet { owner: reader.read("owner")? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };
         reader.finish()?;

@@ -4,6 +4,7 @@
 //! value. A node whose metadata has no bootstrap node's configuration uses its own instead. A single node never has
 //! one.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -82,18 +83,22 @@ impl MetadataImage {
         self.settings.bootstrapped.is_some()
     }
 
-    /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration.
+    /// Returns whether a setting can be changed at run time. A single node reads most of them from its configuration,
+    /// unless a recovery has kept their values.
     pub fn is_changeable(&self, key: ClusterKey) -> bool {
         use ClusterKey::{Partitions, TransactionTimeoutMsMax, TransactionalIdExpirationMs};
-        self.shares_settings() || matches!(key, Partitions | TransactionTimeoutMsMax | TransactionalIdExpirationMs)
+        self.shares_settings()
+            || key.is_of_bucket()
+            || self.settings.changed.get(key).is_some()
+            || matches!(key, Partitions | TransactionTimeoutMsMax | TransactionalIdExpirationMs)
     }
 
-    /// Returns whether a new value of a setting lets the cluster remove records, committed offsets or transactional ids
-    /// sooner. An illegal change does not, because it is refused.
+    /// Returns whether a new value of a setting lets the cluster remove records, committed offsets, transactional ids
+    /// or backups sooner. An illegal change does not, because it is refused.
     pub fn shortens_retention(&self, name: &str, text: &str) -> bool {
         if let Some(key) = ClusterKey::named(name) {
-            let is_retention =
-                matches!(key, ClusterKey::OffsetsRetentionMinutes | ClusterKey::TransactionalIdExpirationMs);
+            use ClusterKey::{BackupRetentionMs, OffsetsRetentionMinutes, TransactionalIdExpirationMs};
+            let is_retention = matches!(key, BackupRetentionMs | OffsetsRetentionMinutes | TransactionalIdExpirationMs);
             let is_lower = key.parse(text).is_ok_and(|value| value < self.setting(key));
             return is_retention && is_lower && self.is_changeable(key);
         }
@@ -136,10 +141,31 @@ impl MetadataImage {
         self.change_settings(|sources| sources.node = settings);
     }
 
+    /// Returns the image for a backup. No snapshot has the configuration of a single node, so that becomes a change.
+    #[must_use]
+    pub fn with_own_settings(&self) -> Self {
+        let mut image = self.clone();
+        if !self.shares_settings() {
+            image.change_settings(|sources| sources.changed = self.settings_in_force());
+        }
+        image
+    }
+
+    /// Returns the values in force that are not built in.
+    pub(super) fn settings_in_force(&self) -> ClusterSettings {
+        let sources = [self.settings.configured(), &self.settings.changed];
+        let of_topics: BTreeMap<_, _> = sources.iter().flat_map(|settings| settings.topics.overrides()).collect();
+        ClusterSettings {
+            topics: TopicConfig::from_entries(of_topics).expect("each value was accepted before"),
+            numbers: sources.iter().flat_map(|settings| settings.numbers.clone()).collect(),
+        }
+    }
+
     /// Changes a source, and lets all topics follow.
     pub(super) fn change_settings(&mut self, change: impl FnOnce(&mut Sources)) {
         change(Arc::make_mut(&mut self.settings));
-        let configured = Arc::new(self.settings.configured().topics.clone());
+        let has_bucket = self.settings.node.topics.rules().tiering.has_bucket;
+        let configured = Arc::new(self.settings.configured().topics.clone().with_bucket(has_bucket));
         self.topic_defaults = Arc::new(self.settings.changed.topics.clone().following(&configured));
         let topics: Vec<_> = self.topics.keys().copied().collect();
         for topic in topics {
@@ -185,6 +211,7 @@ pub(super) fn level_of_setting(name: &str) -> FeatureLevel {
     match ClusterKey::named(name) {
         Some(ClusterKey::TransactionalIdExpirationMs) => FeatureLevel::HISTORY,
         Some(ClusterKey::BalanceWindowMs) => FeatureLevel::MAINTENANCE,
+        Some(key) if key.is_of_bucket() => FeatureLevel::TIERS,
         _ => FeatureLevel::OLDEST,
     }
 }

@@ -10,7 +10,8 @@
 //! | metadata version, next partition id, next producer id | u64, u64, u64 |
 //! | cluster id | u128, 0 while there is none |
 //! | first leader epoch | u32 |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6 |
+//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6, below level 10 |
+//! | changed settings | as in a record; only in versions 5 and 6, from feature level 10 on |
 //! | changed settings, settings of the bootstrap node | each as in a record; only in version 7 |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
 //! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); from version 6 on |
@@ -20,6 +21,9 @@
 //! | topics with the default factor, removed members | u32 x topic id, u32 x replica id |
 //! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
 //! | users, ACLs, quotas | u32 x change (`access/change.rs`) |
+//! | owner of the bucket | optional u128; from feature level 10 on |
+//! | predecessors | u32 x cluster id; from feature level 10 on |
+//! | tiers | u32 x (partition id, tier), see `tier.rs`; from feature level 10 on |
 //! | holders of topics | u32 x (holder text, u32 x topic id); only if a topic has one |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
@@ -38,6 +42,7 @@ use super::record::{
     Placement, read_cluster_id, read_config, read_holder, read_name, read_placement, read_settings,
     read_topic_defaults, write_config, write_placement, write_settings, write_topic_defaults,
 };
+use super::tiers::{read_tiers, write_tiers};
 use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, level};
 use crate::access::Access;
 use crate::error::{MetadataError, malformed};
@@ -77,6 +82,7 @@ impl MetadataImage {
             Some(bootstrapped) => {
                 [&self.settings.changed, bootstrapped].into_iter().for_each(|one| write_settings(one, out))
             }
+            None if self.level() >= FeatureLevel::TIERS => write_settings(&self.settings.changed, out),
             None => write_topic_defaults(&self.settings.changed, out),
         }
         self.nodes.len().write(out);
@@ -105,8 +111,31 @@ impl MetadataImage {
         }
         write_moves(self, out);
         self.access.as_changes().write(out);
+        self.write_bucket_owner(out);
+        if self.level() >= FeatureLevel::TIERS {
+            self.predecessors.to_vec().write(out);
+        }
+        write_tiers(self, out);
         write_holders(self, out);
         bytes
+    }
+
+    /// Returns the image without its users, ACLs and quotas, and the encoding of these.
+    pub fn split_access(&self) -> (Self, Vec<u8>) {
+        let mut access = Vec::new();
+        self.access.as_changes().write(&mut access);
+        (Self { access: Arc::default(), ..self.clone() }, access)
+    }
+
+    /// Joins the two results of [`Self::split_access`].
+    ///
+    /// # Errors
+    /// [`MetadataError::Malformed`]: the bytes are damaged.
+    pub fn join_access(&self, access: &[u8]) -> Result<Self, MetadataError> {
+        let mut reader = Reader::new("users, ACLs and quotas", access);
+        let access = Arc::new(read_access(&mut reader)?);
+        reader.finish()?;
+        Ok(Self { access, ..self.clone() })
     }
 
     /// Decodes a snapshot that [`Self::encode_snapshot`] wrote.
@@ -144,7 +173,8 @@ impl MetadataImage {
             let bootstrapped = read_settings(&mut reader)?;
             image.change_settings(|sources| (sources.changed, sources.bootstrapped) = (changed, Some(bootstrapped)));
         } else {
-            let changed = read_topic_defaults(&mut reader)?;
+            let read = if level >= FeatureLevel::TIERS { read_settings } else { read_topic_defaults };
+            let changed = read(&mut reader)?;
             image.change_settings(|sources| sources.changed = changed);
         }
         read_nodes(&mut reader, &mut image)?;
@@ -169,6 +199,11 @@ impl MetadataImage {
         }
         read_moves(&mut reader, &mut image)?;
         image.access = Arc::new(read_access(&mut reader)?);
+        image.read_bucket_owner(&mut reader)?;
+        if level >= FeatureLevel::TIERS {
+            image.predecessors = reader.read::<Vec<_>>("predecessors")?.into();
+        }
+        read_tiers(&mut reader, &mut image)?;
         if reader.location().1 < bytes.len() {
             read_holders(&mut reader, &mut image)?;
         }

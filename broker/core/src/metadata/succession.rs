@@ -1,20 +1,18 @@
-//! The metadata of a new cluster that consists of the survivors of an old one, and the epochs that follow a loss.
+//! The metadata of a new cluster that continues an old one, and the epochs that follow a loss.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ouzel_protocol::{
-    ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId,
-    ShardIndex,
+    ClusterId, DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId,
+    ReplicaId, SetId, ShardIndex,
 };
 
-use super::{Member, MetadataImage, NodeState, Partition, Registration, ReplicaSet};
-use crate::cluster_settings::ClusterSettings;
+use super::{Member, MetadataImage, NodeState, Partition, Registration, ReplicaSet, TierStep};
 use crate::limits::{
     FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PARTITION_ID_MAX, PRODUCER_ID_MAX, RESTORE_INCARNATION_COUNT,
     RESTORE_TERM_COUNT,
 };
-use crate::topic_config::TopicConfig;
 
 /// Epochs that lost nodes may have used without the knowledge of the others.
 const SKIPPED_EPOCH_COUNT: u64 = 100_000;
@@ -74,8 +72,12 @@ impl MetadataImage {
             index: self.index.clone(),
             shares: self.shares.clone(),
             access: Arc::clone(&self.access),
+            tiers: self.tiers.clone(),
             ..Self::default()
         };
+        if self.tiers().any(|(_, tier)| !tier.is_empty()) {
+            next.predecessors = self.cluster_id.iter().chain(self.predecessors()).copied().collect();
+        }
         if survivors.len() > 1 {
             next.found_with(survivors);
         }
@@ -94,8 +96,37 @@ impl MetadataImage {
             next.count_in(&topic.partitions);
             next.topics.insert_mut(topic.topic_id, topic);
         }
-        next.change_settings(|sources| sources.changed = ClusterSettings::of_topics(self.shared_topic_defaults()));
+        // Otherwise a node with another configuration could delete records, committed offsets or backups.
+        next.change_settings(|sources| sources.changed = self.settings_in_force());
         next
+    }
+
+    /// Returns the metadata of the single node that continues a backup with this image. `cuts` has the log start and
+    /// the leader epoch that clients saw for each partition.
+    #[must_use]
+    pub fn restored(
+        &self,
+        cluster_id: ClusterId,
+        node: NodeId,
+        cuts: impl IntoIterator<Item = (PartitionId, Offset, LeaderEpoch)>,
+    ) -> Self {
+        let mut at_cut = self.clone();
+        let mut term_max = 0;
+        for (id, start, epoch) in cuts {
+            let first_epoch = self.locate(id).map_or(epoch, |(.., partition)| partition.leader_epoch);
+            term_max = epoch.0.saturating_sub(first_epoch.0).max(term_max);
+            if let Some(tier) = self.tier(id).and_then(|tier| tier.after(TierStep::Delete { start })) {
+                at_cut.tiers.insert_mut(id, tier);
+            }
+        }
+
+        let unregistered = Registration { directory_id: DirectoryId(0), rack: None, endpoints: Vec::new() };
+        at_cut.successor(cluster_id, (self.version, term_max.into()), &BTreeMap::from([(node, unregistered)]), |_| node)
+    }
+
+    /// Returns the earlier clusters under whose ids the bucket may have chunks of these tiers, the latest one first.
+    pub fn predecessors(&self) -> &[ClusterId] {
+        &self.predecessors
     }
 
     /// Returns whether this is the result of a recovery, and has no start of a node yet.
@@ -131,14 +162,6 @@ impl MetadataImage {
         let voters = self.plan(SetId::METADATA).voters;
         Arc::make_mut(&mut self.sets)[0].bootstrap_nodes = voters;
     }
-
-    /// Returns the defaults of topic settings that no node's configuration has to repeat. Without them, a survivor with
-    /// another configuration could delete records.
-    fn shared_topic_defaults(&self) -> TopicConfig {
-        let sources = self.settings.bootstrapped.iter().chain([&self.settings.changed]);
-        let entries: BTreeMap<_, _> = sources.flat_map(|settings| settings.topics.overrides()).collect();
-        TopicConfig::from_entries(entries).expect("each value was accepted before")
-    }
 }
 
 /// Returns whether an unclean election or a recovery lies between two first epochs of a partition. As many elections
@@ -151,4 +174,81 @@ pub fn follows_loss(epoch: LeaderEpoch, earlier: LeaderEpoch) -> bool {
 pub(super) fn far_above(first_epoch: LeaderEpoch, term_max: u64, max: u32) -> LeaderEpoch {
     let skipped = term_max.saturating_add(SKIPPED_EPOCH_COUNT);
     LeaderEpoch(skipped.saturating_add(first_epoch.0.into()).min(max.into()) as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::TopicId;
+
+    use super::*;
+    use crate::{ChunkEntry, ChunkId, ClusterKey, ClusterSettings, Command, Record, Tier};
+
+    const ID: PartitionId = PartitionId(0);
+
+    fn change(image: &mut MetadataImage, command: Command) {
+        let record = Record::decode(&image.propose(command).unwrap().encode()).unwrap();
+        image.apply(&record).unwrap();
+    }
+
+    fn stored(image: &MetadataImage) -> MetadataImage {
+        MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap()
+    }
+
+    fn single_node() -> MetadataImage {
+        let mut image = MetadataImage::new();
+        let name = "orders".to_owned();
+        for command in [
+            Command::RaiseLevel { level: FeatureLevel::NEWEST },
+            Command::NameCluster { cluster_id: ClusterId(1) },
+            Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
+            Command::CreateTopic { name, topic_id: TopicId(9), partitions: 1, replication_factor: 1, configs: vec![] },
+        ] {
+            change(&mut image, command);
+        }
+        image
+    }
+
+    #[test]
+    fn a_restore_keeps_the_configuration_of_a_single_node_until_it_is_changed() {
+        let key = ClusterKey::OffsetsRetentionMinutes;
+        let mut settings = ClusterSettings::default();
+        settings.set(key.name(), Some("99999")).unwrap();
+        settings.set("log.retention.ms", Some("-1")).unwrap();
+        let mut old = single_node();
+        old.set_node_settings(settings.clone());
+
+        let mut new = stored(&stored(&old.with_own_settings()).restored(ClusterId(2), NodeId(7), []));
+        assert_eq!((new.changed_settings().entries(), new.predecessors()), (settings.entries(), &[][..]));
+        change(&mut new, Command::AlterCluster { configs: vec![(key.name().to_owned(), Some("5".to_owned()))] });
+        assert_eq!(new.setting(key), 5);
+    }
+
+    #[test]
+    fn a_restore_keeps_the_tiers_from_the_cut_on_and_names_the_clusters_of_their_chunks() {
+        let end = Offset(10);
+        let newest = ChunkEntry {
+            id: ChunkId(1),
+            base: Offset::ZERO,
+            end,
+            bytes: 2,
+            footer_position: 1,
+            max_timestamp: 0,
+            uploaded_ms: 0,
+            last_epoch: LeaderEpoch(0),
+        };
+        let tier = Tier { end, newest: Some(newest), ..Tier::default() };
+        let mut first = single_node();
+        first.apply(&Record::TiersChanged { tiers: vec![(ID, tier)] }).unwrap();
+
+        let epoch = LeaderEpoch(5_000_000);
+        let second = first.restored(ClusterId(2), NodeId(7), [(ID, Offset(4), epoch)]);
+        second.assert_invariants();
+        assert_eq!(second.tier(ID), Some(&Tier { start: Offset(4), ..tier }));
+        assert!(follows_loss(second.locate(ID).unwrap().2.leader_epoch, epoch));
+
+        let mut third = stored(&second.restored(ClusterId(3), NodeId(0), []));
+        assert_eq!(third.predecessors(), [ClusterId(2), ClusterId(1)]);
+        change(&mut third, Command::ForgetPredecessors);
+        assert_eq!(third.predecessors(), []);
+    }
 }

@@ -5,6 +5,7 @@
 
 use ouzel_protocol::{Codec, Durability};
 
+use super::tiering::LocalLimit;
 use super::value::{ConfigKind, Domain, Value};
 use super::warnings::{self, Obeyed, WarningContext};
 use super::{ACCEPT_LOSS, TopicRules};
@@ -95,7 +96,7 @@ const LONG_MAX: i64 = i64::MAX;
 /// The largest 64-bit value. Kafka uses it for "no bound".
 const FOR_EVER: &str = "9223372036854775807";
 
-const NO_TIERS: &str = "this version has no remote storage; records stay on the nodes as long as retention allows";
+const NO_COPY_LAG: &str = "remote.storage.chunk.bytes and the local retention decide when records are uploaded";
 const NO_FLUSHES: &str = "ouzel.durability decides when the log is synced; by default, before every acknowledgement";
 const NO_THROTTLES: &str = "this version does not throttle single replicas";
 const NO_CONVERSION: &str = "as in Kafka since 4.0, records are not converted to older formats";
@@ -173,12 +174,14 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Replicas whose replication Kafka throttles on leaders.")
         .without_effect(NO_THROTTLES),
     TopicSetting::new("local.retention.bytes", "-2", Domain::Bytes(-2, LONG_MAX))
-        .about("Size of the local log of a topic with remote storage, in bytes.")
-        .without_effect(NO_TIERS)
+        .about("Size of the local log of a topic with remote storage, in bytes; -2 for retention.bytes.")
+        .does(|rules, value| rules.tiering.local_bytes = LocalLimit::of(value))
+        .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.bytes"),
     TopicSetting::new("local.retention.ms", "-2", Domain::Time(-2, LONG_MAX))
-        .about("Age of local records of a topic with remote storage, in milliseconds.")
-        .without_effect(NO_TIERS)
+        .about("Age of local records of a topic with remote storage, in milliseconds; -2 for retention.ms.")
+        .does(|rules, value| rules.tiering.local_ms = LocalLimit::of(value))
+        .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.ms"),
     TopicSetting::new("max.compaction.lag.ms", FOR_EVER, Domain::Time(1, LONG_MAX))
         .about("Longest time that a record of a compacted topic may stay uncompacted, in milliseconds.")
@@ -255,21 +258,24 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.preallocate"),
     TopicSetting::new("remote.copy.lag.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
         .about("Bytes that stay local before they are copied to remote storage.")
-        .without_effect(NO_TIERS)
+        .without_effect(NO_COPY_LAG)
         .of_broker("log.remote.copy.lag.bytes"),
     TopicSetting::new("remote.copy.lag.ms", "0", Domain::Time(-1, LONG_MAX))
         .about("Time that records stay local before they are copied to remote storage, in milliseconds.")
-        .without_effect(NO_TIERS)
+        .without_effect(NO_COPY_LAG)
         .of_broker("log.remote.copy.lag.ms"),
     TopicSetting::new("remote.log.copy.disable", "false", Domain::Switch)
         .about("Whether copying to remote storage is disabled.")
-        .without_effect(NO_TIERS),
+        .does(|rules, value| rules.tiering.is_copy_disabled = value.number == 1)
+        .warns(warnings::without_enabled_tiers),
     TopicSetting::new("remote.log.delete.on.disable", "false", Domain::Switch)
         .about("Whether remote records are deleted when remote storage is disabled.")
-        .without_effect(NO_TIERS),
+        .does(|rules, value| rules.tiering.deletes_on_disable = value.number == 1)
+        .warns(warnings::without_tiers),
     TopicSetting::new("remote.storage.enable", "false", Domain::Switch)
         .about("Whether old records move to remote storage.")
-        .without_effect(NO_TIERS),
+        .does(|rules, value| rules.tiering.is_enabled = value.number == 1)
+        .warns(warnings::without_tiers),
     TopicSetting::new("retention.bytes", "-1", Domain::Bytes(i64::MIN, LONG_MAX))
         .about("Size of a partition beyond which its oldest segments are deleted, in bytes; -1 for no limit.")
         .of_broker("log.retention.bytes")

@@ -3,6 +3,7 @@
 
 use ouzel_protocol::Durability;
 
+use super::tiering::TieringRules;
 use super::value::Value;
 use crate::limits::MESSAGE_BYTES_MAX_MAX;
 
@@ -33,6 +34,17 @@ pub(super) struct WarningContext {
     pub(super) lag_ms_min: u64,
     /// `None` for the defaults of all topics.
     pub(super) replication_factor: Option<u16>,
+    pub(super) tiering: TieringRules,
+    pub(super) is_compacted: bool,
+    /// Set if the value is a default of all topics.
+    pub(super) is_inherited: bool,
+}
+
+impl WarningContext {
+    /// Returns whether one topic has set the value.
+    fn is_own_value(self) -> bool {
+        self.replication_factor.is_some() && !self.is_inherited
+    }
 }
 
 pub(super) fn above_largest_batch(value: &Value, _: WarningContext) -> Option<String> {
@@ -55,4 +67,20 @@ pub(super) fn written_with_replicas(_: &Value, topic: WarningContext) -> Option<
     let is_replicated = topic.replication_factor.is_some_and(|factor| factor > 1);
     (is_replicated && topic.durability == Durability::Written)
         .then(|| "has no effect: a replicated topic always waits for the fsync".to_owned())
+}
+
+pub(super) fn without_tiers(_: &Value, topic: WarningContext) -> Option<String> {
+    let why = if !topic.tiering.has_bucket {
+        "this node has no remote.storage.url; records stay on the nodes as long as retention allows"
+    } else if topic.is_own_value() && topic.is_compacted {
+        "a compacted topic keeps all its records on the nodes"
+    } else {
+        return None;
+    };
+    Some(format!("has no effect: {why}"))
+}
+
+pub(super) fn without_enabled_tiers(value: &Value, topic: WarningContext) -> Option<String> {
+    let is_off = topic.is_own_value() && !topic.tiering.is_enabled;
+    without_tiers(value, topic).or_else(|| is_off.then(|| "has no effect: remote.storage.enable is false".to_owned()))
 }

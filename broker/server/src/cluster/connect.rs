@@ -20,6 +20,7 @@ use super::{
     bootstrap, comparing, copy, gossip, history, join, log_starts, metadata_copy, moves, proposing, relay, strangers,
     tombstones,
 };
+use crate::backup;
 use crate::health;
 use crate::net::unauthenticated_connections::{HandshakePermit, UnauthenticatedConnections};
 use crate::peers::calls::{PeerResponse, malformed};
@@ -387,7 +388,7 @@ async fn handle_call(
         Call::QueryShard => queries::handle(state, body).await?,
         Call::CallOwner => owner_calls::handle(state, body).await?,
         Call::GetSecurityReport => health::security::handle(state, body).await,
-        Call::GetLogStarts => log_starts::handle(&state.store, body)?,
+        Call::GetLogStarts => log_starts::handle(state, body)?,
         Call::RelayCall => relay::handle(member, body, is_plain).await?,
         Call::GetLegacyDigests | Call::GetDigests | Call::ApplyVerdict => {
             comparing::replica::handle(state, call, body).await
@@ -399,6 +400,9 @@ async fn handle_call(
         | Call::GetMoveEstimate
         | Call::GetDiskUse
         | Call::GetSurvivingOffsets => moves::calls::handle(state, call, body).await,
+        Call::CreateBackup | Call::CutPartitions | Call::WritePack | Call::EndBackup => {
+            Box::pin(backup::handle(state, call, body)).await?
+        }
         Call::JoinCluster => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
     })
 }

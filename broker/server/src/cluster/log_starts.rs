@@ -10,9 +10,8 @@ use std::time::Duration;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{LogStartsRequest, Operation, operations, write_log_start};
 use ouzel_protocol::{Offset, PartitionId, SetId};
-use ouzel_storage::Store;
 
-use super::copy::pull::raise_log_starts;
+use super::copy::pull::{await_barriers, raise_log_starts};
 use super::member::ShardPeers;
 use crate::peers::calls::{GetLogStarts, PeerResponse};
 use crate::peers::link::Link;
@@ -61,6 +60,7 @@ async fn ask(state: &ShardState, link: &Link, known: Vec<(PartitionId, Offset)>)
     let store = &state.store;
     let call = GetLogStarts(LogStartsRequest { known });
     let response = link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+    await_barriers(state, &response).await?;
 
     let mut raised = Vec::new();
     for operation in operations(&response) {
@@ -74,10 +74,11 @@ async fn ask(state: &ShardState, link: &Link, known: Vec<(PartitionId, Offset)>)
 }
 
 /// Handles a request for log starts.
-pub(super) fn handle(store: &Store, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+pub(super) fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
     let mut response = Vec::new();
     for (id, theirs) in LogStartsRequest::decode(request)?.known {
-        if let Some(own) = store.log_start(id).ok().filter(|own| *own > theirs) {
+        if let Some(own) = state.store.log_start(id).ok().filter(|own| *own > theirs) {
+            state.topics.write_tier_barrier(id, &mut response);
             write_log_start(id, own, &mut response);
         }
     }

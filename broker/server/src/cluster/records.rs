@@ -132,8 +132,8 @@ impl Records {
                 }
                 Operation::Deletion(offset, _) | Operation::LogStart(offset) => log_starts.push((id, offset)),
                 Operation::Barrier(_) if Mutation::FenceDoesNotWait.is_active() => {}
-                // Every later leader has applied this, so it knows the freeze (rule V1).
-                Operation::Barrier(freeze) => state.topics.reached(freeze).await,
+                // Every later leader has applied this, so it knows the freeze or the tier (rules V1 and B5).
+                Operation::Barrier(version) => state.topics.reached(version).await,
             }
         }
         raise_log_starts(&state.store, log_starts).await

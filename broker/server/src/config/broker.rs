@@ -21,6 +21,7 @@ use crate::config::cluster_values;
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorNeeds;
 use crate::config::host_size::HostSize;
+use crate::config::remote::RemoteConfig;
 use crate::config::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::memory::connection_budget::ConnectionBudget;
@@ -95,6 +96,8 @@ pub struct BrokerConfig {
     pub groups: GroupConfig,
     /// Settings of transactions.
     pub transactions: TransactionConfig,
+    /// The bucket for tiers and backups.
+    pub remote: RemoteConfig,
     /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. In a
     /// cluster, only partitions with one replica need that. Also lets an empty data directory replace a node that has
     /// the only replica of a partition.
@@ -167,6 +170,7 @@ impl BrokerConfig {
             topics: Vec::new(),
             groups: GroupConfig::default(),
             transactions: TransactionConfig::default(),
+            remote: RemoteConfig::default(),
             accept_loss: false,
             admin_hosts: Vec::new(),
             schema_registry: None,
@@ -189,7 +193,9 @@ impl BrokerConfig {
 
     /// Returns this node's values of the settings that a cluster shares.
     pub fn cluster_settings(&self) -> Result<ClusterSettings, ImpossibleSetting> {
-        let settings = cluster_values::of_node(&self.topic_config, self.topic_defaults, self.groups, self.transactions);
+        let topics = self.topic_config.clone().with_bucket(self.remote.bucket.is_some());
+        let Self { topic_defaults, groups, transactions, .. } = *self;
+        let settings = cluster_values::of_node(&topics, topic_defaults, groups, transactions, &self.remote);
         settings.map_err(|(key, reason)| ImpossibleSetting { key, reason })
     }
 
@@ -381,6 +387,7 @@ impl BrokerConfig {
             of_shard: of_executor + listening + store.descriptors_fixed() + 1,
             segments_max: store.segment_descriptors_max(),
             has_peers: self.cluster.peer.is_some(),
+            has_bucket: self.remote.url.is_some(),
         }
     }
 
@@ -420,6 +427,7 @@ impl BrokerConfig {
             index: ShardIndex(0),
             node: self.node,
             cluster: self.cluster.clone(),
+            remote: self.remote.clone(),
             shards: self.shards,
             data_dir: self.data_dir.clone(),
             journal_bytes_max: self.journal_bytes_max,

@@ -4,6 +4,7 @@ use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig}
 use ouzel_groups::GroupConfig;
 use ouzel_transactions::TransactionConfig;
 
+use crate::config::remote::RemoteConfig;
 use crate::config::setup::TopicDefaults;
 
 const MINUTE_MS: u64 = 60_000;
@@ -14,16 +15,21 @@ pub(crate) fn of_node(
     defaults: TopicDefaults,
     groups: GroupConfig,
     transactions: TransactionConfig,
+    remote: &RemoteConfig,
 ) -> Result<ClusterSettings, (&'static str, String)> {
     let mut settings = ClusterSettings::of_topics(topics.clone());
     for key in ClusterKey::ALL.iter().copied() {
         let value = match key {
             ClusterKey::AutoCreate => defaults.auto_create.into(),
+            ClusterKey::BackupIntervalMs => remote.backup_interval_ms,
+            ClusterKey::BackupRetentionMs => remote.backup_retention_ms,
             ClusterKey::Balance => defaults.balances.into(),
             ClusterKey::BalanceRate => defaults.balance_rate,
             ClusterKey::BalanceWindowMs => defaults.balance_window_ms,
+            ClusterKey::ChunkBytes => remote.chunk_bytes,
             ClusterKey::ConsumerHeartbeatMs => groups.consumer.heartbeat_interval_ms.into(),
             ClusterKey::ConsumerSessionMs => groups.consumer.session_timeout_ms.into(),
+            ClusterKey::DeleteIntervalMs => remote.delete_interval_ms,
             ClusterKey::GroupSizeMax => groups.member_count_max as u64,
             ClusterKey::OffsetsRetentionMinutes => groups.offsets_retention_ms / MINUTE_MS,
             ClusterKey::Partitions => defaults.partitions.into(),
@@ -34,6 +40,7 @@ pub(crate) fn of_node(
             ClusterKey::SessionMsMin => groups.session_timeout_ms_min.into(),
             ClusterKey::TransactionTimeoutMsMax => transactions.timeout_ms_max.into(),
             ClusterKey::TransactionalIdExpirationMs => transactions.id_expiration_ms.into(),
+            ClusterKey::UploadIntervalMs => remote.upload_interval_ms,
         };
         if value != key.default_value() {
             settings.set(key.name(), Some(&key.text(value))).map_err(|error| (key.name(), error.to_string()))?;
@@ -71,6 +78,10 @@ mod tests {
     use super::*;
     use crate::config::settings::{Kind, SETTINGS, Scope};
 
+    fn of_node_with(groups: GroupConfig) -> Result<ClusterSettings, (&'static str, String)> {
+        of_node(&TopicConfig::default(), TopicDefaults::default(), groups, Default::default(), &RemoteConfig::default())
+    }
+
     #[test]
     fn the_metadata_has_every_cluster_setting_with_the_same_default_and_range() {
         let rows = || SETTINGS.iter().filter(|setting| setting.scope == Scope::Cluster);
@@ -83,9 +94,7 @@ mod tests {
                 assert_eq!(bounds.map(|value| key.parse(&value.to_string()).is_ok()), [false, true, true, false]);
             }
         }
-        let defaults =
-            of_node(&TopicConfig::default(), TopicDefaults::default(), GroupConfig::default(), Default::default());
-        assert_eq!(defaults, Ok(ClusterSettings::default()));
+        assert_eq!(of_node_with(GroupConfig::default()), Ok(ClusterSettings::default()));
     }
 
     #[test]
@@ -98,10 +107,7 @@ mod tests {
             let mut image = MetadataImage::new();
             image.set_node_settings(settings.clone());
             let groups = of_groups(&image, GroupConfig::default());
-            assert_eq!(
-                of_node(&TopicConfig::default(), TopicDefaults::default(), groups, Default::default()),
-                Ok(settings)
-            );
+            assert_eq!(of_node_with(groups), Ok(settings));
         }
     }
 }

@@ -5,6 +5,8 @@
 /// Descriptors of the process as a whole: the standard streams, the lock, signals, the metadata log, and the admin
 /// server with its requests to other nodes.
 const OF_PROCESS: usize = 32;
+/// Descriptors for the bucket: a connection for each request, and some for its thread, for names and for credentials.
+const OF_BUCKET: usize = ouzel_remote::REQUEST_COUNT_MAX + 32;
 /// Descriptors of a shard that a start insists on, at most. A journal with more files grows to them only if the disk
 /// has the space, and another check says so.
 const OF_SHARD_AT_START_MAX: usize = 256;
@@ -31,6 +33,7 @@ pub struct DescriptorNeeds {
     pub(crate) segments_max: usize,
     /// Set if the node listens for peers.
     pub(crate) has_peers: bool,
+    pub(crate) has_bucket: bool,
 }
 
 /// The descriptors that each part of a node may use.
@@ -90,7 +93,8 @@ impl DescriptorNeeds {
     /// Returns the descriptors that are not divided. A link has two connections, and three while one is replaced.
     fn fixed(self, link_count: usize) -> usize {
         let link_count = if self.has_peers { link_count.max(PEER_COUNT_MIN * self.shards) } else { 0 };
-        OF_PROCESS + self.shards * self.of_shard + 3 * link_count
+        let of_bucket = if self.has_bucket { OF_BUCKET } else { 0 };
+        OF_PROCESS + of_bucket + self.shards * self.of_shard + 3 * link_count
     }
 }
 
@@ -113,7 +117,7 @@ mod tests {
     use super::*;
 
     fn needs(shards: usize, has_peers: bool) -> DescriptorNeeds {
-        DescriptorNeeds { shards, of_shard: 18, segments_max: 18_728, has_peers }
+        DescriptorNeeds { shards, of_shard: 18, segments_max: 18_728, has_peers, has_bucket: false }
     }
 
     #[test]

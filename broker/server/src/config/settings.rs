@@ -103,6 +103,11 @@ impl Setting {
         OF_SECURITY.iter().any(|setting| setting.key == self.key)
     }
 
+    /// Returns whether this is a setting of tiered storage or of backups.
+    pub fn is_of_bucket(&self) -> bool {
+        OF_BUCKET.iter().any(|setting| setting.key == self.key)
+    }
+
     const fn of_node(key: &'static str, kind: Kind, default: &'static str) -> Self {
         Self { key, scope: Scope::Node, kind, default, explain: "", why: "" }
     }
@@ -134,13 +139,14 @@ impl Setting {
 /// All settings, in the order in which they are listed.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let of_topics = TopicConfig::settings().iter().filter_map(Setting::of_topics);
-    OF_BROKERS.iter().chain(OF_SECURITY).copied().chain(of_topics).collect()
+    OF_BROKERS.iter().chain(OF_BUCKET).chain(OF_SECURITY).copied().chain(of_topics).collect()
 });
 
 /// Largest value of Kafka's setting type INT.
 const KAFKA_INT_MAX: u64 = i32::MAX as u64;
 /// Ten times as many as the open files of a process can be, unless the kernel's own limit (`fs.nr_open`) was raised.
 const CONNECTION_COUNT_MAX: u64 = 10_000_000;
+const TEN_YEARS_MS: u64 = 3_650 * 86_400_000;
 /// Longer polling only takes CPU time from the next request.
 const SPIN_US_MAX: u64 = 1_000;
 const BACKGROUND_BYTES: Kind = Kind::Bytes { least_a_shard: BrokerConfig::BACKGROUND_BYTES_PER_SECOND_MIN };
@@ -302,6 +308,39 @@ const OF_BROKERS: &[Setting] = &[
             "Executor of a shard: own uses io_uring if the host allows it, else epoll; either name forces that one",
         )
         .why("the fastest one that the host allows, see docs/decisions/0007 and 0016"),
+];
+
+const OF_BUCKET: &[Setting] = &[
+    Setting::of_node("remote.storage.url", text("URL", "s3://BUCKET/PREFIX, file:///PATH, or none"), "none")
+        .explain("Bucket for backups and tiered topics; all nodes need the same one")
+        .why("the broker contacts no other server unless the operator names one"),
+    Setting::of_node("remote.storage.endpoint", text("URL", "https://HOST:PORT, http://HOST:PORT, or none"), "none")
+        .explain("Server of the bucket, for a store with the API of S3 other than Amazon's")
+        .why("the variable AWS_ENDPOINT_URL applies then, or else Amazon's server for the region"),
+    Setting::of_node("remote.storage.region", Kind::Name, "none")
+        .explain("Region of the bucket")
+        .why("the variable AWS_REGION applies then, or else us-east-1"),
+    Setting::of_node("remote.storage.credentials.file", Kind::File, "none")
+        .explain("File with aws_access_key_id and aws_secret_access_key for the bucket; a change applies at once")
+        .why("the AWS_* variables apply then, or else the role of the pod or of the host"),
+    Setting::of_node("remote.storage.read.only", Kind::Switch, "false")
+        .explain("Whether the node changes nothing in the bucket, as in the drill of a restore")
+        .why("a node that only reads makes no backups and uploads no records"),
+    Setting::of_cluster("backup.interval.ms", number("ms", 0, KAFKA_INT_MAX), "300000")
+        .explain("Time between two backups to the bucket; 0 makes them only on request")
+        .why("a restore loses about five minutes at most, and a quiet cluster makes few requests"),
+    Setting::of_cluster("backup.retention.ms", number("ms", 1, TEN_YEARS_MS), "86400000")
+        .explain("How long a backup stays, with all its records; the newest one always stays")
+        .why("one day is time to notice a mistake, and deleted records leave the bucket soon after"),
+    Setting::of_cluster("remote.storage.chunk.bytes", number("bytes", 1_024, 16 << 20), "4194304")
+        .explain("New bytes of a partition at which its leader uploads a chunk")
+        .why("stores charge for each request, and an upload holds its chunk in memory"),
+    Setting::of_cluster("remote.storage.upload.interval.ms", number("ms", 50, KAFKA_INT_MAX), "10000")
+        .explain("Time after which a node enters its uploaded chunks into the metadata")
+        .why("each change of the metadata takes time on every node"),
+    Setting::of_cluster("remote.storage.delete.interval.ms", number("ms", 100, KAFKA_INT_MAX), "3600000")
+        .explain("Time between two searches for objects that no tier and no backup needs")
+        .why("each search lists all objects of the cluster"),
 ];
 
 const OF_SECURITY: &[Setting] = &[

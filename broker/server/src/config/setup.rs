@@ -14,6 +14,7 @@ use ouzel_storage::{ExcessLines, StoreConfig};
 
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorNeeds;
+use crate::config::remote::RemoteConfig;
 use crate::limits;
 use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::node_pools::NodePools;
@@ -29,6 +30,7 @@ pub(crate) struct ShardSetup {
     pub(crate) index: ShardIndex,
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterConfig,
+    pub(crate) remote: RemoteConfig,
     pub(crate) shards: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) journal_bytes_max: u64,

@@ -97,7 +97,7 @@ impl QueryService for Queries {
             let state = &*self.groups.state;
             let mut reader = Reader::new("query", &query);
             Ok(match reader.read::<u8>("kind")? {
-                LOGS_KIND => logs::handle(state, &self.timestamps, reader).await?,
+                LOGS_KIND => logs::handle(&self.groups.state, &self.timestamps, reader).await?,
                 RequestsReport::KIND => traffic::of_shard(state),
                 ClientsReport::KIND => traffic::of_clients(state, &self.connections).await,
                 TopicsReport::KIND => {

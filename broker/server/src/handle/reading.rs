@@ -3,6 +3,7 @@
 //! free memory refuses. Runs on every shard, each read in a task of its own. A follower reads too: its copy has only
 //! committed batches.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -16,6 +17,8 @@ use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::committed::StableRead;
 use crate::partitions::owner;
+use crate::partitions::tiered::fetch::{self as tiered, TieredRecords};
+use crate::partitions::tiered::lookups;
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::large_reads::LargeReadPermit;
@@ -64,7 +67,7 @@ pub(crate) async fn read(
     let partition = *topic.partition(at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let found = async |spec| owner::offset_in(state, partition, spec, isolation).await.map(|(offset, _)| offset);
     let code = |error: StorageError| error_map::of_storage(&error);
-    let offsets = state.store.offsets(partition.partition_id).map_err(code)?;
+    let offsets = state.client_offsets(partition.partition_id).map_err(code)?;
     let LogOffsets { log_start, last_stable, high_watermark } = offsets;
     let end = offsets.end(isolation);
     let from = match from {
@@ -74,25 +77,55 @@ pub(crate) async fn read(
     };
     let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
     let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
-    let loan = LargeReadPermit::take(state, partition.partition_id, from).await.ok_or(ErrorCode::Overloaded)?;
-    let stable = StableRead::begin(&state.store, partition.partition_id, last_stable).map_err(code)?;
-    let is_at_end = (end..=high_watermark).contains(&from);
-    let (mut records, is_borrowed) =
-        if is_at_end { Default::default() } else { stored(state, partition, from).await.map_err(code)? };
-    let aborted = match isolation {
-        IsolationLevel::ReadCommitted => {
-            stable.finish(&state.store, from, (&mut records, is_borrowed)).await.map_err(code)?
-        }
-        IsolationLevel::ReadUncommitted => Vec::new(),
+    let (records, aborted) = if (log_start..end).contains(&from) {
+        batches(state, partition, from..end, isolation).await?
+    } else if (end..=high_watermark).contains(&from) {
+        Default::default()
+    } else {
+        return Err(ErrorCode::OffsetOutOfRange);
     };
     let unused = permit.count().saturating_sub(records.iter().map(Bytes::len).sum());
     drop(permit.split(unused));
     state.shard.spawn(async move {
         // No message is ever sent: the channel only closes.
         let _ = released.await;
-        drop((permit, loan));
+        drop(permit);
     });
     Ok(ReadPart { from, log_start, high_watermark, last_stable, aborted, records })
+}
+
+/// Returns the first batches of `offsets` from the log or else from the tier, and the aborted transactions among them.
+async fn batches(
+    state: &ShardState,
+    partition: Partition,
+    offsets: Range<Offset>,
+    isolation: IsolationLevel,
+) -> Result<(Vec<Bytes>, Vec<AbortedRange>), ErrorCode> {
+    let id = partition.partition_id;
+    let from = offsets.start;
+    let is_committed = isolation == IsolationLevel::ReadCommitted;
+    let loan = LargeReadPermit::take(state, id, from).await.ok_or(ErrorCode::Overloaded)?;
+    let local = async {
+        let stable = StableRead::begin(&state.store, id, offsets.end)?;
+        let (mut records, is_borrowed) = stored(state, partition, from).await?;
+        if tiered::cut_at_placeholder(state, id, from, &mut records) {
+            return Ok(None);
+        }
+        let aborted = if is_committed {
+            stable.finish(&state.store, from, (&mut records, is_borrowed)).await?
+        } else {
+            Vec::new()
+        };
+        Ok(Some((loan.attach(records), aborted)))
+    };
+    match local.await {
+        Ok(Some(read)) => return Ok(read),
+        Err(error) if !tiered::has(state, id, from) => return Err(error_map::of_storage(&error)),
+        Ok(None) | Err(_) => {}
+    }
+
+    let TieredRecords { records, aborted } = Box::pin(lookups::read(state, id, offsets, ADMIN_READ_BYTES_MAX)).await?;
+    Ok((records, if is_committed { aborted } else { Vec::new() }))
 }
 
 /// Returns the records, and whether they are from another replica.

@@ -14,6 +14,7 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
+use crate::backup;
 use crate::cluster::moves;
 use crate::coordinators::CoordinatorError;
 use crate::groups::Groups;
@@ -24,7 +25,7 @@ use crate::handle::reading::{self, ReadPart, ReadStart};
 use crate::handle::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
-use crate::handle::verifications::VerificationReport;
+use crate::handle::verifications::{VerificationOptions, VerificationReport};
 use crate::handle::view::View;
 use crate::health::security;
 use crate::health::shard::backlog;
@@ -204,21 +205,27 @@ impl ShardHandle {
         }))
     }
 
-    /// Begins to compare the replicas of one topic, or of all. With `repairs`, replicas that differ are rewritten. Only
-    /// shard 0 has links to all nodes.
+    /// Begins to compare the replicas of one topic, or of all. Only shard 0 has links to all nodes.
     pub fn verify(
         &self,
         topic: Option<String>,
-        repairs: bool,
+        options: VerificationOptions,
     ) -> PendingResponse<Result<VerificationReport, ErrorCode>> {
         self.send(Call::<ShardParts>::in_turn(async move |here| {
-            here.verifications.begin(&here.state, topic.as_deref(), repairs)
+            here.verifications.begin(&here.state, topic.as_deref(), options)
         }))
     }
 
     /// Requests the report of a verification that this shard has begun.
     pub fn verification(&self, id: u64) -> PendingResponse<Option<VerificationReport>> {
         self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
+    }
+
+    /// Makes a backup. The result is its time, or the reason why it has failed. Call it on shard 0.
+    pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<i64, String>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            backup::create(&here.state, is_full).await.map_err(|(_, reason)| reason)
+        }))
     }
 
     fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {

@@ -32,6 +32,7 @@ use crate::coordinators::CoordinatorError;
 use crate::groups;
 use crate::groups::Groups;
 use crate::handle::verifications::Verifications;
+use crate::health::bucket::{self, BucketSnapshot};
 use crate::health::tables;
 use crate::limits;
 use crate::memory::state_memory::StateUsage;
@@ -91,6 +92,7 @@ pub struct ShardSnapshot {
     pub set_aside_bytes: u64,
     pub differing_partitions: usize,
     pub transactions: TransactionStats,
+    pub bucket: Option<BucketSnapshot>,
     /// The age of the oldest ongoing transaction in the shard's partitions, also in the copies of followers; 0 without
     /// one.
     pub last_stable_age_ms: u64,
@@ -110,6 +112,7 @@ pub struct TopicTotals {
     pub led_partitions: u64,
     pub led_records: u64,
     pub led_bytes: u64,
+    pub led_remote_bytes: u64,
     pub bytes_in: u64,
     pub records_in: u64,
     pub bytes_out: u64,
@@ -124,6 +127,7 @@ impl TopicTotals {
         self.led_partitions += other.led_partitions;
         self.led_records += other.led_records;
         self.led_bytes += other.led_bytes;
+        self.led_remote_bytes += other.led_remote_bytes;
         self.bytes_in += other.bytes_in;
         self.records_in += other.records_in;
         self.bytes_out += other.bytes_out;
@@ -279,6 +283,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         differing_partitions: state.comparisons.differing(&state.store).len(),
         connection_bytes: state.connection_bytes() as u64,
         transactions: here.transactions.stats(),
+        bucket: bucket::snapshot(state),
         last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
         tables: tables::of_shard(state),
         state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
@@ -323,7 +328,7 @@ pub(super) async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Step
         }
 
         // The partition may have been dropped since the image was made.
-        let Ok(offsets) = state.store.offsets(partition.partition_id) else { continue };
+        let Ok(offsets) = state.client_offsets(partition.partition_id) else { continue };
         let segments = state.store.segments(partition.partition_id).unwrap_or_default();
         let bytes = state.store.stored_bytes(partition.partition_id).unwrap_or(0);
         totals.stored_bytes += bytes;
@@ -335,6 +340,7 @@ pub(super) async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Step
             totals.led_partitions += 1;
             totals.led_records += offsets.high_watermark.0.saturating_sub(offsets.log_start.0);
             totals.led_bytes += bytes;
+            totals.led_remote_bytes += state.topics.tier(partition.partition_id).map_or(0, |tier| tier.bytes);
         }
     }
     totals

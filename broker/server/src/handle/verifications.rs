@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,11 +12,12 @@ use std::time::Duration;
 use futures_util::future::{join_all, select};
 use ouzel_broker_core::Topic;
 use ouzel_protocol::peer::Difference;
-use ouzel_protocol::{ErrorCode, NodeId};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
 use crate::cluster::comparing::{Outcome, Replicas, StopReason};
+use crate::partitions::tiered::reader::TierReader;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
@@ -29,12 +31,21 @@ const PARTITION_COUNT_MAX: usize = 8;
 const COMPACTED_WEIGHT: usize = 4;
 /// Time without a request for the report after which a verification ends.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
-/// Partitions in a row that a node may hold up. Its further partitions are not tried.
+/// Partitions in a row that a node or the bucket may hold up. Its further partitions are not tried.
 const OBSTACLE_COUNT_MAX: u32 = 16;
 /// Partitions that a report names.
 const FINDING_COUNT_MAX: usize = 1_000;
 /// Comparisons after the order for a repair, and the pause before each.
 const REPAIR_WAIT: (u32, Duration) = (20, Duration::from_millis(500));
+
+/// The work of a verification beyond the comparison.
+#[derive(Clone, Copy, Debug)]
+pub struct VerificationOptions {
+    /// Whether replicas that differ are rewritten.
+    pub repairs: bool,
+    /// Whether all chunks in the bucket are read and checked.
+    pub reads_chunks: bool,
+}
 
 /// The progress of a verification, and its result.
 #[derive(Clone, Debug, Default)]
@@ -55,6 +66,11 @@ pub struct VerificationReport {
     pub read_bytes: u64,
     pub findings: Vec<Finding>,
     pub left_out: u64,
+    pub intact_chunks: u64,
+    /// Chunks that are missing or damaged, and partitions whose chunks were not read.
+    pub chunk_failures: u64,
+    /// The first of those failures, each as a sentence.
+    pub chunk_findings: Vec<String>,
 }
 
 /// A partition that differs, has differed, or was not compared.
@@ -91,7 +107,9 @@ pub(crate) struct Verifications {
 
 struct Verification {
     state: Rc<ShardState>,
-    repairs: bool,
+    options: VerificationOptions,
+    /// Partitions in a row for which the bucket has failed.
+    bucket_failure_count: Cell<u32>,
     report: RefCell<VerificationReport>,
     read_bytes: Cell<u64>,
     asked_at: Cell<Instant>,
@@ -111,7 +129,7 @@ impl Verifications {
         self: &Rc<Self>,
         state: &Rc<ShardState>,
         topic: Option<&str>,
-        repairs: bool,
+        options: VerificationOptions,
     ) -> Result<VerificationReport, ErrorCode> {
         let image = state.topics.image();
         let topics: Vec<Arc<Topic>> = match topic {
@@ -131,7 +149,8 @@ impl Verifications {
             VerificationReport { id: u64::from(state.shard.random() as u32), partitions, ..Default::default() };
         let verification = Rc::new(Verification {
             state: Rc::clone(state),
-            repairs,
+            options,
+            bucket_failure_count: Cell::new(0),
             report: RefCell::new(report.clone()),
             read_bytes: Cell::new(0),
             asked_at: Cell::new(state.shard.now()),
@@ -170,6 +189,10 @@ impl Verification {
         let next = || all.borrow_mut().next();
         let work = async || {
             while let Some((topic, partition)) = next() {
+                if self.options.reads_chunks {
+                    let _permit = permits.acquire(1).await;
+                    Box::pin(self.verify_chunks(topic, partition)).await;
+                }
                 self.verify(topic, PartitionRef { topic_id: topic.topic_id, partition }, permits).await;
                 self.state.shard.yield_now().await;
             }
@@ -190,8 +213,46 @@ impl Verification {
             return self.note_single_replica();
         }
         let can_repair = replicas.can_repair(&outcome);
-        let is_repaired = self.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
+        let is_repaired = self.options.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
         self.note(topic, at, outcome, can_repair, is_repaired);
+    }
+
+    /// Reads and checks the chunks of a partition.
+    async fn verify_chunks(&self, topic: &Topic, index: PartitionIndex) {
+        let id = topic.partition(index).expect("the caller walks the topic").partition_id;
+        let tier = || self.state.topics.tier(id).filter(|tier| !tier.is_empty());
+        let note = |reason: &dyn Display| {
+            let mut report = self.report.borrow_mut();
+            report.chunk_failures += 1;
+            if report.chunk_findings.len() < FINDING_COUNT_MAX {
+                report.chunk_findings.push(format!("topic {}, partition {index}: {reason}", topic.name));
+            }
+        };
+
+        let Some(begun) = tier() else { return };
+        let Some(reader) = TierReader::new(&self.state, id) else {
+            return note(&"not read, because this node has no remote.storage.url");
+        };
+        if self.bucket_failure_count.get() >= OBSTACLE_COUNT_MAX {
+            return note(&"not read, because the bucket fails");
+        }
+
+        let is_kept = |end| tier().is_some_and(|now| now.generation == begun.generation && now.start < end);
+        let verified = reader.verify(|result| match result {
+            Ok(bytes) => {
+                self.report.borrow_mut().intact_chunks += 1;
+                self.read_bytes.update(|read| read + u64::from(bytes));
+                self.bucket_failure_count.set(0);
+            }
+            Err(error) if !error.is_damage() => {
+                self.bucket_failure_count.update(|count| count + 1);
+                note(&error);
+            }
+            Err(error) if is_kept(error.offsets.end) => note(&error),
+            // The chunk has expired since the walk began.
+            Err(_) => {}
+        });
+        verified.await;
     }
 
     /// Compares a partition, unless one of its nodes has held up too many others.

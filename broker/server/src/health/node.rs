@@ -61,7 +61,7 @@ pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
             report.led.extend(of_shard.led);
             report.faults.extend(of_shard.faults);
             tables.extend(of_shard.tables);
-            warnings.extend(of_shard.waits);
+            warnings.extend(of_shard.warnings);
             directories.extend(of_shard.set_aside);
             has_synced |= of_shard.has_synced;
         } else {

@@ -15,7 +15,7 @@ use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
-use super::{tables, waits};
+use super::{bucket, tables, waits};
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -25,7 +25,7 @@ pub(super) struct ShardReport {
     pub(super) led: Vec<SetStatus>,
     pub(super) faults: Vec<Fault>,
     pub(super) tables: Vec<TableUsage>,
-    pub(super) waits: Vec<Finding>,
+    pub(super) warnings: Vec<Finding>,
     /// The directories that are set aside, with their bytes.
     pub(super) set_aside: Vec<(PathBuf, u64)>,
     /// Whether an fsync of the journal has just ended.
@@ -42,7 +42,7 @@ pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> Sha
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        waits: waits::of_shard(&state),
+        warnings: [waits::of_shard(&state), bucket::warnings(&state)].concat(),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
     }

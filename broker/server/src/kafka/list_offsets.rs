@@ -1,5 +1,5 @@
-//! ListOffsets: the earliest offset, the latest one, an offset by time, or that of the record with the highest
-//! timestamp. The owner of each partition is asked.
+//! ListOffsets: the earliest offset, the latest one, an offset by time, that of the record with the highest
+//! timestamp, or a bound of the tier. The owner of each partition is asked.
 
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
@@ -14,7 +14,7 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::partitions::owners;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
-use crate::requests::partition_requests::OffsetOutcome;
+use crate::requests::partition_requests::{LogPoint, OffsetOutcome};
 use crate::shard::topic_table::TopicTable;
 
 const LATEST: i64 = OffsetSpec::Latest.to_kafka();
@@ -49,8 +49,8 @@ pub(super) async fn handle(
         request.pace().await;
         let topic_id = names::topic_id(connection, Operation::Describe, topic.name);
         let rows = topic.partitions.iter().map(|partition| {
-            let point = Point::of(partition.timestamp, request.version);
-            (names::partition_ref(topic_id, partition.partition_index), point.map_or(OffsetSpec::Latest, Point::spec))
+            let point = point_of(partition.timestamp, request.version).unwrap_or(LogPoint::Spec(OffsetSpec::Latest));
+            (names::partition_ref(topic_id, partition.partition_index), point)
         });
         rows.for_each_paced(|row| requests.push(row)).await;
     }
@@ -68,38 +68,18 @@ pub(super) async fn handle(
     permit.respond_rows(connection, writer)
 }
 
-/// A point in a log that a client asks for.
-#[derive(Clone, Copy)]
-enum Point {
-    /// A point that the owner of the partition finds.
-    Here(OffsetSpec),
-    /// A point in remote storage, which this broker does not have.
-    Remote,
-}
-
-impl Point {
-    /// Returns the point for a timestamp or a special value. Returns `None` if the value has no meaning in this
-    /// version.
-    fn of(timestamp: i64, version: i16) -> Option<Self> {
-        Some(match timestamp {
-            LATEST => Self::Here(OffsetSpec::Latest),
-            EARLIEST => Self::Here(OffsetSpec::Earliest),
-            MAX_TIMESTAMP if version >= MAX_TIMESTAMP_FROM => Self::Here(OffsetSpec::MaxTimestamp),
-            EARLIEST_LOCAL if version >= EARLIEST_LOCAL_FROM => Self::Here(OffsetSpec::Earliest),
-            LATEST_TIERED if version >= LATEST_TIERED_FROM => Self::Remote,
-            EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => Self::Remote,
-            0.. => Self::Here(OffsetSpec::Timestamp(timestamp)),
-            _ => return None,
-        })
-    }
-
-    /// Returns the question for the owner. For a remote point, the owner only has to say whether the partition exists.
-    fn spec(self) -> OffsetSpec {
-        match self {
-            Self::Here(spec) => spec,
-            Self::Remote => OffsetSpec::Latest,
-        }
-    }
+/// Returns the point for a timestamp or a special value. Returns `None` if the value has no meaning in this version.
+fn point_of(timestamp: i64, version: i16) -> Option<LogPoint> {
+    Some(match timestamp {
+        LATEST => LogPoint::Spec(OffsetSpec::Latest),
+        EARLIEST => LogPoint::Spec(OffsetSpec::Earliest),
+        MAX_TIMESTAMP if version >= MAX_TIMESTAMP_FROM => LogPoint::Spec(OffsetSpec::MaxTimestamp),
+        EARLIEST_LOCAL if version >= EARLIEST_LOCAL_FROM => LogPoint::EarliestLocal,
+        LATEST_TIERED if version >= LATEST_TIERED_FROM => LogPoint::LatestTiered,
+        EARLIEST_PENDING_UPLOAD if version >= EARLIEST_PENDING_UPLOAD_FROM => LogPoint::EarliestPendingUpload,
+        0.. => LogPoint::Spec(OffsetSpec::Timestamp(timestamp)),
+        _ => return None,
+    })
 }
 
 fn partition_response(
@@ -113,7 +93,9 @@ fn partition_response(
         error_code,
         ..ListOffsetsPartitionResponse::default()
     };
-    let Some(point) = Point::of(partition.timestamp, version) else { return refused(KafkaError::UNSUPPORTED_VERSION) };
+    if point_of(partition.timestamp, version).is_none() {
+        return refused(KafkaError::UNSUPPORTED_VERSION);
+    }
     if outcome.error != ErrorCode::None {
         return refused(error_map::of_partition(outcome.error));
     }
@@ -125,18 +107,12 @@ fn partition_response(
             named.is_some_and(|named| named < outcome.current_epoch && may_be_of_deleted_topic(topics, named));
         return refused(if is_outlived { KafkaError::NOT_LEADER_OR_FOLLOWER } else { error });
     }
-    // No record matches, so there is no offset. The owner returns the end of the log in this case.
-    let is_none = match point {
-        Point::Here(OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp) => outcome.timestamp < 0,
-        Point::Here(_) => false,
-        Point::Remote => true,
-    };
     ListOffsetsPartitionResponse {
         partition_index: partition.partition_index,
         error_code: KafkaError::NONE,
         timestamp: outcome.timestamp,
-        offset: if is_none { -1 } else { i64::try_from(outcome.offset.0).unwrap_or(i64::MAX) },
-        leader_epoch: if is_none || version < EPOCH_FROM { -1 } else { outcome.offset_epoch.map_or(-1, signed) },
+        offset: outcome.offset.map_or(-1, |offset| i64::try_from(offset.0).unwrap_or(i64::MAX)),
+        leader_epoch: if version < EPOCH_FROM { -1 } else { outcome.offset_epoch.map_or(-1, signed) },
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct NativeConnection {
     pub(crate) scratch: Rc<Scratch>,
     /// The rack of this node, if the client reads at followers.
     pub(super) rack: Cell<ClientRack>,
+    /// Whether the client can read the tiers in the description of a topic.
+    pub(super) knows_tiers: Cell<bool>,
 }
 
 impl NativeConnection {
@@ -44,6 +46,7 @@ impl NativeConnection {
             producing,
             scratch: Rc::clone(scratch),
             rack: Cell::default(),
+            knows_tiers: Cell::new(false),
         })
     }
 

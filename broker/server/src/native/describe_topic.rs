@@ -6,7 +6,9 @@ use std::rc::Rc;
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ConfigOrigin, MetadataError, Topic};
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::native::{Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, response_frame};
+use ouzel_protocol::native::{
+    Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, DescribedTier, DescribedTiers, response_frame,
+};
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use crate::connection::request::Request;
@@ -49,11 +51,15 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
                 topic_id: TopicId(0),
                 configs: Vec::new(),
                 partitions: Vec::new(),
+                tiers: DescribedTiers::default(),
             }
         }
     };
     if !connection.gate.authorizer().allows(Operation::DescribeConfigs, Resource::topic(&response.name)) {
         response.configs.clear();
+    }
+    if !connection.knows_tiers.get() {
+        response.tiers.0.clear();
     }
     connection.respond(
         response_frame(Api::DescribeTopic, request.header.correlation, |out| response.encode(out)),
@@ -81,6 +87,10 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         uncompacted_bytes: status.segments.uncompacted_bytes,
         state: if partition.leader.is_some() { status.state } else { PartitionStatus::OFFLINE.state }.to_owned(),
     });
+    let tiers = topic.indexed().filter_map(|(index, partition)| {
+        let tier = state.topics.tier(partition.partition_id).filter(|tier| !tier.is_empty())?;
+        Some(DescribedTier { index, end: tier.end, bytes: tier.bytes })
+    });
     let configs = topic.config.describe().into_iter().map(|entry| {
         let is_default = entry.origin != ConfigOrigin::Topic;
         (entry.key.to_owned(), entry.value, is_default)
@@ -92,5 +102,6 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         topic_id: topic.topic_id,
         configs: configs.collect(),
         partitions: partitions.collect(),
+        tiers: DescribedTiers(tiers.collect()),
     }
 }

@@ -7,6 +7,7 @@ use ouzel_broker_core::limits::RESTORE_TERM_COUNT;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::replica::{Loss, first_state, state_after_loss, state_of_sole_voter_after_loss};
 use ouzel_broker_core::{Cause, MetadataImage, Partition, Phase, ReplicaSet};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{NodeId, Offset, ReplicaId, SetId};
 use ouzel_storage::{CommittedStart, LossPolicy, RecoveryResult, StoredSet};
 
@@ -76,6 +77,20 @@ pub(super) fn give_up_lost_records(
         }
     }
     Ok(!alone.is_empty())
+}
+
+/// Lets a log begin at the end of its tier if it ends before, and no other replica is sure to have the records in
+/// between (rule B7).
+pub(super) fn skip_tiered_offsets(node: NodeId, image: &MetadataImage, origin: Origin, recovered: &mut RecoveryResult) {
+    let is_alone = |id| image.locate(id).is_some_and(|(.., partition)| partition.leader == Some(node));
+    for (id, tier) in image.tiers().filter(|_| !Mutation::LogEndsBelowTier.is_active()) {
+        if let Some(copy) = recovered.partitions.get_mut(&id).filter(|copy| copy.end_offset < tier.end)
+            && (is_alone(id) || origin == Origin::Restored)
+        {
+            copy.skip_to(tier.end);
+            copy.log_start = tier.end;
+        }
+    }
 }
 
 /// Keeps counters from returning that lost records may have had. After a restore, the replicas skip terms. An only

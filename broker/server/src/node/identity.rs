@@ -23,6 +23,8 @@ use crate::startup::error::{MetadataMismatch, StartError};
 
 /// The cluster id in the node state while `ouzel cluster recover` is not complete. No cluster draws it.
 pub(super) const IN_RECOVERY: ClusterId = ClusterId(u128::MAX);
+/// The same for a restore from a bucket. All files of such a directory may be removed.
+pub(super) const IN_RESTORE: ClusterId = ClusterId(u128::MAX - 1);
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {
@@ -30,7 +32,7 @@ fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result
     if state.node != setup.node {
         return Err(StartError::OtherNode { path, expected: setup.node, got: state.node });
     }
-    if state.cluster_id == IN_RECOVERY {
+    if [IN_RECOVERY, IN_RESTORE].contains(&state.cluster_id) {
         return Err(StartError::InRecovery { path });
     }
     let mismatch = match image.cluster_id() {
@@ -60,6 +62,8 @@ pub(crate) enum Origin {
 pub(crate) struct Identity {
     pub(crate) registration: Registration,
     pub(crate) origin: Origin,
+    /// Set in the first start on a copy of the directory.
+    pub(crate) is_copy: bool,
     fingerprint: Fingerprint,
 }
 
@@ -105,7 +109,8 @@ pub(crate) async fn establish(
     let is_copy = setup.cluster.is_restored
         || (file.state().is_some_and(|old| old.fingerprint != fingerprint) && !setup.cluster.is_moved);
     let register = |directory_id| addresses.registration(directory_id, setup.cluster.rack.clone());
-    let identity = |directory_id, origin| Identity { registration: register(directory_id), origin, fingerprint };
+    let identity =
+        |directory_id, origin| Identity { registration: register(directory_id), origin, is_copy, fingerprint };
     let drawn = DirectoryId(shard.random());
     let stored = file.state().map(|old| old.directory_id);
     let alone = identity(stored.filter(|_| !is_copy).unwrap_or(drawn), Origin::Own);

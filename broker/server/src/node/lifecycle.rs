@@ -18,6 +18,7 @@ use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 use ouzel_transactions::TransactionConfig;
 
+use crate::backup::{schedule, upkeep};
 use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
@@ -29,6 +30,7 @@ use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::accept;
+use crate::node::bucket_owner::OwnerWatch;
 use crate::node::declared;
 use crate::node::identity::{self, Identity};
 use crate::node::liveness;
@@ -37,7 +39,7 @@ use crate::node::open_files;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
-use crate::partitions::{compacting, owner, retention, scrubbing};
+use crate::partitions::{compacting, owner, retention, scrubbing, tiered};
 use crate::peers::callers::PeerPort;
 use crate::requests::partition_requests::OwnerService;
 use crate::shard::calls;
@@ -47,6 +49,7 @@ use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
 use crate::startup::data_dir;
 use crate::startup::error::StartError;
+use crate::tiers::{reporter, uploader};
 use crate::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
@@ -123,6 +126,7 @@ pub(crate) fn begin(
         controller: None,
         node_state: None,
         history: None,
+        owner_watch: None,
         member: None,
         peer: None,
         listeners: Vec::new(),
@@ -171,6 +175,8 @@ struct Lifecycle {
     node_state: Option<(NodeStateFile, Identity, OldFiles)>,
     /// The history of a node with a peer port, until shard 0 serves.
     history: Option<HistoryFile>,
+    /// The claim to the bucket, until shard 0 serves.
+    owner_watch: Option<OwnerWatch>,
     member: Option<Rc<ShardPeers>>,
     /// The listener for peers of shard 0, until the shard serves.
     peer: Option<Listener>,
@@ -302,6 +308,7 @@ impl Lifecycle {
         let controller = self.controller.as_mut().expect("the start is committed on the shard that recovered");
         let (node_state, identity, old_files) = self.node_state.take().expect("a start is committed once");
         let directory_id = identity.registration.directory_id;
+        self.owner_watch = OwnerWatch::new(&self.shard, &self.setup, &identity);
         recovery::commit_start(controller, (node_state, identity), &self.setup, incarnation).await?;
         let store = self.store.as_ref().expect("the stores are open before the start is committed");
         recovery::retire(&self.shard, store, incarnation, old_files).await;
@@ -357,6 +364,9 @@ impl Lifecycle {
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
+        if state.bucket.is_some() {
+            self.spawn_vital(&state, "upkeep of reads from the bucket", tiered::upkeep::run(Rc::clone(&state)));
+        }
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
         self.spawn_vital(&state, "queue of verifications", calls::serve(Rc::clone(&state), verify_calls));
         self.spawn_vital(
@@ -383,7 +393,9 @@ impl Lifecycle {
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
+        self.tasks.extend(self.owner_watch.take().map(|watch| self.shard.spawn(watch.run(Rc::clone(&state)))));
         self.shard.spawn(cluster::repair::run(Rc::clone(&state), self.member.clone()));
+        self.start_tiers(&state);
         self.start_coordinators(groups, inboxes.groups);
         self.start_coordinators(transactions, inboxes.transactions);
         if state.index == ShardIndex(0) {
@@ -392,6 +404,21 @@ impl Lifecycle {
         self.listeners = listeners;
         self.running = Some((coordinators, connections));
         Ok(())
+    }
+
+    fn start_tiers(&mut self, state: &Rc<ShardState>) {
+        if let Some(bucket) = &state.bucket {
+            self.spawn_vital(state, "uploads", uploader::run(Rc::clone(state), Rc::clone(bucket)));
+        }
+        if state.index == ShardIndex(0) {
+            self.spawn_vital(state, "reports of tiers", reporter::run(Rc::clone(state)));
+        }
+        if state.index == ShardIndex(0) && state.bucket.is_some() {
+            self.spawn_vital(state, "backups", schedule::make_backups(Rc::clone(state)));
+            self.spawn_vital(state, "deletion in the bucket", upkeep::delete_objects(Rc::clone(state)));
+            self.tasks.push(self.shard.spawn(upkeep::take_over_chunks(Rc::clone(state))));
+            self.spawn_vital(state, "expiry of pins", schedule::expire_pins(Rc::clone(state)));
+        }
     }
 
     /// Starts the coordinators of one kind. They load at once, because their deadlines count from then.

@@ -150,6 +150,7 @@ pub(crate) async fn recover(
         .map_err(|mismatch| StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch })?;
     check_metadata_end(setup, image, &recovered)?;
     let unused_replicas = UnusedReplicas::find(shard, setup, image, origin, &mut recovered).await?;
+    damage::skip_tiered_offsets(setup.node, image, origin, &mut recovered);
     let has_given_up = damage::give_up_lost_records(setup, image, &mut recovered)?;
     committed
         .iter()

@@ -9,16 +9,19 @@ use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage, Partition};
 use ouzel_protocol::native::Health;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, SetId, TopicId};
+use ouzel_remote::Backup;
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
+use crate::backup;
 use crate::cluster::comparing::Replicas;
 use crate::cluster::moves::unclean_election;
 use crate::config::broker::BrokerConfig;
 use crate::config::setup::ShardSetup;
 use crate::health::shard::backlog;
 use crate::health::survey::survey;
+use crate::node::restore::Restore;
 use crate::node::{lifecycle, steps};
 use crate::partitions::owner;
 use crate::requests::change_log::Requester;
@@ -57,6 +60,20 @@ impl SimulatedNode {
     /// Begins a start with the sizes that follow from `config`.
     pub fn start_in_full_size(world: &mut World, machine: MachineId, config: &BrokerConfig) -> Rc<Self> {
         Self::start_shards(world, machine, config, config.shard_setups().into_iter())
+    }
+
+    /// Begins to restore a backup from the bucket of `config`, as `cluster recover --from URL` does. The machine runs
+    /// until that has ended. A failure is a panic.
+    pub fn restore(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig, backup: Backup) {
+        let setup = ShardSetup { store: store.clone(), ..config.shard_setups().remove(0) };
+        let source = config.remote.bucket.clone().expect("the node has a bucket");
+        let data_dir = config.data_dir.clone();
+        let restore = Restore { data_dir, node: config.node, backup, tokens: Vec::new(), accept_loss: false };
+        world.start(machine, 0, |shard| async move {
+            shard.fs().create_dir_all(&restore.data_dir).await.expect("the data directory can be created");
+            let bucket = source.connect(&shard);
+            Box::pin(restore.run_on(&shard, &setup, &*bucket, &mut drop)).await.expect("a restore succeeds");
+        });
     }
 
     fn start_shards(
@@ -261,6 +278,12 @@ impl SimulatedShard {
         let state = Rc::clone(&self.0);
         let requests = [(PartitionRef { topic_id, partition }, Some(to))];
         self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
+    }
+
+    /// Makes a backup, as `ouzel backup create` does. Call it on shard 0. The error is the reason of a failure.
+    pub fn back_up(&self) -> oneshot::Receiver<Result<(), String>> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { backup::create(&state, false).await.map(drop).map_err(|(_, reason)| reason) })
     }
 
     /// Compares the replicas of a partition. Returns the outcome as text, unless they agree.

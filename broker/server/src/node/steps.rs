@@ -9,6 +9,7 @@ use ouzel_storage::RecoveryProgress;
 use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::lifecycle::{Control, ServeSetup, ShardSenders};
 use crate::node::recovery::{NodeRecovery, RecoverySummary};
+use crate::remote::shard_bucket::SharedLedger;
 use crate::shard::state::StartedNode;
 use crate::startup::error::{StartError, StopError};
 
@@ -38,12 +39,14 @@ pub(crate) async fn bring_up(
     let shard_addresses: Vec<_> = shards.iter().map(|up| up.handle.queues.clone()).collect();
     let groups: Vec<_> = shards.iter().map(|up| up.handle.groups.clone()).collect();
     let transactions: Vec<_> = shards.iter().map(|up| up.handle.transactions.clone()).collect();
+    let bucket_ledger = SharedLedger::default();
     for (shard, listeners) in shards.iter().zip(listeners) {
         let node = StartedNode {
             image: Arc::clone(&image),
             incarnation,
             shard_addresses: shard_addresses.clone(),
             addresses: Arc::clone(addresses),
+            bucket_ledger: Arc::clone(&bucket_ledger),
         };
         let serving =
             Box::new(ServeSetup { node, groups: groups.clone(), transactions: transactions.clone(), listeners });

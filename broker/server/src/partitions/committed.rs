@@ -68,7 +68,8 @@ impl StableRead {
     }
 }
 
-fn truncate(pieces: &mut Vec<Bytes>, mut bytes: usize) {
+/// Keeps the first `bytes` of the pieces.
+pub(crate) fn truncate(pieces: &mut Vec<Bytes>, mut bytes: usize) {
     pieces.retain_mut(|piece| {
         piece.truncate(bytes);
         bytes -= piece.len();

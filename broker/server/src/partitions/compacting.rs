@@ -102,7 +102,7 @@ pub(crate) async fn compactor(state: Rc<ShardState>, internal_end: impl Fn(&str,
                 due.rules.tombstones_end = due.rules.tombstones_end.min(end);
             }
             let begun = state.shard.now();
-            let outcome = state.store.compact(due.id, due.rules).await;
+            let outcome = state.store.compact(due.id, within_cut(&state, due.id, due.rules)).await;
             match &outcome {
                 Ok(CompactionResult { records_removed: 0, .. }) => {}
                 Err(StorageError::DamagedRecords { .. } | StorageError::Corrupt { .. }) => {
@@ -144,6 +144,10 @@ async fn look(
             if checked_count.is_multiple_of(limits::RETENTION_SLICE_COUNT) {
                 state.shard.yield_now().await;
             }
+            // A tombstone must not go while the bucket has older values (rule B9).
+            if image.has_chunks(partition.partition_id) {
+                continue;
+            }
             let tombstones_end = match topic.is_internal() {
                 true => internal_end(&topic.name, PartitionIndex(index)).or(partition.set.map(|_| Offset::ZERO)),
                 false => Some(Offset(u64::MAX)),
@@ -158,13 +162,14 @@ async fn look(
                 lag_ms_min: rules.lag_ms_min,
                 lag_ms_max: rules.lag_ms_max,
                 tombstone_ms: rules.tombstone_ms,
+                end: Offset::MAX,
                 tombstones_end,
                 markers_end: if is_moving { Offset::ZERO } else { Offset::MAX },
                 span_ms_max: retention_ms.filter(|_| !topic.is_internal()).map_or(u64::MAX, |ms| ms / 10),
             };
             let id = partition.partition_id;
             // A partition that is not open any more has nothing to compact.
-            if let Ok(Some(dirty_ratio)) = state.store.compaction_due(id, rules) {
+            if let Ok(Some(dirty_ratio)) = state.store.compaction_due(id, within_cut(state, id, rules)) {
                 let name = (topic.name.clone(), index);
                 found.push(CompactionCandidate { id, set: partition.set, name, rules, dirty_ratio });
             }
@@ -214,6 +219,20 @@ async fn release_tombstones(
     }
     // A new coordinator may have opened the snapshot meanwhile.
     end()
+}
+
+/// Limits a run that begins now, so that it removes nothing that a backup has yet to read (rule K4).
+fn within_cut(state: &ShardState, id: PartitionId, rules: Compaction) -> Compaction {
+    if state.bucket.is_none() || Mutation::CompactionPassesCut.is_active() {
+        return rules;
+    }
+    match state.backups.pin_of(id) {
+        Some((_, pin)) => {
+            Compaction { end: pin.last_stable, tombstones_end: Offset::ZERO, markers_end: Offset::ZERO, ..rules }
+        }
+        // A cut may come while the run waits for the disk.
+        None => Compaction { end: state.store.offsets(id).map_or(Offset::ZERO, |now| now.last_stable), ..rules },
+    }
 }
 
 /// Returns the rules of a compacted topic. The broker's own topics are always compacted.

@@ -12,6 +12,7 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId, PartitionIndex
 use ouzel_runtime::pace;
 use ouzel_storage::{LogOffsets, StorageError};
 
+use crate::partitions::tiered::lookups;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{EpochEnd, PartitionRef};
 use crate::shard::leader_wait::LeaderWait;
@@ -77,7 +78,13 @@ async fn end(
                 }
             }
         }
-        Some(search.end())
+        if state.topics.tier(id).is_some() {
+            let end = Box::pin(lookups::epoch_end(state, id, epoch, search.end())).await;
+            state.topics.check_still_owned(at, partition)?;
+            Some(end?)
+        } else {
+            Some(search.end())
+        }
     };
     Ok(EpochEnd { error: ErrorCode::None, current, end })
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use futures_util::future::select_all;
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::native::limits::FETCH_BYTES_MAX;
-use ouzel_protocol::{ErrorCode, Offset, ShardIndex};
+use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Permit;
 
@@ -17,7 +17,7 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::owner_reads::{self, Viewer};
+use crate::partitions::owner_reads::{self, Awaited, Viewer};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
@@ -88,11 +88,12 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         assert_eq!(outcomes.len(), requests.len());
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
 
-        let marks: Vec<Offset> = outcomes.iter().map(|outcome| outcome.end(viewer.isolation)).collect_paced().await;
+        let awaited = |(request, outcome): (&Read, &ReadOutcome)| Awaited::after(request.as_ref(), outcome, viewer);
+        let marks: Vec<Awaited> = requests.iter().zip(&outcomes).map(awaited).collect_paced().await;
         let is_over = state.shard.now() >= deadline || state.stopping.is_set() || connection.ended.is_set();
         // The fetch was woken without new records, because the log is poisoned or closing. Waiting again would be a
         // busy loop.
-        let is_futile = marks == seen;
+        let is_futile = marks == seen && !outcomes.iter().any(|outcome| outcome.is_loading);
         // There is only memory for a small response. Waiting would not make it larger.
         let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
         if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
@@ -197,6 +198,7 @@ fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutc
     let is_behind = |(request, outcome): (&Read, &ReadOutcome)| {
         outcome.error.is_none()
             && outcome.preferred.is_none()
+            && !outcome.is_loading
             && request.as_ref().offset < outcome.end(viewer.isolation)
     };
     outcomes.iter().all(|outcome| outcome.bytes() == 0) && requests.iter().zip(outcomes).any(is_behind)
@@ -213,8 +215,10 @@ pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, FairPermit), used
 fn is_enough<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome], bytes_min: usize) -> bool {
     let has_error = outcomes.iter().any(|outcome| !outcome.error.is_none() || outcome.preferred.is_some());
     // If a partition has returned most of its limit, waiting would not add more. Whole batches seldom fill the limit
-    // exactly.
-    let is_full = |(request, outcome): (&Read, &ReadOutcome)| outcome.bytes() > request.as_ref().bytes_max / 2;
+    // exactly. A read from the bucket ends with its block.
+    let is_full = |(request, outcome): (&Read, &ReadOutcome)| {
+        outcome.is_from_bucket || outcome.bytes() > request.as_ref().bytes_max / 2
+    };
     has_error
         || requests.iter().zip(outcomes).any(is_full)
         || outcomes.is_empty()
@@ -224,7 +228,7 @@ fn is_enough<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcom
 /// Reads from one owner after the other until `bytes_max` is used up, and begins with the owner of the first partition.
 /// With `at_least_one`, the first batch may be larger.
 async fn read<Read: AsRef<ReadRequest>>(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     (routes, viewer): Sources<'_>,
     requests: &[Read],
     bytes_max: usize,
@@ -256,7 +260,7 @@ async fn read<Read: AsRef<ReadRequest>>(
 }
 
 async fn read_from(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     terms: (LeaderWait, Viewer),
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
@@ -275,13 +279,13 @@ async fn read_from(
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }
 
-/// Waits until any partition has visible records beyond its mark, or until the deadline. Also ends if the connection or
+/// Waits until any partition has its awaited records, or until the deadline. Also ends if the connection or
 /// the broker does, or if other requests need the work memory of this one.
 async fn park<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     (routes, viewer): Sources<'_>,
     requests: &[Read],
-    marks: &[Offset],
+    marks: &[Awaited],
     deadline: Instant,
 ) {
     let state = &connection.state;

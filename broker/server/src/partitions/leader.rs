@@ -129,7 +129,7 @@ impl PartitionLeader {
             base_offset: placed.base_offset,
             leader_epoch: self.partition.leader_epoch,
             durability: Durability::Disk,
-            log_start: placed.log_start,
+            log_start: state.client_start(self.partition.partition_id, placed.log_start),
             times: AppendTimes { taken, appended: taken, committed: taken },
             // A batch that was sent again has the append time of its first copy.
             log_append_ms: if batch.log_append_ms == NO_STAMP { NO_STAMP } else { placed.max_timestamp },

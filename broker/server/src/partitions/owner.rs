@@ -11,18 +11,24 @@ pub(crate) mod parked;
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::Partition;
+use futures_util::{StreamExt, stream};
+use ouzel_broker_core::{Partition, TierChange, TierStep};
 use ouzel_protocol::peer::write_deletion;
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionId, SetId};
-use ouzel_runtime::{Inbox, Instant, is_turn_over, pace};
+use ouzel_runtime::{Inbox, Instant, is_turn_over, pace, timeout_at};
 use ouzel_storage::StorageError;
 
 use crate::limits;
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::leader::PartitionLeader;
+use crate::partitions::tiered::lookups;
 use crate::requests::error_map;
-use crate::requests::partition_requests::{AppendRequest, KnownProducer, OffsetOutcome, PartitionRef, PartitionStatus};
+use crate::requests::paced::pace_at;
+use crate::requests::partition_requests::{
+    AppendRequest, KnownProducer, LogPoint, OffsetOutcome, PartitionRef, PartitionStatus,
+};
 use crate::shard::leader_wait::LeaderWait;
+use crate::shard::metadata_changes::change_tiers;
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::status;
@@ -78,26 +84,37 @@ pub(crate) async fn propose_log_start(
     };
 
     let ((), proposed) = state.replica(set).ok_or(ErrorCode::NotLeader)?.propose(0, |body| {
+        state.topics.write_tier_barrier(id, body);
         write_deletion(id, to, epoch, body);
         Ok(())
     })?;
     proposed.committed().await
 }
 
-/// Looks up offsets: the earliest, the latest, that of the newest timestamp, or the first at or after a time.
+/// Looks up offsets. With a bucket, several lookups wait for it at the same time.
 pub(crate) async fn offsets(
     state: &ShardState,
     (leader_wait, isolation): (LeaderWait, IsolationLevel),
-    requests: &[(PartitionRef, OffsetSpec)],
+    requests: &[(PartitionRef, LogPoint)],
 ) -> Vec<OffsetOutcome> {
-    let mut outcomes = Vec::with_capacity(requests.len());
     // A search may read a megabyte, so a repeated row gets the same outcome.
-    for equal in requests.chunk_by(|a, b| a == b) {
+    let lookups = requests.chunk_by(|a, b| a == b).map(async |equal| {
         pace().await;
-        let (at, spec) = equal[0];
-        let outcome =
-            offset_one(state, (leader_wait, isolation), at, spec).await.unwrap_or_else(OffsetOutcome::refused);
-        outcomes.extend(std::iter::repeat_n(outcome, equal.len()));
+        let (at, point) = equal[0];
+        let outcome = offset_one(state, (leader_wait, isolation), at, point).await;
+        std::iter::repeat_n(outcome.unwrap_or_else(OffsetOutcome::refused), equal.len())
+    });
+
+    let mut outcomes = Vec::with_capacity(requests.len());
+    if state.bucket.is_some() {
+        let mut lookups = stream::iter(lookups).buffered(limits::REMOTE_TURN_COUNT_MAX / 2);
+        while let Some(equal) = lookups.next().await {
+            outcomes.extend(equal);
+        }
+    } else {
+        for lookup in lookups {
+            outcomes.extend(lookup.await);
+        }
     }
     outcomes
 }
@@ -106,19 +123,49 @@ async fn offset_one(
     state: &ShardState,
     (leader_wait, isolation): (LeaderWait, IsolationLevel),
     at: PartitionRef,
-    spec: OffsetSpec,
+    point: LogPoint,
 ) -> Result<OffsetOutcome, ErrorCode> {
     let partition = leader_wait.current(state, at).await?;
-    let found = offset_in(state, partition, spec, isolation).await;
+    let found = find_point(state, (at, partition), point, isolation).await;
     state.topics.check_still_owned(at, partition)?;
-    let (offset, timestamp) = found?;
-
     let current_epoch = partition.leader_epoch;
-    // The offset is right even if its batch is damaged or was just deleted. A fetch reports that.
+    let Some((offset, timestamp)) = found? else {
+        return Ok(OffsetOutcome { current_epoch, ..OffsetOutcome::refused(ErrorCode::None) });
+    };
+
+    // The offset is right even if its batch is damaged or was just deleted. A fetch reports that. An offset in the
+    // bucket has no epoch either, so that the earliest one takes no request.
     let written = state.store.epoch_at(partition.partition_id, offset).await.ok();
     state.topics.check_still_owned(at, partition)?;
     let offset_epoch = written.map(|written| written.unwrap_or(current_epoch));
-    Ok(OffsetOutcome { error: ErrorCode::None, offset, timestamp, offset_epoch, current_epoch })
+    Ok(OffsetOutcome { error: ErrorCode::None, offset: Some(offset), timestamp, offset_epoch, current_epoch })
+}
+
+/// Returns the offset of a point, with the timestamp of its record or -1. Returns `None` if there is no such point.
+async fn find_point(
+    state: &ShardState,
+    (at, partition): (PartitionRef, Partition),
+    point: LogPoint,
+    isolation: IsolationLevel,
+) -> Result<Option<(Offset, i64)>, ErrorCode> {
+    let id = partition.partition_id;
+    let tier = state.topics.tier(id).unwrap_or_default();
+    let local_start = || state.store.log_start(id).map_err(|error| error_map::of_storage(&error));
+    let offset = match point {
+        LogPoint::Spec(spec) => {
+            let (offset, timestamp) = offset_in(state, partition, spec, isolation).await?;
+            let is_found = timestamp >= 0 || matches!(spec, OffsetSpec::Earliest | OffsetSpec::Latest);
+            return Ok(is_found.then_some((offset, timestamp)));
+        }
+        LogPoint::EarliestLocal => Some(local_start()?.max(tier.start)),
+        LogPoint::LatestTiered => tier.newest.map(|newest| Offset(newest.end.0 - 1)),
+        LogPoint::EarliestPendingUpload => {
+            let image = state.topics.image();
+            let uploads = state.bucket.is_some() && image.topic(at.topic_id).is_some_and(|topic| image.uploads(topic));
+            (uploads || !tier.is_empty()).then_some(local_start()?.max(tier.end))
+        }
+    };
+    Ok(offset.map(|offset| (offset, -1)))
 }
 
 /// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not. Also returns the
@@ -132,7 +179,7 @@ pub(crate) async fn offset_in(
     let id = partition.partition_id;
     let store = &state.store;
     let code = |error: StorageError| error_map::of_storage(&error);
-    let offsets = store.offsets(id).map_err(code)?;
+    let offsets = state.client_offsets(id).map_err(code)?;
 
     let found = match spec {
         OffsetSpec::Earliest => Ok(Some((offsets.log_start, -1))),
@@ -147,6 +194,15 @@ pub(crate) async fn offset_in(
         code(error)
     })?;
 
+    // The start of a tier rises before that of the local log (rule B8).
+    let local = found.map(|(offset, timestamp)| (offset.max(offsets.log_start), timestamp));
+    let found = match spec {
+        _ if state.topics.tier(id).is_none() => local,
+        OffsetSpec::Earliest | OffsetSpec::Latest => local,
+        OffsetSpec::MaxTimestamp => Box::pin(lookups::newest_record(state, id, local)).await?,
+        OffsetSpec::Timestamp(timestamp) => Box::pin(lookups::by_timestamp(state, id, timestamp, local)).await?,
+    };
+
     // A lookup may have waited for its record.
     let end = store.offsets(id).map_err(code)?.end(isolation);
     let is_visible = |(offset, _): &(Offset, i64)| *offset < end || spec == OffsetSpec::Earliest;
@@ -159,21 +215,44 @@ pub(crate) async fn delete_records(
     requests: &[(PartitionRef, Option<Offset>)],
 ) -> Vec<Result<Offset, ErrorCode>> {
     let mut outcomes = Vec::with_capacity(requests.len());
+    // A backup may still need these records (rule K6).
+    let deadline = state.shard.now() + limits::PIN_WAIT_MAX;
+    for (index, (at, _)) in requests.iter().enumerate() {
+        if let Ok(partition) = state.topics.owned(*at) {
+            let _ = timeout_at(&state.shard, deadline, state.backups.until_unpinned(partition.partition_id)).await;
+        }
+        pace_at(index).await;
+    }
+
     let leader_wait = LeaderWait::begin(state);
     // The partitions are changed at the same time, so that many share one sync.
     for chunk in requests.chunks(limits::DELETING_COUNT_MAX) {
-        outcomes.extend(join_all(chunk.iter().map(|(at, to)| delete_records_of(state, leader_wait, *at, *to))).await);
+        let checked = join_all(chunk.iter().map(|(at, to)| check_deletion(state, leader_wait, *at, *to))).await;
+        let changes = Vec::from_iter(checked.iter().flatten().filter_map(|deletion| deletion.of_tier));
+        if let Err((_, reason)) = Box::pin(change_tiers(state, &changes)).await {
+            tracing::debug!(shard = state.index.0, reason, "tiered records were not deleted");
+        }
+        outcomes.extend(join_all(checked.into_iter().map(async |deletion| delete(state, deletion?).await)).await);
         pace().await;
     }
     outcomes
 }
 
-async fn delete_records_of(
+/// A permitted deletion of the records before an offset.
+struct Deletion {
+    at: PartitionRef,
+    partition: Partition,
+    to: Offset,
+    /// The change that must precede the new log start (rule B8).
+    of_tier: Option<TierChange>,
+}
+
+async fn check_deletion(
     state: &ShardState,
     leader_wait: LeaderWait,
     at: PartitionRef,
     to: Option<Offset>,
-) -> Result<Offset, ErrorCode> {
+) -> Result<Deletion, ErrorCode> {
     // Without a confirmation, the high watermark may be an old one.
     leader_wait.current(state, at).await?;
     let (partition, topic) = state.topics.owned_with_topic(at)?;
@@ -195,14 +274,30 @@ async fn delete_records_of(
         return Err(ErrorCode::OffsetOutOfRange);
     }
 
+    let image = state.topics.image();
+    let first_epoch = image.locate(id).ok_or(ErrorCode::UnknownTopicId)?.2.leader_epoch;
+    let change = TierChange { partition: id, first_epoch, step: TierStep::Delete { start: to } };
+    let of_tier = (image.deletes_in_tier(&topic, id) && to > image.tier_or_default(id).start).then_some(change);
+    Ok(Deletion { at, partition, to, of_tier })
+}
+
+/// Raises the log start of the replicas. Returns the start that clients see.
+async fn delete(state: &ShardState, Deletion { at, partition, to, of_tier }: Deletion) -> Result<Offset, ErrorCode> {
+    let id = partition.partition_id;
+    let tier = || state.topics.tier(id).unwrap_or_default();
+    state.topics.check_still_owned(at, partition)?;
+    if of_tier.is_some() && tier().start < to {
+        return Err(ErrorCode::RequestTimedOut);
+    }
+
     if let Some(set) = partition.set {
         propose_log_start(state, set, id, to).await?;
     }
-    let log_start = state.store.advance_log_start(id, to).await.map_err(code)?;
+    let log_start = state.store.advance_log_start(id, to).await.map_err(|error| error_map::of_storage(&error))?;
 
     // The end of a move may lack a log start that is raised here after the freeze.
     let is_included = partition.set.is_some() || state.topics.owned(at) == Ok(partition);
-    if is_included { Ok(log_start) } else { Err(ErrorCode::NotLeader) }
+    if is_included { Ok(tier().visible_start(log_start)) } else { Err(ErrorCode::NotLeader) }
 }
 
 /// Returns the status of partitions, for descriptions.
@@ -216,7 +311,7 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
 
 /// Returns the status of one partition; `None` if this shard has no replica of it.
 pub(crate) fn status_of(state: &ShardState, id: PartitionId, state_word: &'static str) -> Option<PartitionStatus> {
-    let offsets = state.store.offsets(id).ok()?;
+    let offsets = state.client_offsets(id).ok()?;
     Some(PartitionStatus {
         log_start: offsets.log_start,
         end_offset: offsets.high_watermark,

@@ -1,10 +1,11 @@
-//! The reads of a partition's owner: from memory, from the disk, and the wait of a long poll. Local connections call
+//! The reads of a partition's owner: from memory, disk or bucket, and the wait of a long poll. Local connections call
 //! these functions, and other shards reach them through the queues. Lives on every shard, for the partitions it owns.
 //!
 //! Each read checks the leader epoch that its client names. In any other epoch, this shard is not the leader (rule Q3).
 
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::select_all;
@@ -17,6 +18,7 @@ use ouzel_storage::{LogOffsets, StorageError};
 use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
 use crate::partitions::committed::StableRead;
+use crate::partitions::tiered::fetch::{self as tiered, TieredRecords};
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::requests::paced::pace_at;
@@ -33,10 +35,26 @@ pub(crate) struct Viewer {
     pub(crate) isolation: IsolationLevel,
 }
 
+/// The event for which a parked fetch waits in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Awaited {
+    /// The end of the load of this offset from the bucket.
+    Load(Offset),
+    /// Visible records beyond this offset.
+    Beyond(Offset),
+}
+
+impl Awaited {
+    /// Returns the event after which a read can have a better outcome.
+    pub(crate) fn after(request: &ReadRequest, outcome: &ReadOutcome, viewer: Viewer) -> Self {
+        if outcome.is_loading { Self::Load(request.offset) } else { Self::Beyond(outcome.end(viewer.isolation)) }
+    }
+}
+
 /// Reads partitions in order until `bytes_max` is used up. With `at_least_one`, the first batch of all may be larger,
 /// so that a batch above every limit can still be read.
 pub(crate) async fn read(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     terms: (LeaderWait, Viewer),
     requests: &[ReadRequest],
     mut bytes_max: usize,
@@ -46,16 +64,21 @@ pub(crate) async fn read(
     let mut used = 0;
     let mut deadline = None;
     let mut prefetched = 0;
+    let mut loading_count = 0;
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
 
     for request in requests {
         pace_at(outcomes.len()).await;
-        let left = bytes_max.saturating_sub(used).min(request.bytes_max);
-        let outcome = match read_one(state, terms, request, left, at_least_one && used == 0).await {
+        let is_postponed = loading_count >= limits::FETCH_LOAD_COUNT_MAX
+            && served(state, terms.1.rack, request.at)
+                .is_ok_and(|partition| tiered::is_remote(state, partition.partition_id, request.offset));
+        let left = if is_postponed { 0 } else { bytes_max.saturating_sub(used).min(request.bytes_max) };
+        let outcome = match read_one(state, terms, request, left, at_least_one && used == 0 && !is_postponed).await {
             Ok(outcome) => outcome,
             Err(error) => ReadOutcome::refused(error),
         };
         used += outcome.response_bytes();
+        loading_count += usize::from(outcome.is_loading);
 
         // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
         at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
@@ -93,8 +116,8 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 }
 
 /// Appends the records of a partition to `pieces` if they are in memory. The returned outcome has no records. If the
-/// disk, a majority or another node is needed, the leader epoch is wrong, or transactions must be hidden, returns
-/// `None`. The caller then discards `pieces`.
+/// disk, the bucket, a majority or another node is needed, the leader epoch is wrong, or transactions must be hidden,
+/// returns `None`. The caller then discards `pieces`.
 pub(crate) fn try_read(
     state: &ShardState,
     Viewer { rack, isolation }: Viewer,
@@ -124,8 +147,10 @@ pub(crate) fn try_read(
     let first = pieces.len();
     match state.store.read_cached(id, request.offset, request.bytes_max, at_least_one, pieces) {
         Ok(true) if is_follower && has_later_epoch(request, &pieces[first..]) => None,
+        Ok(true) if tiered::first_placeholder(state, id, request.offset, &pieces[first..]).is_some() => None,
         Ok(true) => Some(outcome),
         Ok(false) => None,
+        Err(_) if tiered::has(state, id, request.offset) => None,
         Err(error) => Some(ReadOutcome { error: error_map::of_storage(&error), ..outcome }),
     }
 }
@@ -139,10 +164,10 @@ fn outcome_without_records(
     at_least_one: bool,
 ) -> Result<(Option<PartitionId>, ReadOutcome), ErrorCode> {
     let LogOffsets { log_start, last_stable, high_watermark } =
-        state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
+        state.client_offsets(id).map_err(|error| error_map::of_storage(&error))?;
     let mut outcome = ReadOutcome { high_watermark, last_stable, log_start, ..ReadOutcome::refused(ErrorCode::None) };
 
-    if (outcome.end(isolation)..=high_watermark).contains(&request.offset) || (bytes_max == 0 && !at_least_one) {
+    if !(log_start..outcome.end(isolation)).contains(&request.offset) || (bytes_max == 0 && !at_least_one) {
         let is_out_of_range = request.offset < log_start || request.offset > high_watermark;
         outcome.error = if is_out_of_range { ErrorCode::OffsetOutOfRange } else { ErrorCode::None };
         return Ok((None, outcome));
@@ -152,7 +177,7 @@ fn outcome_without_records(
 
 /// Reads one partition as its leader or as a follower. Checks that role and the leader epoch after each wait.
 async fn read_one(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     (leader_wait, viewer): (LeaderWait, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
@@ -204,7 +229,7 @@ fn has_later_epoch(request: &ReadRequest, pieces: &[impl AsRef<[u8]>]) -> bool {
 
 /// Reads this shard's copy of a partition.
 async fn read_in(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     (partition, Viewer { rack, isolation }): (Partition, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
@@ -217,24 +242,103 @@ async fn read_in(
     }
     let Some(id) = id.filter(|_| outcome.preferred.is_none()) else { return Ok(outcome) };
 
-    let store = &state.store;
-    let code = |error: StorageError| error_map::of_storage(&error);
-    let stable = StableRead::begin(store, id, outcome.last_stable).map_err(code)?;
+    let stable =
+        StableRead::begin(&state.store, id, outcome.last_stable).map_err(|error| error_map::of_storage(&error))?;
+    let end = outcome.end(isolation);
+    let is_committed = isolation == IsolationLevel::ReadCommitted;
 
-    let mut from = request.offset;
+    let mut read = LogRead { id, at: request.at, rack, from: request.offset, bytes_max, at_least_one };
     let mut skipped_count = 0;
-    let mut is_borrowed = false;
-    let read = loop {
+    let found = loop {
+        let found = read.anywhere(state, end, &mut outcome).await?;
+
+        // Some clients do not advance after a response that has batches but no records.
+        match end_of_placeholders(found.records()) {
+            Some(next) if next < end && skipped_count < limits::SKIPPED_READ_COUNT_MAX => read.from = next,
+            _ => break found,
+        }
+        skipped_count += 1;
+    };
+
+    let result = match found {
+        Found::Local { mut records, is_borrowed } if is_committed => {
+            stable.finish(&state.store, read.from, (&mut records, is_borrowed)).await.map(|aborted| (records, aborted))
+        }
+        Found::Local { records, .. } => Ok((records, Vec::new())),
+        Found::Tiered(TieredRecords { records, aborted }) => {
+            outcome.is_from_bucket = !records.is_empty();
+            Ok((records, if is_committed { aborted } else { Vec::new() }))
+        }
+        Found::Failed(error) => Err(error),
+        Found::Nothing => return Ok(outcome),
+    };
+    Ok(with_records(state, (id, request.offset), outcome, result))
+}
+
+/// One read of a partition's batches.
+#[derive(Clone, Copy)]
+struct LogRead {
+    id: PartitionId,
+    at: PartitionRef,
+    rack: ClientRack,
+    from: Offset,
+    bytes_max: usize,
+    at_least_one: bool,
+}
+
+/// The result of a [`LogRead`].
+enum Found {
+    /// Batches of this replica, or borrowed ones of another.
+    Local {
+        records: Vec<Bytes>,
+        is_borrowed: bool,
+    },
+    Tiered(TieredRecords),
+    Failed(StorageError),
+    /// The outcome is complete without records.
+    Nothing,
+}
+
+impl LogRead {
+    /// Reads the local log. If that lacks the records or cannot read them, reads the tier up to the offset `end`.
+    async fn anywhere(
+        self,
+        state: &Rc<ShardState>,
+        end: Offset,
+        outcome: &mut ReadOutcome,
+    ) -> Result<Found, ErrorCode> {
+        let Self { id, from, bytes_max, at_least_one, .. } = self;
+        let mut local = self.locally(state, outcome).await?;
+        let is_lacking = match &mut local {
+            Found::Local { records, .. } => tiered::cut_at_placeholder(state, id, from, records),
+            Found::Failed(_) => tiered::has(state, id, from),
+            Found::Tiered(_) | Found::Nothing => false,
+        };
+        if !is_lacking {
+            return Ok(local);
+        }
+
+        match tiered::read(state, id, from..end, bytes_max, at_least_one) {
+            Ok(Some(records)) => return Ok(Found::Tiered(records)),
+            Ok(None) => outcome.is_loading = true,
+            Err(error) => outcome.error = error,
+        }
+        Ok(Found::Nothing)
+    }
+
+    async fn locally(self, state: &ShardState, outcome: &mut ReadOutcome) -> Result<Found, ErrorCode> {
+        let Self { id, at, rack, from, bytes_max, at_least_one } = self;
+        let store = &state.store;
         // The plan keeps alive the memory and the files that it names. Appends and drops meanwhile do not change it.
         let plan = match store.plan_read(id, from, bytes_max, at_least_one) {
             Ok(plan) => plan,
-            Err(error) => return Ok(ReadOutcome { error: code(error), ..outcome }),
+            Err(error) => return Ok(Found::Failed(error)),
         };
 
         outcome.is_from_disk |= plan.needs_disk();
         let read = if plan.needs_disk() && at_least_one {
             drop(plan);
-            let Some(loan) = LargeReadPermit::take(state, id, from).await else { return Ok(outcome) };
+            let Some(loan) = LargeReadPermit::take(state, id, from).await else { return Ok(Found::Nothing) };
             store.fetch(id, from, bytes_max, true).await.map(|records| loan.attach(records))
         } else if plan.needs_disk() {
             store.fetch(id, from, bytes_max, false).await
@@ -242,30 +346,23 @@ async fn read_in(
             store.read(plan).await
         };
 
-        let read = match read {
-            Ok(records) => Ok(records),
-            Err(error) => {
-                is_borrowed = true;
-                let set = served(state, rack, request.at)?.set;
-                read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await
-            }
+        let error = match read {
+            Ok(records) => return Ok(Found::Local { records, is_borrowed: false }),
+            Err(error) => error,
         };
+        let set = served(state, rack, at)?.set;
+        let borrowed = read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await;
+        Ok(borrowed.map_or_else(Found::Failed, |records| Found::Local { records, is_borrowed: true }))
+    }
+}
 
-        // Some clients do not advance after a response that has batches but no records.
-        match read.as_deref().ok().and_then(end_of_placeholders) {
-            Some(end) if end < outcome.end(isolation) && skipped_count < limits::SKIPPED_READ_COUNT_MAX => from = end,
-            _ => break read,
+impl Found {
+    fn records(&self) -> &[Bytes] {
+        match self {
+            Self::Local { records, .. } | Self::Tiered(TieredRecords { records, .. }) => records,
+            Self::Failed(_) | Self::Nothing => &[],
         }
-        skipped_count += 1;
-    };
-
-    let read = match read {
-        Ok(mut records) if isolation == IsolationLevel::ReadCommitted => {
-            stable.finish(store, from, (&mut records, is_borrowed)).await.map(|aborted| (records, aborted))
-        }
-        read => read.map(|records| (records, Vec::new())),
-    };
-    Ok(with_records(state, (id, request.offset), outcome, read))
+    }
 }
 
 /// Completes an outcome with the result of its read.
@@ -277,6 +374,8 @@ fn with_records(
 ) -> ReadOutcome {
     match read {
         Ok(read) => (outcome.records, outcome.aborted) = read,
+        // The records have left the disk during the read. The fetch reads again at once, from the bucket.
+        Err(StorageError::OffsetOutOfRange { .. }) if tiered::is_remote(state, id, offset) => outcome.is_loading = true,
         Err(error) => {
             // The store logs damaged records itself, once for each place. A deletion may overtake a read.
             if !matches!(
@@ -292,7 +391,7 @@ fn with_records(
 
             // The consumer continues at the log start, which has moved since the read began.
             if let StorageError::OffsetOutOfRange { log_start, .. } = error {
-                outcome.log_start = outcome.log_start.max(log_start);
+                outcome.log_start = outcome.log_start.max(state.client_start(id, log_start));
             }
             outcome.error = error_map::of_storage(&error);
         }
@@ -329,12 +428,12 @@ fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
     end
 }
 
-/// Waits until one of the partitions has visible records beyond its offset, is dropped or changes its owner, until the
+/// Waits until one of the partitions has its awaited records, is dropped or changes its owner, until the
 /// deadline, or until the broker stops.
 pub(crate) async fn park(
     state: &ShardState,
     Viewer { rack, isolation }: Viewer,
-    partitions: &[(PartitionRef, Offset)],
+    partitions: &[(PartitionRef, Awaited)],
     deadline: Instant,
 ) {
     type WaitFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
@@ -345,9 +444,13 @@ pub(crate) async fn park(
     waiting.push(Box::pin(state.stopping.wait()));
     waiting.push(Box::pin(state.shard.sleep_until(deadline)));
 
-    for (at, beyond) in partitions {
+    for (at, awaited) in partitions {
         let Ok(partition) = served(state, rack, *at) else { return };
-        waiting.push(Box::pin(state.store.wait_visible(partition.partition_id, *beyond, isolation)));
+        let id = partition.partition_id;
+        waiting.push(match *awaited {
+            Awaited::Load(offset) => Box::pin(tiered::until_loaded(state, id, offset)),
+            Awaited::Beyond(offset) => Box::pin(state.store.wait_visible(id, offset, isolation)),
+        });
     }
     select_all(waiting).await;
 }

@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec};
+use ouzel_protocol::{ErrorCode, IsolationLevel};
 use ouzel_runtime::{Shard, cancel_safe, interruptible, pace, timeout_at};
 
 use crate::limits::{ABANDONED_CHECK_PAUSE, ADMIN_SLICE_COUNT};
 use crate::partitions::owner;
 use crate::requests::paced::Paced;
-use crate::requests::partition_requests::{OffsetOutcome, PartitionRef, PartitionStatus};
+use crate::requests::partition_requests::{LogPoint, OffsetOutcome, PartitionRef, PartitionStatus};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
@@ -166,11 +166,11 @@ pub(crate) async fn statuses(state: &ShardState, partitions: &[PartitionRef]) ->
 /// gives up when the returned future is dropped.
 pub(crate) async fn offsets(
     state: &ShardState,
-    requests: &[(PartitionRef, OffsetSpec)],
+    requests: &[(PartitionRef, LogPoint)],
     isolation: IsolationLevel,
 ) -> Vec<OffsetOutcome> {
     let leader_wait = LeaderWait::begin(state);
-    let look_up = async move |state: &ShardState, requests: &[(PartitionRef, OffsetSpec)]| {
+    let look_up = async move |state: &ShardState, requests: &[(PartitionRef, LogPoint)]| {
         owner::offsets(state, (leader_wait, isolation), requests).await
     };
     of_owners(state, requests, OffsetOutcome::refused, look_up).await

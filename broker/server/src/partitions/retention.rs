@@ -2,6 +2,8 @@
 //! `storage/src/cleanup/retention.rs` decides which segments are old by the topic's rules. Lives on every shard, for
 //! the partitions it owns.
 
+mod tiered;
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use ouzel_broker_core::{ClusterKey, Partition, TopicRules};
 use ouzel_protocol::PartitionId;
 use ouzel_storage::{Retention, StorageError};
 
+use self::tiered::TieredRetention;
 use crate::limits;
 use crate::partitions::owner::propose_log_start;
 use crate::shard::state::ShardState;
@@ -27,6 +30,7 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
         if stats.poisoned.is_some() {
             continue;
         }
+        state.topics.short_logs.skip_tiered_offsets(&state.store).await;
         if stats.disk_full || state.shard.now() >= looked + cleanup_pause(&state, visited_count) {
             let grace_ms = if stats.disk_full { 0 } else { state.topics.setting(ClusterKey::RetentionCheckMs) };
             visited_count = look(&state, grace_ms).await;
@@ -36,7 +40,7 @@ pub(crate) async fn keeper(state: Rc<ShardState>) {
 }
 
 /// Returns the pause after a search that has visited this many topics and partitions.
-pub(super) fn cleanup_pause(state: &ShardState, visited_count: usize) -> Duration {
+pub(crate) fn cleanup_pause(state: &ShardState, visited_count: usize) -> Duration {
     let pause = limits::CLEANUP_PAUSE_EACH.saturating_mul(visited_count.try_into().unwrap_or(u32::MAX));
     pause.max(limits::CLEANUP_PAUSE_MIN).min(Duration::from_millis(state.topics.setting(ClusterKey::RetentionCheckMs)))
 }
@@ -59,8 +63,12 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
             }
             let id = partition.partition_id;
             let keep = retention(topic.config.rules(), id, grace_ms);
+            let is_due = match TieredRetention::of(state, &image, topic, partition, keep) {
+                Some(tiered) => tiered.is_due(),
+                None => state.store.has_expired(id, keep),
+            };
             // A partition that is not open any more has nothing to delete.
-            if state.store.has_expired(id, keep).unwrap_or(false) {
+            if is_due.unwrap_or(false) {
                 expired.push((*partition, keep));
             }
             if expired.len() >= limits::EXPIRING_COUNT_MAX {
@@ -97,17 +105,20 @@ async fn expire_one(state: &ShardState, partition: &Partition, keep: Retention) 
     let before = state.store.log_start(id)?;
     // The log start of a frozen partition is final, and another assignment has another way to raise it.
     let image = state.topics.image();
-    if image.freeze(id).is_some() || image.locate(id).is_none_or(|(.., now)| now.set != partition.set) {
-        return Ok(false);
-    }
-    let Some(set) = partition.set.filter(|_| !state.store.refuses_appends()) else {
-        return Ok(state.store.expire(id, keep).await? > before);
+    let is_settled = |now: &Partition| now.set == partition.set && image.freeze(id).is_none();
+    let Some((topic, _, partition)) = image.locate(id).filter(|(.., now)| is_settled(now)) else { return Ok(false) };
+
+    let wanted = match TieredRetention::of(state, &image, topic, partition, keep) {
+        Some(tiered) => tiered.roll()?,
+        None => state.store.roll(id, keep)?,
     };
-    if let Some(to) = state.store.tidy(id, keep).await?
-        && propose_log_start(state, set, id, to).await.is_ok()
-    {
-        state.store.tidy(id, keep).await?;
+    match (wanted, partition.set.filter(|_| !state.store.refuses_appends())) {
+        // A follower is refused. After any other failure, the next search tries again.
+        (Some(to), Some(set)) => _ = propose_log_start(state, set, id, to).await,
+        (Some(to), None) => _ = state.store.advance_log_start(id, to).await?,
+        (None, _) => {}
     }
+    state.store.tidy(id).await?;
     Ok(state.store.log_start(id)? > before)
 }
 

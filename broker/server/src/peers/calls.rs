@@ -10,10 +10,10 @@ use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{
-    ArriveRequest, Call, CompactedRequest, CompactedResponse, CopyRequest, DigestRequest, DigestResponse, DiskUse,
-    Extent, FrozenEnd, ListRequest, LogStartsRequest, Manifest, MoveEstimate, MoveProgress, MoveRequest, NodeReport,
-    OwnerCall, OwnerResponse, ProducersRequest, RepairRequest, RepairResponse, ReportRequest, SecurityDetails,
-    SecurityReport, SizedExtent, Verdict,
+    ArriveRequest, BackupStatus, Call, CompactedRequest, CompactedResponse, CopyRequest, CutRequest, DigestRequest,
+    DigestResponse, DiskUse, Extent, FrozenEnd, ListRequest, LogStartsRequest, Manifest, MoveEstimate, MoveProgress,
+    MoveRequest, NodeReport, OwnerCall, OwnerResponse, PackOutcome, PackRequest, PartitionCut, ProducersRequest,
+    RepairRequest, RepairResponse, ReportRequest, SecurityDetails, SecurityReport, SizedExtent, Verdict,
 };
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ShardIndex};
 
@@ -136,6 +136,13 @@ calls! {
     GetDiskUse -> (DiskUse, Option<TrafficReport>), with_optional_tail, Control, MOVE_REPORT_WAIT;
     /// A request for offsets that include the entries which the receiver has stored but not applied.
     GetSurvivingOffsets(MoveRequest) -> SurvivingOffsets, field, Control, MOVE_REPORT_WAIT;
+
+    // Backups, from feature level 10 on.
+    /// A request to the leader of the metadata, which says whether the backup is a full one. The response is its time.
+    CreateBackup(bool) -> i64, field, Control, Duration::from_secs(12 * 60 * 60);
+    CutPartitions(CutRequest) -> Vec<PartitionCut>, field, Control, Duration::from_secs(5);
+    WritePack(PackRequest) -> Vec<PackOutcome>, field, Bulk, Duration::from_secs(5 * 60);
+    EndBackup(BackupStatus) -> (), empty, Control, Duration::from_secs(1);
 
     // Health.
     GetReport(ReportRequest) -> NodeReport, NodeReport::decode, Control, Duration::from_millis(1_500);

@@ -7,8 +7,8 @@ use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
 use ouzel_protocol::{
-    AbortedRange, BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, PartitionIndex,
-    ProducerEpoch, ProducerId, Sequence, TopicId,
+    AbortedRange, BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, OffsetSpec,
+    PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId,
 };
 use ouzel_runtime::Instant;
 use ouzel_storage::PartitionSegments;
@@ -197,6 +197,10 @@ pub(crate) struct ReadOutcome {
     pub(crate) aborted: Vec<AbortedRange>,
     /// Whether the records were read from disk.
     pub(crate) is_from_disk: bool,
+    /// Whether the records were read from the bucket.
+    pub(crate) is_from_bucket: bool,
+    /// Whether the records are on their way from the bucket. There are none then.
+    pub(crate) is_loading: bool,
     /// The follower at which the consumer should read instead. There are no records then.
     pub(crate) preferred: Option<NodeId>,
 }
@@ -211,6 +215,8 @@ impl ReadOutcome {
             records: Vec::new(),
             aborted: Vec::new(),
             is_from_disk: false,
+            is_from_bucket: false,
+            is_loading: false,
             preferred: None,
         }
     }
@@ -230,13 +236,26 @@ impl ReadOutcome {
     }
 }
 
+/// A point in a log that ListOffsets asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LogPoint {
+    /// A point of the whole log, wherever its records are.
+    Spec(OffsetSpec),
+    /// The first offset on the leader's disk.
+    EarliestLocal,
+    /// The last offset in the bucket.
+    LatestTiered,
+    /// The first offset that is still to be uploaded.
+    EarliestPendingUpload,
+}
+
 /// The result of ListOffsets for one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OffsetOutcome {
     /// Reason for a refusal, or `None`.
     pub(crate) error: ErrorCode,
-    /// The offset that was found.
-    pub(crate) offset: Offset,
+    /// The offset that was found; `None` if the log has no such point.
+    pub(crate) offset: Option<Offset>,
     /// Timestamp of its record in milliseconds since 1970, or -1.
     pub(crate) timestamp: i64,
     /// The leader epoch under which the offset was written; the current one for the end of the log. `None` if the batch
@@ -248,7 +267,7 @@ pub(crate) struct OffsetOutcome {
 
 impl OffsetOutcome {
     pub(crate) fn refused(error: ErrorCode) -> Self {
-        Self { error, offset: Offset::ZERO, timestamp: -1, offset_epoch: None, current_epoch: LeaderEpoch::NONE }
+        Self { error, offset: None, timestamp: -1, offset_epoch: None, current_epoch: LeaderEpoch::NONE }
     }
 }
 

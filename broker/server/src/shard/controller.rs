@@ -244,7 +244,10 @@ impl Controller {
         self.store(&records).await?;
         let old = self.image.clone();
         self.adopt(image).await;
-        tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
+        // Tiers change every few seconds.
+        if !records.iter().all(|record| matches!(record, Record::TiersChanged { .. })) {
+            tracing::info!(version = self.image.version().0, change = %in_words(&records), "metadata changed");
+        }
         config_warnings::log_changes(&records, &self.image);
         publish(&old, &Arc::new(self.image.clone()), &changed_topics(&records, &self.image), links).await
     }
@@ -388,6 +391,9 @@ fn record_in_words(record: &Record) -> String {
         Record::NodeAltered { node, traits } => format!("node {node} altered: {traits}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
+        Record::PredecessorsForgotten => "the chunks of earlier clusters were taken over".to_owned(),
+        Record::BucketOwnerSet { owner } => format!("the owner id for the bucket is {owner}"),
+        Record::TiersChanged { tiers } => format!("{} changed", counted(tiers.len(), "tier")),
         Record::AccessAltered { change } => change.to_string(),
     }
 }

@@ -40,10 +40,15 @@ impl LargeReadPermit {
     /// Returns records that keep the loan until their first piece is dropped.
     pub(crate) fn attach(self, mut records: Vec<Bytes>) -> Vec<Bytes> {
         if let (Some(loan), Some(first)) = (self.0, records.first_mut()) {
-            *first = Bytes::from_owner(LentBytes { bytes: std::mem::take(first), _loan: loan });
+            *first = lent(std::mem::take(first), loan);
         }
         records
     }
+}
+
+/// Returns bytes that keep a loan until they are dropped.
+pub(crate) fn lent(bytes: Bytes, loan: RemotePermit) -> Bytes {
+    Bytes::from_owner(LentBytes { bytes, _loan: loan })
 }
 
 impl AsRef<[u8]> for LentBytes {

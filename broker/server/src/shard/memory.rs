@@ -183,6 +183,11 @@ impl ConnectionMemory {
         self.pools.reads.acquire(bytes.min(self.budget.read_pool_bytes)).await
     }
 
+    /// Returns whether a task of any shard waits in [`borrow_for_read`](Self::borrow_for_read).
+    pub(crate) fn is_read_loan_awaited(&self) -> bool {
+        self.pools.reads.is_awaited()
+    }
+
     /// Returns the bytes that are free for the caller's fetch sessions.
     pub(crate) fn session_bytes_free(&self) -> usize {
         self.sessions.available()

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::limits::TIER_CHANGE_COUNT_MAX;
 use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_broker_core::{Command, Record, Topic};
+use ouzel_broker_core::{Command, Record, TierChange, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
 
 use crate::limits;
@@ -24,6 +25,14 @@ pub(crate) type Outcome = Result<AppliedChange, (ErrorCode, String)>;
 pub(crate) async fn propose(state: &ShardState, command: Command) -> Result<String, (ErrorCode, String)> {
     let outcome = propose_all(state, vec![command]).await.pop().expect("each command has an outcome");
     outcome.map(|changed| changed.shortfall)
+}
+
+/// Proposes changes of tiers in their order. Only the image tells which of them had an effect.
+pub(crate) async fn change_tiers(state: &ShardState, changes: &[TierChange]) -> Result<(), (ErrorCode, String)> {
+    for some in changes.chunks(TIER_CHANGE_COUNT_MAX) {
+        propose(state, Command::ChangeTiers { changes: some.to_vec() }).await?;
+    }
+    Ok(())
 }
 
 /// Proposes a command of a client, as [`propose`] does, and logs the change.

@@ -1,7 +1,7 @@
 //! Takes a replica out of an assignment that will never serve again. Its replica may have stored entries without
 //! learning that they were committed. They may have been acknowledged, so they are applied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use ouzel_broker_core::MetadataImage;
@@ -41,12 +41,16 @@ pub(crate) async fn apply_stored(
     image: &MetadataImage,
     is_wanted: impl Fn(PartitionId) -> bool,
 ) -> Result<(), StorageError> {
+    // The records before their next log starts may be in chunks that the metadata does not have (rule B5).
+    let mut ahead_of_image = BTreeSet::new();
     for (id, operation) in stored_operations(sets, image).filter(|(id, _)| is_wanted(*id)) {
         let end = store.end_offset(id)?;
         match operation {
             Operation::Batch { header, bytes, .. } if header.base_offset == end => {
                 store.apply(id, &header, bytes, None).await?;
             }
+            Operation::Barrier(version) if version > image.version() => _ = ahead_of_image.insert(id),
+            Operation::Deletion(..) if ahead_of_image.contains(&id) => {}
             Operation::Deletion(to, _) | Operation::LogStart(to) => store.raise_log_start(id, to.min(end)).await?,
             Operation::Batch { .. } | Operation::Barrier(_) => {}
         }

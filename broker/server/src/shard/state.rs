@@ -16,11 +16,12 @@ use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
 use ouzel_protocol::{
-    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
+    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
 };
+use ouzel_remote::ChunkError;
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Account, Instant, Shard};
-use ouzel_storage::{CodecRunner, MemoryScale, Store};
+use ouzel_storage::{CodecRunner, LogOffsets, MemoryScale, StorageError, Store};
 
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorBudget;
@@ -34,11 +35,14 @@ use crate::memory::state_memory::StateMemory;
 use crate::net::addresses::Addresses;
 use crate::net::connection_table::{ConnectionId, ConnectionTable};
 use crate::net::join_list::JoinList;
+use crate::remote::reads::RemoteReads;
+use crate::remote::shard_bucket::{ShardBucket, SharedLedger};
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
 use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::{Security, SecurityMode};
+use crate::shard::backups::Backups;
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
 use crate::shard::memory::{ConnectionMemory, Shortage};
@@ -51,6 +55,7 @@ use crate::shard::refusals::Refusals;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::traffic::TrafficCounters;
+use crate::shard::uploads::Uploads;
 use crate::shard::work_memory::WorkMemory;
 
 /// The state that the tasks of a serving shard share.
@@ -63,6 +68,8 @@ pub(crate) struct ShardState {
     pub(crate) node: NodeId,
     /// The journal and the partitions.
     pub(crate) store: Store,
+    /// The bucket for tiers and backups, if the node has one.
+    pub(crate) bucket: Option<Rc<ShardBucket>>,
     /// The metadata that this shard has applied.
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
@@ -128,6 +135,9 @@ pub(crate) struct ShardState {
     pub(crate) coordinator_tail_bytes: u64,
     pub(crate) spare_bodies: SpareBodies,
     pub(crate) comparisons: Comparisons,
+    pub(crate) remote_reads: RemoteReads,
+    pub(crate) backups: Backups,
+    pub(crate) uploads: Uploads,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: FairSemaphore,
@@ -154,13 +164,14 @@ impl ShardState {
     /// Creates the state of a shard whose store is open.
     pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
-        let StartedNode { image, incarnation, shard_addresses, addresses } = started;
+        let StartedNode { image, incarnation, shard_addresses, addresses, bucket_ledger } = started;
         store.share_excess(&setup.excess_lines);
         Rc::new(Self {
             shard: shard.clone(),
             index,
             node,
             store,
+            bucket: setup.remote.bucket.as_ref().map(|source| ShardBucket::new(shard, source, bucket_ledger, &image)),
             replicas: RefCell::default(),
             replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),
@@ -197,6 +208,9 @@ impl ShardState {
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
             spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
+            remote_reads: RemoteReads::new(shard, &budget),
+            backups: Backups::new(),
+            uploads: Uploads::default(),
             disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
             describing: FairSemaphore::new(limits::DESCRIBING_COUNT_MAX, limits::DESCRIBING_COUNT_MAX / 2),
             changing: FairSemaphore::new(limits::CHANGING_COUNT_MAX, limits::CHANGING_COUNT_MAX / 2),
@@ -248,6 +262,24 @@ impl ShardState {
         let partition = self.topics.owned(at)?;
         let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
+    }
+
+    /// Returns the bounds of a partition as clients see them, with its tiered records.
+    pub(crate) fn client_offsets(&self, id: PartitionId) -> Result<LogOffsets, StorageError> {
+        let local = self.store.offsets(id)?;
+        // A follower may learn of a deletion before it has the deleted records.
+        let log_start = self.client_start(id, local.log_start).min(local.high_watermark);
+        Ok(LogOffsets { log_start, last_stable: local.last_stable.max(log_start), ..local })
+    }
+
+    /// Returns the log start that clients see, if this shard's log begins at `local_start`.
+    pub(crate) fn client_start(&self, id: PartitionId, local_start: Offset) -> Offset {
+        self.topics.tier(id).map_or(local_start, |tier| tier.visible_start(local_start))
+    }
+
+    /// Returns the partitions in which a read of this shard has met a missing or damaged chunk.
+    pub(crate) fn unreadable_chunks(&self) -> Vec<(PartitionId, ChunkError)> {
+        self.remote_reads.unreadable.borrow().iter().map(|(id, chunk)| (*id, chunk.error.clone())).collect()
     }
 
     /// Returns this shard's replica of a partition, if it has yet to apply committed entries.
@@ -314,7 +346,10 @@ impl ShardState {
             self.scale_limits(scale);
         }
 
-        let used = self.work.used_bytes() + self.replica_pools.used_bytes();
+        let used = self.work.used_bytes()
+            + self.replica_pools.used_bytes()
+            + self.remote_reads.used_bytes()
+            + self.uploads.memory_bytes.get();
         let left = self.memory.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
         let codec_bytes = self.store.codecs().memory().used_bytes() / self.links.len();
         self.store.set_memory_budget(left.saturating_sub(state_bytes + codec_bytes));
@@ -343,6 +378,9 @@ impl ShardState {
 
     /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
     pub(crate) fn follow_image(&self) {
+        if let Some(bucket) = &self.bucket {
+            bucket.follow(&self.topics.image());
+        }
         if self.topics.image().level() >= FeatureLevel::PADDING {
             self.store.allow_padding();
         }
@@ -448,4 +486,5 @@ pub(crate) struct StartedNode {
     pub(crate) shard_addresses: Vec<ShardAddress>,
     /// The listeners of the node.
     pub(crate) addresses: Arc<Addresses>,
+    pub(crate) bucket_ledger: SharedLedger,
 }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, ReplicaDisposition, Topic};
-use ouzel_protocol::peer::SetStatus;
+use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, ReplicaDisposition, Tier, Topic};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{SetStatus, write_barrier};
 use ouzel_protocol::{ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
@@ -24,6 +25,7 @@ use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
 use crate::shard::remains;
 use crate::shard::set_aside::{SetAside, SetAsideList};
+use crate::shard::short_logs::ShortLogs;
 
 /// The image that this shard serves from.
 #[derive(Debug)]
@@ -38,6 +40,7 @@ pub(crate) struct TopicTable {
     /// The time at which each partition here has lost its freeze, as long as that can matter for a batch.
     unfrozen: RefCell<BTreeMap<PartitionId, i64>>,
     pub(crate) set_aside: SetAsideList,
+    pub(crate) short_logs: ShortLogs,
     /// Signals a new image or new leaders.
     pub(crate) changed: Notify,
     /// Signals that this node has lost a leadership, or that a partition was frozen.
@@ -67,6 +70,7 @@ impl TopicTable {
             leaders,
             unfrozen: RefCell::default(),
             set_aside: SetAsideList::default(),
+            short_logs: ShortLogs::default(),
             changed,
             resigned,
         }
@@ -117,7 +121,13 @@ impl TopicTable {
 
     /// Returns a partition of the metadata with its present leader, the leader's shard, and the leader epoch.
     pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
-        self.leaders.borrow().resolve(&self.image.borrow(), partition)
+        let present = self.leaders.borrow().resolve(&self.image.borrow(), partition);
+        if self.short_logs.contains(partition.partition_id) { Partition { leader: None, ..present } } else { present }
+    }
+
+    /// Returns whether this shard leads a partition of the metadata.
+    pub(crate) fn leads(&self, partition: &Partition) -> bool {
+        self.stores(partition) && self.resolve(partition).leader == Some(self.node)
     }
 
     /// Returns whether this shard stores a partition of the metadata, as its leader or as a follower. The replica of
@@ -134,6 +144,19 @@ impl TopicTable {
     /// Returns the value of a setting of the cluster.
     pub(crate) fn setting(&self, key: ClusterKey) -> u64 {
         self.image.borrow().setting(key)
+    }
+
+    /// Returns the tier of a partition; `None` if it has never had one.
+    pub(crate) fn tier(&self, id: PartitionId) -> Option<Tier> {
+        self.image.borrow().tier(id).copied()
+    }
+
+    /// Writes the operation that must precede a log start of a partition with a tier: its receiver first waits for
+    /// this version of the metadata (rule B5).
+    pub(crate) fn write_tier_barrier(&self, id: PartitionId, out: &mut Vec<u8>) {
+        if self.tier(id).is_some() && !Mutation::LogStartBeforeTier.is_active() {
+            write_barrier(id, self.version(), out);
+        }
     }
 
     /// Returns the largest batch of the cluster.
@@ -227,6 +250,11 @@ impl TopicTable {
         if !plan.rescued.is_empty() {
             self.complete_elected(&old, &plan.rescued, (shard, store)).await;
         }
+        // The metadata that this node had at its start may have lacked the newest chunks.
+        let has_started = |image: &MetadataImage| has_start(image, self.node, self.incarnation);
+        if !plan.rescued.is_empty() || (has_started(&image) && !has_started(&old)) {
+            self.short_logs.find(&image, self.node, store).await;
+        }
         let now_ms = shard.wall_ms();
         let unfrozen =
             old.begun_moves().map(|(id, _)| id).filter(|id| old.freeze(*id).is_some() && store.has_partition(*id));
@@ -245,6 +273,7 @@ impl TopicTable {
             leaders.merge(&image, []);
         });
         self.changed.notify_all();
+        self.short_logs.skip_tiered_offsets(store).await;
         self.give_up(&old, plan.dropped, (shard, store)).await
     }
 
@@ -398,7 +427,7 @@ pub(crate) fn partition_config(
     PartitionConfig {
         durability: rules.durability,
         flush_interval_ms: rules.flush_interval_ms,
-        segment_bytes: rules.segment_bytes,
+        segment_bytes: rules.segment_bytes_max(),
         batch_bytes_max: rules.message_bytes_max,
         is_repairable: partition.set.is_some() || image.is_arriving(partition, node) || rules.accepts_loss,
     }

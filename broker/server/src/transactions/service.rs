@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, join_all};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, Verified, VerifyRequest};
+use ouzel_protocol::peer::{CutId, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
-use ouzel_transactions::{Response, TransactionCoordinator};
+use ouzel_transactions::{Response, TransactionCoordinator, limits};
 
 use super::group_log::GroupLog;
 use crate::coordinators::{CoordinatorRef, Coordinators};
@@ -26,6 +26,10 @@ use crate::shard::state::ShardState;
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// Time after which an ongoing transaction asks its coordinator again.
 const ASK_PAUSE: Duration = Duration::from_secs(10);
+/// Longest wait of a hold for markers. The cut needs the rest of the hold's time.
+const HOLD_WAIT_MAX: Duration = Duration::from_millis(limits::HOLD_MS_MAX as u64 / 2);
+/// Time between two looks of a hold at the markers.
+const HOLD_PAUSE: Duration = Duration::from_millis(1);
 
 /// The coordinators of all kinds on one shard.
 pub(crate) struct ShardCoordinators {
@@ -110,6 +114,13 @@ impl ShardCoordinators {
                     _ => Ok(OwnerResponse::Aborted),
                 }
             }
+            OwnerRequest::Hold(cut) => hold(&coordinator, cut).await,
+            OwnerRequest::Release(cut) => {
+                let has_held = coordinator.direct(|ids, now| ids.release(now, cut))?;
+                // A successor knows nothing of the hold.
+                coordinator.confirm(leader_wait).await?;
+                if has_held { Ok(OwnerResponse::Held) } else { Err(ErrorCode::RequestTimedOut) }
+            }
             OwnerRequest::WriteMarkers(_) => unreachable!("markers go to participants"),
         };
         // Such a response ends a transaction, and a successor may know better (rule G22).
@@ -131,6 +142,20 @@ async fn verify(coordinator: &CoordinatorRef<TransactionCoordinator>, request: V
         coordinator.read(|_| ()).await?;
     }
     Ok(OwnerResponse::Verified(Verified { verification, is_durable: waits || coordinator.is_settled() }))
+}
+
+/// Begins a hold, and waits until every committed transaction has its markers (rule K1).
+async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) -> OwnerResult {
+    let shard = &coordinator.state().shard;
+    let deadline = shard.now() + HOLD_WAIT_MAX;
+    coordinator.direct(|ids, now| ids.hold(now, cut))?;
+    while coordinator.look(TransactionCoordinator::is_committing)? {
+        if shard.now() >= deadline {
+            return Err(ErrorCode::ConcurrentTransactions);
+        }
+        shard.sleep(HOLD_PAUSE).await;
+    }
+    Ok(OwnerResponse::Held)
 }
 
 /// Lets every ongoing transaction that this shard leads ask its coordinator: at once under a new leader, and then every

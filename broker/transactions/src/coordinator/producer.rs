@@ -42,6 +42,8 @@ pub(super) struct Context<'a> {
     /// Memory that the event may add.
     pub(super) room: &'a MemoryHeadroom,
     pub(super) is_short: &'a Cell<bool>,
+    /// Set during the cut of a backup (rule K1).
+    pub(super) is_held: bool,
     pub(super) loaded_at: ConnectionTime,
     pub(super) effects: &'a mut Effects,
 }
@@ -58,7 +60,7 @@ pub(super) struct Producer {
     record_by: MonotonicMs,
     /// `None` if the producer has sent nothing since the load.
     pub(super) connections: Option<Connections>,
-    /// The requests that wait for the markers of the ending transaction, with their deadlines, oldest first.
+    /// The requests that wait for markers or for the end of a hold, with their deadlines, oldest first.
     parked: Vec<(MonotonicMs, Waiter, Step)>,
 }
 
@@ -68,7 +70,7 @@ enum Step {
     Respond(Response),
     /// Responds when no transaction is ending any more.
     RespondLater(Response),
-    /// Handles the request anew when no transaction is ending any more.
+    /// Handles the request anew when no transaction is ending any more, or when a hold ends.
     Repeat(Request),
 }
 
@@ -108,6 +110,10 @@ impl Producer {
 
     pub(super) fn is_idle(&self) -> bool {
         self.state.transactions().next().is_none()
+    }
+
+    pub(super) fn is_committing(&self) -> bool {
+        self.state.ending.as_ref().is_some_and(|ending| ending.marker.outcome == Outcome::Commit)
     }
 
     pub(super) fn parked(&self) -> impl Iterator<Item = Waiter> {
@@ -273,7 +279,9 @@ impl Producer {
         if is_old && !Mutation::OldConnectionAccepted.is_active() {
             return Ok(Step::Respond(Response::OldConnection));
         }
-        if is_open && self.state.ending.is_some() && !Mutation::DecisionDoesNotWait.is_active() {
+        // An abort is held too, so that it cannot overtake a commit.
+        let awaits_markers = self.state.ending.is_some() && !Mutation::DecisionDoesNotWait.is_active();
+        if is_open && (awaits_markers || ctx.is_held) {
             return Ok(Step::Repeat(request));
         }
         let raises = raises && !Mutation::EndKeepsEpoch.is_active();
@@ -385,6 +393,11 @@ impl Producer {
         }
         // A record now would hold up the next decision. Without it, a successor only repeats the markers.
         self.record_by = ctx.now.monotonic.after(limits::RECORD_DELAY_MS);
+        self.resume(ctx);
+    }
+
+    /// Takes the parked requests as far as they can go now.
+    pub(super) fn resume(&mut self, ctx: &mut Context<'_>) {
         for (until, waiter, step) in std::mem::take(&mut self.parked) {
             self.advance(ctx, until, waiter, step);
         }

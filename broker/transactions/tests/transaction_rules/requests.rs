@@ -1,5 +1,6 @@
 //! Tests of the coordinator's rules, one example each: error codes, waits, timeouts, expiry, and the last epoch.
 
+mod holds;
 mod losses;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,8 @@ class Canaries:
         self.acked = {}
         # The marks of only copies that the operator has destroyed, and of those whose loss the operator has accepted.
         self.destroyed, self.given_up = set(), set()
+        # The marks in chunks of the bucket. An accepted loss does not excuse them (rule B7).
+        self.tiered = set()
 
     def write(self, node, connection):
         """Writes a canary to each partition that a node leads."""
@@ -38,6 +40,10 @@ class Canaries:
                 error, offset = connection.produced()
                 if not error:
                     self.acked[mark] = Canary(topic, index, offset)
+
+    def note_tiers(self, node):
+        ends = {topic: [one.get("remote_end") or 0 for one in node.api(f"topics/{topic}")["partitions"]] for topic in self.topics}
+        self.tiered |= {mark for mark, canary in self.expected(()).items() if canary.offset < ends[canary.topic][canary.index]}
 
     def only_copies(self, node):
         """Returns the marks without replicas in the files of a node."""
@@ -59,7 +65,7 @@ class Canaries:
 
     def silent_losses(self, reader):
         """Call it when the status has said that all is well."""
-        missing = self.expected(self.given_up)
+        missing = self.expected(self.given_up - self.tiered)
         for topic in self.topics:
             for message in itertools.chain(*reader.messages(topic).values()):
                 mark = message.value().partition(GAP)[0]

@@ -107,7 +107,8 @@ def rescue(operator, chance):
 
     def shows_plan():
         outputs.append(order("--json"))
-        return outputs[-1].startswith("{")
+        # An error is JSON too.
+        return outputs[-1].startswith("{") and '"plan":' in outputs[-1]
     if not until(True, shows_plan):
         raise RuntimeError(f"ouzel cluster rescue shows no plan: {outputs[-1]}")
     shown = json.JSONDecoder().raw_decode(outputs[-1])[0]

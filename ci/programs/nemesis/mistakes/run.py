@@ -35,6 +35,10 @@ class Run(overlaps.Run):
         self.companions = [name for name in names if name not in {*kinds.MISTAKES, *overlaps.DESTRUCTIVE}]
         return super().play([name for name in names if name in kinds.MISTAKES], seconds, has_moves)
 
+    def with_tiering(self, topic, settings):
+        # The search for canaries covers only the disks. Their topics have chunks nevertheless, for the backups.
+        return settings if topic == canaries.TOPIC else super().with_tiering(topic, settings)
+
     def rounds(self, mistakes):
         chance = random.Random(f"{self.seed} rounds")
         for mistake in mistakes:
@@ -77,6 +81,7 @@ class Run(overlaps.Run):
             node.take_snapshot()
         with self.reassigning(chance):
             time.sleep(SNAPSHOT_AGE_S)
+        self.canaries.note_tiers(self.cluster.nodes[0])
         self.operator, self.reserved = remedies.Operator(self.cluster, self.history, self.canaries, node), {node.id}
 
         if is_whole := super().strike(number, names, chance, has_moves):

@@ -51,7 +51,7 @@ class Run(run.Run):
             self.cluster.run("acl", "add", "--user", login.user, "--operation", "all", "--transactional-id", "*")
         with wire.Client(self.cluster.bootstrap) as client:
             for topic, settings in self.own_topics.items():
-                client.create_topics([topic], load.PARTITIONS, settings.items(), 3)
+                client.create_topics([topic], load.PARTITIONS, self.with_tiering(topic, settings).items(), 3)
             # The first such request creates the state topic, which a move may need before any producer has started.
             until(0, lambda: client.find_coordinator(self.producers[0].name, key_type=1))
         super().create_topics()
@@ -124,6 +124,9 @@ class Run(run.Run):
         """Returns place -> pairs of offset and value, from a new consumer. librdkafka's default is `read_committed`."""
         found = self.reader.messages(topic)
         return {(topic, index): [(message.offset(), message.value().decode()) for message in found[index]] for index in range(load.PARTITIONS)}
+
+    def judge_bucket(self):
+        self.drill.judge(self.ledger.transactions, {loop.group: (clients.PLAIN, loop.target) for loop in self.loops})
 
     def outcome(self):
         self.ledger.minutes = (self.ended - self.began) / 60

@@ -30,7 +30,9 @@ impl CleanableRange {
         let last_stable = partition.last_stable();
         let is_stable = last_stable == partition.high_watermark() || Mutation::CompactionPassesStable.is_active();
         let segments = &partition.segments;
-        for (segment, next) in segments.iter().zip(segments.iter().skip(1)) {
+        for (segment, next) in
+            segments.iter().zip(segments.iter().skip(1)).take_while(|(_, next)| next.base <= rules.end)
+        {
             let is_clean = next.base <= partition.compacted_to;
             let newest_ms = segment.times.newest_ms(segment.max_timestamp);
             let is_young = rules.lag_ms_min > 0 && !is_past(newest_ms, rules.lag_ms_min, now_ms);
@@ -107,6 +109,8 @@ mod tests {
         assert_eq!((all.count, all.clean_bytes, all.dirty_bytes), (4, 0, 4 * MIB));
         assert_eq!(extent(&partition, 2 * DAY as u64 - 1).count, 3);
         assert_eq!(extent(&partition, 2 * DAY as u64).count, 2);
+        let up_to = |end| CleanableRange::of(&partition, partition.synced, Compaction { end, ..Compaction::EAGER }, 0);
+        assert_eq!([Offset(19), Offset(20)].map(|end| up_to(end).count), [1, 2]);
         partition.compacted_to = Offset(25);
         let rest = extent(&partition, 0);
         assert_eq!(

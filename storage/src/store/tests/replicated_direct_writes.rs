@@ -7,7 +7,6 @@ use ouzel_protocol::peer::{LogEntry, Members, Operation, Payload, ReplicaState, 
 
 use super::*;
 use crate::Proof;
-use crate::cleanup::retention::Retention;
 use crate::format::sets::{BatchOrigin, StoredSet, StoredSets};
 
 const SET: SetId = SetId(7);
@@ -216,7 +215,7 @@ fn direct_writes_survive_the_expiry_of_their_segment() {
         apply(store, 1, 1).await;
         crate::write::write_back::write_back_partition(&store.0, ID).await.expect("written back");
         store.raise_log_start(ID, Offset(1)).await.expect("raised");
-        store.tidy(ID, Retention::KEEP_ALL).await.expect("removed");
+        store.tidy(ID).await.expect("removed");
         assert_eq!(store.0.partitions.find(ID).expect("open").borrow().segments[0].base, Offset(1));
     });
 }

@@ -11,6 +11,7 @@ pub(crate) mod nodes;
 pub(crate) mod recover;
 mod replication;
 pub(crate) mod rescue;
+mod restore;
 pub(crate) mod settings;
 pub(crate) mod trial;
 pub(crate) mod usage;
@@ -21,7 +22,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::{CLUSTER_PATH, HttpError};
-use ouzel_admin_api::{ClusterStatus, NodeStatus, ShardStatus};
+use ouzel_admin_api::{Bucket, ClusterStatus, NodeStatus, ShardStatus};
 use ouzel_protocol::counters;
 use serde_json::Value;
 
@@ -29,7 +30,7 @@ use self::args::StatusArgs;
 use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{print_json, print_line, table};
 use crate::refusal::Reported;
-use crate::units::human_bytes;
+use crate::units::{human_age, human_bytes};
 
 /// Pause between two requests of `--wait`.
 const ASK_EVERY: Duration = Duration::from_millis(200);
@@ -74,7 +75,13 @@ async fn ask(args: &AdminArgs) -> Result<(Bytes, ClusterStatus)> {
 fn as_text(cluster: &ClusterStatus) -> String {
     let cluster_id = cluster.cluster_id.as_deref().unwrap_or("-");
     let node = cluster.own().map(|node| format!("\n{}", node_text(node)));
-    format!("cluster {cluster_id}{}", node.unwrap_or_default())
+    let bucket = cluster.bucket.as_ref().map(|bucket| format!("\n{}", bucket_text(bucket)));
+    format!("cluster {cluster_id}{}{}", bucket.unwrap_or_default(), node.unwrap_or_default())
+}
+
+fn bucket_text(Bucket { url, remote_bytes, last_backup_age_ms, .. }: &Bucket) -> String {
+    let backup = last_backup_age_ms.map_or("none known".to_owned(), |ms| format!("{} ago", human_age(ms)));
+    format!("bucket {url}, {} of tiered records, last backup: {backup}", human_bytes(*remote_bytes))
 }
 
 fn node_text(node: &NodeStatus) -> String {

@@ -3,6 +3,7 @@
 //! nothing on the host. Runs on the CLI's main thread.
 
 mod btrfs;
+mod bucket;
 mod clock;
 mod cores;
 mod data_dir;
@@ -153,6 +154,7 @@ fn examine(
     findings.extend(sizes::look_at_memory(config));
     findings.push(dir.look_at_privacy());
     findings.push(security::look(config, exposure));
+    findings.extend(bucket::look(&config.remote));
     findings.extend(kernel::look(config.executor));
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));

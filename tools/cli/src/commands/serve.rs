@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use ouzel_admin::AdminServer;
-use ouzel_broker::{Addresses, BrokerConfig, RecoveryProgress, RunningBroker, ServeError, StartError, serve};
+use ouzel_broker::{
+    Addresses, BrokerConfig, BucketSource, RecoveryProgress, RunningBroker, ServeError, StartError, serve,
+};
 use ouzel_runtime::private;
 use ouzel_storage::StorageError;
 use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
@@ -20,6 +22,7 @@ use serde_json::{Value, json};
 
 use self::data_dir_marker::DataDirMarker;
 use self::notify::notify;
+use crate::bucket;
 use crate::commands::doctor::{check_mounted, mount_in_memory, needs_nocow};
 use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
@@ -56,7 +59,8 @@ pub(crate) struct ServeArgs {
     /// has the only replica of a partition
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup
+    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup. Also lets
+    /// a cluster that may only read its bucket take it over
     #[arg(long)]
     pub(crate) moved: bool,
     /// Treat the data directory as a copy, because it is from a snapshot of the disk. If all nodes of a cluster have
@@ -99,6 +103,9 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     }
     config.cluster.is_moved = args.moved;
     config.cluster.is_restored = args.restored;
+    if let Some(named) = bucket::of_broker(&config.remote) {
+        config.remote.bucket = Some(BucketSource::shared(&named.url, bucket::open(&named)?));
+    }
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;
     check_remains_of_kafka(&data_dir)?;

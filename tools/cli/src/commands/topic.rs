@@ -233,53 +233,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     if json {
         return print_json(&as_json(&topic, &replicas, &stable, &warnings));
     }
-    let is_behind =
-        |partition: &PartitionDescription| stable.get(&partition.index).is_some_and(|at| *at < partition.end_offset);
-    let is_held_back = topic.partitions.iter().any(is_behind);
-    let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
-    let is_compacted = policy.split(',').any(|part| part == "compact");
-    let now_ms = now_ms();
-    let age = |ms: Option<i64>| {
-        let age_ms = ms.and_then(|ms| u64::try_from(now_ms - ms).ok());
-        age_ms.map_or_else(|| "-".to_string(), |ms| human_age(ms).split(' ').next().unwrap_or_default().to_string())
-    };
-    let share = |partition: &PartitionDescription| {
-        format!("{:.0}%", 100.0 * partition.uncompacted_bytes as f64 / partition.bytes.max(1) as f64)
-    };
-    let is_replicated = replicas.values().any(|replicas| replicas.nodes.len() > 1);
-    let rows = topic.partitions.iter().map(|partition| {
-        let mut row = vec![
-            partition.index.to_string(),
-            partition.shard.to_string(),
-            partition.leader.map_or_else(|| "-".to_string(), |node| node.to_string()),
-            partition.log_start.to_string(),
-            partition.end_offset.to_string(),
-            partition.segments.to_string(),
-            human_bytes(partition.bytes),
-            if is_compacted { share(partition) } else { age(partition.oldest_ms) },
-            partition.state.clone(),
-        ];
-        if !is_online(partition) {
-            row[3..8].fill("-".to_string());
-        }
-        row.extend(nodes_of(&replicas, partition).iter().filter(|_| is_replicated).map(|nodes| listed(nodes)));
-        if is_held_back {
-            row.insert(4, stable.get(&partition.index).map_or_else(|| "-".to_string(), Offset::to_string));
-        }
-        row
-    });
-    // The share of bytes that are not compacted yet, or the age of the oldest segment.
-    let last = if is_compacted { "new" } else { "oldest" };
-    let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
-    header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
-    if is_held_back {
-        header.insert(4, "stable");
-    }
-    let mut partitions = table(&header, &Vec::from_iter(0..8 + usize::from(is_held_back)), rows);
-    if is_held_back {
-        partitions +=
-            "\n\ncommitted reads end at the stable offset: `ouzel transaction list` shows the open transactions";
-    }
+    let partitions = partitions_table(&topic, &replicas, &stable);
     if topic.configs.is_empty() {
         let hidden = "the configuration needs the permission describe-configs";
         return print_line(&format!("{} ({})\n\n{partitions}\n\n{hidden}", topic.name, topic.topic_id));
@@ -296,6 +250,72 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     print_line(&format!("\n{left_out} more have their defaults: --json lists them"))?;
     print_warnings(name, &warnings);
     Ok(())
+}
+
+fn partitions_table(
+    topic: &TopicDescription,
+    replicas: &BTreeMap<PartitionIndex, Replicas>,
+    stable: &BTreeMap<PartitionIndex, Offset>,
+) -> String {
+    let is_behind =
+        |partition: &PartitionDescription| stable.get(&partition.index).is_some_and(|at| *at < partition.end_offset);
+    let is_held_back = topic.partitions.iter().any(is_behind);
+    let policy = topic.configs.iter().find(|(key, ..)| key == "cleanup.policy").map_or("", |(_, value, _)| value);
+    let is_compacted = policy.split(',').any(|part| part == "compact");
+    let now_ms = now_ms();
+    let age = |ms: Option<i64>| {
+        let age_ms = ms.and_then(|ms| u64::try_from(now_ms - ms).ok());
+        age_ms.map_or_else(|| "-".to_string(), |ms| human_age(ms).split(' ').next().unwrap_or_default().to_string())
+    };
+    let share = |partition: &PartitionDescription| {
+        format!("{:.0}%", 100.0 * partition.uncompacted_bytes as f64 / partition.bytes.max(1) as f64)
+    };
+    let is_replicated = replicas.values().any(|replicas| replicas.nodes.len() > 1);
+    let is_tiered = topic.partitions.iter().any(|partition| partition.remote_end.is_some());
+
+    let rows = topic.partitions.iter().map(|partition| {
+        let mut row = vec![
+            partition.index.to_string(),
+            partition.shard.to_string(),
+            partition.leader.map_or_else(|| "-".to_string(), |node| node.to_string()),
+            partition.log_start.to_string(),
+            partition.end_offset.to_string(),
+            partition.segments.to_string(),
+            human_bytes(partition.bytes),
+            if is_compacted { share(partition) } else { age(partition.oldest_ms) },
+            partition.state.clone(),
+        ];
+        if !is_online(partition) {
+            row[3..8].fill("-".to_string());
+        }
+        row.extend(nodes_of(replicas, partition).iter().filter(|_| is_replicated).map(|nodes| listed(nodes)));
+        if is_tiered {
+            row.insert(7, human_bytes(partition.remote_bytes));
+        }
+        if is_held_back {
+            row.insert(4, stable.get(&partition.index).map_or_else(|| "-".to_string(), Offset::to_string));
+        }
+        row
+    });
+
+    // The share of bytes that are not compacted yet, or the age of the oldest segment.
+    let last = if is_compacted { "new" } else { "oldest" };
+    let mut header = vec!["partition", "shard", "leader", "log start", "end", "segments", "bytes", last, "state"];
+    header.extend(["replicas", "in sync"].iter().filter(|_| is_replicated));
+    if is_tiered {
+        header.insert(7, "in bucket");
+    }
+    if is_held_back {
+        header.insert(4, "stable");
+    }
+
+    let numbers = Vec::from_iter(0..8 + usize::from(is_tiered) + usize::from(is_held_back));
+    let mut partitions = table(&header, &numbers, rows);
+    if is_held_back {
+        partitions +=
+            "\n\ncommitted reads end at the stable offset: `ouzel transaction list` shows the open transactions";
+    }
+    partitions
 }
 
 /// Returns whether the numbers of a partition are known.
@@ -337,6 +357,8 @@ fn as_json(
                 "end_offset": log.map(|log| log.end_offset.0),
                 "last_stable_offset": stable.get(&partition.index).map(|offset| offset.0),
                 "bytes": log.map(|log| log.bytes),
+                "remote_bytes": partition.remote_bytes,
+                "remote_end": partition.remote_end.map(|offset| offset.0),
                 "segments": log.map(|log| log.segments),
                 "oldest_ms": log.and_then(|log| log.oldest_ms),
                 "newest_ms": log.and_then(|log| log.newest_ms),

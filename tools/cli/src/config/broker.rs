@@ -5,11 +5,15 @@ use std::cell::LazyCell;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use anyhow::{Context, Result, anyhow, bail};
-use ouzel_broker::{BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, SETTINGS, ShownSetting};
+use ouzel_broker::{
+    BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, RemoteConfig, SETTINGS, ShownSetting,
+};
 use ouzel_broker_core::TopicConfig;
+use ouzel_bucket::OpenError;
 
 use super::effective::{DEFAULT, EffectiveSettings, Value};
 use super::{addresses, host, setting, warnings};
+use crate::bucket;
 use crate::units::exact_bytes;
 
 impl EffectiveSettings {
@@ -27,6 +31,7 @@ impl EffectiveSettings {
         config.admin_hosts = hosts.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
         self.set_cluster(&mut config)?;
+        self.set_remote(&mut config.remote)?;
         config.cpus = self.cores("cpus");
         // Each core in `cpus` needs its shard.
         if config.cpus.is_empty() {
@@ -112,6 +117,29 @@ impl EffectiveSettings {
         Ok(())
     }
 
+    /// Sets and checks the settings of the bucket. Does not open it.
+    fn set_remote(&self, remote: &mut RemoteConfig) -> Result<()> {
+        let text = |key| Some(self.value(key).text.clone()).filter(|text| text != "none");
+        remote.url = text("remote.storage.url");
+        remote.endpoint = text("remote.storage.endpoint");
+        remote.region = text("remote.storage.region");
+        remote.credentials_file = text("remote.storage.credentials.file").map(Into::into);
+        remote.is_read_only = self.switch("remote.storage.read.only");
+        self.set_number("backup.interval.ms", &mut remote.backup_interval_ms);
+        self.set_number("backup.retention.ms", &mut remote.backup_retention_ms);
+        self.set_number("remote.storage.chunk.bytes", &mut remote.chunk_bytes);
+        self.set_number("remote.storage.upload.interval.ms", &mut remote.upload_interval_ms);
+        self.set_number("remote.storage.delete.interval.ms", &mut remote.delete_interval_ms);
+
+        let Some(Err(error)) = bucket::of_broker(remote).map(|bucket| bucket.location()) else { return Ok(()) };
+        let key = match error {
+            OpenError::Endpoint => "remote.storage.endpoint",
+            OpenError::Region => "remote.storage.region",
+            _ => "remote.storage.url",
+        };
+        bail!("`{key}` from {}: {error}; see `ouzel config --explain`", self.value(key).source)
+    }
+
     /// Returns the defaults of topic settings that the user has set.
     fn topic_config(&self) -> TopicConfig {
         let of_topics =
@@ -160,7 +188,8 @@ impl EffectiveSettings {
                 range: setting::range(setting),
                 explain: setting.explain.to_owned(),
                 why: setting.why.to_owned(),
-                warning: warnings::of_setting(setting.key, config),
+                warning: warnings::of_setting(setting.key, config)
+                    .or_else(|| warnings::of_missing_bucket(setting, &value.text, config)),
             }
         });
         shown.collect()
@@ -235,6 +264,8 @@ mod tests {
                 &[("shards", "33"), ("memory.bytes.max", "512MiB")],
                 "`memory.bytes.max` from flag --set memory.bytes.max",
             ),
+            (&[("remote.storage.url", "gs://b")], "`remote.storage.url` from flag --set remote.storage.url: expected"),
+            (&[("remote.storage.url", "s3://b"), ("remote.storage.endpoint", "a:1")], "`remote.storage.endpoint` from"),
             (&[("join", "a")], "`join` from flag --set join: a node that joins needs --node-id"),
             (&[("peer", "0.0.0.0:9492")], "`peer` from flag --set peer: no node can connect"),
             (&[("native", "127.0.0.1:9091"), ("shards", "1")], "`kafka` from default: port 9092"),

@@ -82,7 +82,7 @@ impl EffectiveSettings {
         if is_token(&text) {
             return Err(SecurityError::TokenAsPath.to_string());
         }
-        let text = setting::without_time_unit(setting, &text).unwrap_or(text);
+        let text = setting::without_unit(setting, &text).unwrap_or(text);
         setting::check(setting, &text)?;
         self.values.insert(setting.key, Value { text, source, layer });
         Ok(())

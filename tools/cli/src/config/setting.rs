@@ -116,9 +116,11 @@ fn takes_auto(setting: &Setting) -> bool {
     setting.default == "auto"
 }
 
-/// Converts a time like `2h` into the unit of its setting. Returns `None` for any other text or setting.
-pub(super) fn without_time_unit(setting: &Setting, text: &str) -> Option<String> {
+/// Converts a time like `2h` or a size like `4MiB` into the unit of its setting. Returns `None` for any other text or
+/// setting.
+pub(super) fn without_unit(setting: &Setting, text: &str) -> Option<String> {
     let unit_ms = match setting.kind {
+        Kind::Number { unit: "bytes", .. } => return parse_bytes(text).ok().map(|bytes| bytes.to_string()),
         Kind::Number { unit: "ms", .. } => 1,
         Kind::Number { unit: "minutes", .. } if text.ends_with(char::is_alphabetic) => 60_000,
         _ => return None,
@@ -194,10 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn there_are_fewer_than_forty_settings_and_a_dozen_for_security_and_each_is_explained() {
+    fn there_are_fewer_than_forty_settings_a_dozen_for_security_ten_for_a_bucket_and_each_is_explained() {
         let of_brokers = SETTINGS.iter().filter(|setting| setting.scope != Scope::Topics);
         let (of_security, others): (Vec<&Setting>, Vec<_>) = of_brokers.partition(|setting| setting.is_of_security());
-        assert!(others.len() < 40 && of_security.len() <= 12);
+        let of_bucket = others.iter().filter(|setting| setting.is_of_bucket()).count();
+        assert!(others.len() - of_bucket < 40 && of_security.len() <= 12 && of_bucket <= 10);
         for setting in SETTINGS.iter() {
             for words in [unit(setting), &range(setting), setting.explain, setting.why] {
                 assert!(!words.is_empty() && !words.ends_with('.'), "{}: {words}", setting.key);

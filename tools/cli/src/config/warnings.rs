@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use ouzel_broker::{BrokerConfig, HostSize, SETTINGS};
+use ouzel_broker::{BrokerConfig, HostSize, SETTINGS, Setting};
 
 use super::setting::{ENVIRONMENT_OTHERS, ENVIRONMENT_PREFIX, is_of_a_service, variable};
 use super::{host, nearest};
@@ -16,8 +16,14 @@ pub(super) fn of_setting(key: &str, config: &BrokerConfig) -> Option<String> {
     if key == "memory.bytes.max" {
         return of_memory(config, host::measure_memory());
     }
-    let of_topics = config.topic_config.warnings_as_defaults();
+    let of_topics = config.topic_config.clone().with_bucket(config.remote.url.is_some()).warnings_as_defaults();
     of_topics.into_iter().find(|warning| warning.key == key).map(|warning| warning.message)
+}
+
+/// Returns a warning for a setting of the bucket on a broker that has none.
+pub(super) fn of_missing_bucket(setting: &Setting, text: &str, config: &BrokerConfig) -> Option<String> {
+    let is_ignored = setting.is_of_bucket() && text != setting.default && config.remote.url.is_none();
+    is_ignored.then(|| format!("{} has no effect: without remote.storage.url, this node has no bucket", setting.key))
 }
 
 /// Returns a warning if the host cannot spare the memory that the broker may take.

@@ -24,6 +24,7 @@ struct Target<'a> {
 /// Returns one run of every command that ends by itself: the words that name the command, and its arguments. In this
 /// order, each command finds the topics, records and groups that it needs. `admin.rs` tests `cluster try --json`,
 /// and `round_trip.rs` the commands that change profiles. Those that take nodes away have a test of their own.
+/// `ci/tests/test_backup_commands.py` has the commands that need a bucket.
 fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str) -> Vec<(&'static str, Vec<String>)> {
     let ask = ["--bootstrap", bootstrap];
     let apart = [&["--data-dir", scratch, "--shards", "1"], SMALL].concat();
@@ -101,6 +102,9 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "cluster recover",
         "security replace-ca",
         "migration check",
+        "backup create",
+        "backup list",
+        "backup verify",
     ]);
     tried.extend(SECURE_COMMANDS.map(|(name, _)| name));
     tried.sort_unstable();

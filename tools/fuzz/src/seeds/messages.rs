@@ -185,6 +185,7 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
                 topic_id: TOPIC,
                 configs: vec![("segment.bytes".into(), "1048576".into(), true)],
                 partitions: vec![partition(Some(NodeId(1))), partition(None)],
+                tiers: DescribedTiers::default(),
             }]
         }
         _ => return None,

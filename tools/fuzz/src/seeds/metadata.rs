@@ -2,7 +2,8 @@
 //! the requests that lead to records.
 
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
-use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, NodeId, TopicId};
+use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, NodeId, Offset, TopicId};
+use ouzel_remote::{Backup, PackId, PartitionBackup, Piece};
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let (image, records) = lived();
@@ -21,9 +22,20 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
                 length_prefixed(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
             ]
         }
+        "backup" => vec![backup(&image)],
         "metadata-command" => vec![requests()],
         _ => return None,
     })
+}
+
+/// Returns a backup without its last checksum.
+fn backup(image: &MetadataImage) -> Vec<u8> {
+    let piece = Piece { pack: PackId(3), position: 8, bytes: 100, checksum: 1, from: Offset::ZERO, end: Offset(9) };
+    let packed = PartitionBackup { end: piece.end, pieces: vec![piece], ..PartitionBackup::default() };
+    let partitions = image.partitions().map(|(.., partition)| (partition.partition_id, packed.clone())).collect();
+    let mut bytes = Backup::new(1, image, partitions, None).encode();
+    bytes.truncate(bytes.len() - size_of::<u32>());
+    bytes
 }
 
 /// Returns an image that every kind of record of a single node has changed, and these records.

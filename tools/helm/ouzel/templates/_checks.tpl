@@ -12,6 +12,9 @@
     {{- fail (printf "settings: the chart sets `%s` itself; see `shards`, `security` and `external` in values.yaml" .) -}}
   {{- end -}}
 {{- end -}}
+{{- if and (not .Values.bucket.url) (values .Values.bucket | compact) -}}
+  {{- fail "bucket: the nodes would make no backups; set bucket.url, such as s3://BUCKET/PREFIX" -}}
+{{- end -}}
 {{- with .Values.external -}}
   {{- if not .enabled -}}
   {{- else if not $.Values.security.enabled -}}

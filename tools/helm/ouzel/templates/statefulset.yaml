@@ -32,6 +32,9 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # After preStop, a node ends within a minute.
       terminationGracePeriodSeconds: {{ add $stopWait 70 }}
       topologySpreadConstraints:
@@ -66,6 +69,15 @@ spec:
             {{- end }}
             {{- if .Values.security.enabled }}
             {{- include "ouzel.tokenVariable" . | nindent 12 }}
+            {{- end }}
+            {{- /* As variables, these also reach `ouzel backup` and `ouzel doctor` in the pod. */}}
+            {{- range $key, $value := pick .Values.bucket "url" "endpoint" "region" }}
+            {{- if $value }}
+            - { name: OUZEL_REMOTE_STORAGE_{{ upper $key }}, value: {{ quote $value }} }
+            {{- end }}
+            {{- end }}
+            {{- if .Values.bucket.existingSecret }}
+            - { name: OUZEL_REMOTE_STORAGE_CREDENTIALS_FILE, value: /etc/ouzel-bucket/credentials }
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
@@ -142,10 +154,13 @@ spec:
             {{- if .Values.external.enabled }}
             - { name: addresses, mountPath: /etc/ouzel-addresses, readOnly: true }
             {{- end }}
+            {{- if .Values.bucket.existingSecret }}
+            - { name: bucket, mountPath: /etc/ouzel-bucket, readOnly: true }
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or .Values.security.enabled .Values.extraVolumes }}
+      {{- if or .Values.security.enabled .Values.bucket.existingSecret .Values.extraVolumes }}
       volumes:
         {{- if .Values.security.enabled }}
         {{- include "ouzel.tokenVolume" . | nindent 8 }}
@@ -153,6 +168,12 @@ spec:
         {{- if .Values.external.enabled }}
         - name: addresses
           configMap: { name: {{ $name }}-addresses }
+        {{- end }}
+        {{- with .Values.bucket.existingSecret }}
+        - name: bucket
+          secret:
+            secretName: {{ quote . }}
+            items: [{ key: credentials, path: credentials, mode: 288 }] # 0440
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

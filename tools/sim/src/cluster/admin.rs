@@ -56,7 +56,7 @@ pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, par
         topic_id,
         partitions,
         replication_factor: replicas,
-        configs: configs(kind),
+        configs: clients.configs(kind),
     };
     change(clients, nodes, command, ErrorCode::TopicAlreadyExists).await;
     let ledger = |index| Rc::new(RefCell::new(Ledger::new(kind, topic_id, PartitionIndex(index), replicas)));

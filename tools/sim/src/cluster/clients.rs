@@ -11,8 +11,8 @@ use ouzel_protocol::native::{Api, ProducePartition, ProduceRequest, ProduceRespo
 use ouzel_runtime::{Instant, Shard};
 
 use super::connection::{Connection, encoded};
-use super::events;
-use super::ledger::{KnownBounds, Ledger};
+use super::ledger::{Kind, KnownBounds, Ledger, RecordId, ids_of};
+use super::{admin, events, tiers};
 
 pub(super) type SharedLedger = Rc<RefCell<Ledger>>;
 
@@ -29,6 +29,7 @@ pub(super) enum Load {
 pub(super) struct Clients {
     pub(super) shard: Shard,
     pub(super) node_count: usize,
+    has_bucket: bool,
     pub(super) ledgers: RefCell<Vec<SharedLedger>>,
     /// Set when each producer should send one last batch.
     pub(super) is_ending: Cell<bool>,
@@ -48,13 +49,13 @@ struct PendingBatch {
 }
 
 impl Clients {
-    pub(super) fn new(shard: Shard, node_count: usize) -> Rc<Self> {
+    pub(super) fn new(shard: Shard, node_count: usize, has_bucket: bool) -> Rc<Self> {
         let ledgers = Default::default();
         let is_ending = Default::default();
         let busy = Default::default();
         let sent = Default::default();
         let deceived_until = Cell::new(shard.now());
-        Rc::new(Self { shard, node_count, ledgers, is_ending, busy, sent, deceived_until })
+        Rc::new(Self { shard, node_count, has_bucket, ledgers, is_ending, busy, sent, deceived_until })
     }
 
     /// Starts a task that must end once the cluster is whole and `is_ending` is set.
@@ -65,6 +66,11 @@ impl Clients {
             task(Rc::clone(&clients)).await;
             clients.busy.update(|busy| busy - 1);
         });
+    }
+
+    /// Returns the settings of a new topic in this cluster.
+    pub(super) fn configs(&self, kind: Kind) -> Vec<(String, String)> {
+        if self.has_bucket { tiers::configs(kind) } else { admin::configs(kind) }
     }
 
     /// Draws a number below `end`.
@@ -183,6 +189,29 @@ impl Clients {
             ProducePartition { topic_id: ledger.topic_id, partition: ledger.partition, batch: batch.into() };
         let request = ProduceRequest { acks: -1, timeout_ms: 30_000, timings: false, partitions: vec![partition] };
         PendingBatch { sequence, records, request: encoded(|out| request.encode(out)) }
+    }
+
+    /// Reads a partition at one node, from its start to its end. Returns the records and that end.
+    pub(super) async fn read_whole(&self, connection: &mut Connection, ledger: &SharedLedger) -> (Vec<RecordId>, u64) {
+        let mut records = Vec::new();
+        let mut offset = 0;
+        loop {
+            match connection.fetch(ledger, offset, 50).await {
+                Some(result) if matches!(result.error, ErrorCode::None | ErrorCode::OffsetOutOfRange) => {
+                    let bytes = result.records.concat();
+                    ledger.borrow_mut().note_range(KnownBounds::default(), result.log_start.0, result.high_watermark.0);
+                    offset = ledger.borrow_mut().note_read(offset, &bytes).max(result.log_start.0);
+                    records.extend(ids_of(&bytes));
+                    if offset == result.high_watermark.0 {
+                        return (records, offset);
+                    }
+                }
+                refused => {
+                    refused.inspect(|result| check_refusal(result.error));
+                    self.pause(20).await;
+                }
+            }
+        }
     }
 
     /// Follows a partition, and sometimes goes back. Some consumers read at followers.

@@ -13,8 +13,13 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 pub(super) type Counts = BTreeMap<String, u64>;
 
 /// Parts of the errors that a full disk, an empty one or a crash causes.
-const EXPLAINED: [&str; 4] =
-    ["metadata log repaired from its copy", "disk full", "No space left", "this node had the only replica"];
+const EXPLAINED: [&str; 5] = [
+    "metadata log repaired from its copy",
+    "disk full",
+    "No space left",
+    "this node had the only replica",
+    "a backup has failed",
+];
 /// The event of damage to a segment, and parts of the errors that it causes.
 pub(super) const ROT: &str = "segment damaged";
 const EXPLAINED_BY_ROT: [&str; 4] = ["damaged records", "damaged segment", "damaged side file", "corrupt segment"];
@@ -27,6 +32,9 @@ const EXPLAINED_BY_DAMAGE: [&str; 5] =
 /// The event of a lost commit. If that commit had released a direct write, the segment may be deleted already.
 const DISCARDED_COMMIT: &str = "damaged journal commit discarded: only other replicas have its records";
 const EXPLAINED_BY_DISCARDED_COMMIT: &str = "an entry of a replica set is damaged in its segment";
+/// The event of a wrong response of the bucket, and a part of the errors that it causes.
+pub(super) const WRONG_READ: &str = "bucket: wrong read";
+const EXPLAINED_BY_WRONG_READ: &str = "cannot be read from the bucket";
 /// The event of an operator's mistake.
 pub(super) const MISTAKE: &str = "mistake made";
 /// The messages with which a node ends.
@@ -107,6 +115,7 @@ impl<S: Subscriber> Layer<S> for Log {
                 || (IS_DAMAGED.get() && EXPLAINED_BY_DAMAGE.iter().any(has))
                 || (counted(DISCARDED_COMMIT) > 0 && has(&EXPLAINED_BY_DISCARDED_COMMIT))
                 || (counted(ROT) > 0 && EXPLAINED_BY_ROT.iter().any(has))
+                || (counted(WRONG_READ) > 0 && has(&EXPLAINED_BY_WRONG_READ))
                 || (counted(LOSS) > 0 && has(&EXPLAINED_BY_LOSS))
         };
         let is_error = level == Level::ERROR || (level == Level::WARN && message.contains("failed"));

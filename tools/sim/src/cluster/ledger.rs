@@ -2,9 +2,11 @@
 //! panics at a contradiction.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ouzel_protocol::records::Record;
 use ouzel_protocol::{BatchBuilder, Codec, DecodeLimits, DecodedBatch, Dialect, PartitionIndex, TopicId, batches};
+use ouzel_runtime::sim::World;
 
 use super::files::BatchMark;
 
@@ -36,6 +38,11 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) fn moves_log_start(self) -> bool {
         matches!(self, Self::Trimmed | Self::Retained)
+    }
+
+    /// Returns whether a bucket shortens the local retention. The check of progress must not need the bucket.
+    pub(super) fn may_be_tiered(self) -> bool {
+        !matches!(self, Self::Compacted | Self::Older | Self::Newer)
     }
 }
 
@@ -75,6 +82,8 @@ pub(super) struct Ledger {
     offsets: BTreeMap<RecordId, u64>,
     /// The epoch of each record that was read.
     epochs: BTreeMap<u64, u32>,
+    /// The age of the world at which a client has learned of each offset.
+    known_at: BTreeMap<u64, Duration>,
 }
 
 impl Ledger {
@@ -101,6 +110,7 @@ impl Ledger {
             records,
             offsets,
             epochs,
+            known_at: BTreeMap::new(),
         }
     }
 
@@ -144,6 +154,7 @@ impl Ledger {
         let after = self.offsets.range(id..(id.0 + 1, 0)).nth(1).is_none_or(|(_, at)| *at > offset);
         assert!(before && after, "{kind:?}: record {id:?} at offset {offset} is out of order");
         self.floor.end = self.floor.end.max(offset + 1);
+        self.known_at.entry(offset).or_insert(World::last_turn().0);
     }
 
     /// Notes the epoch in which a node has acknowledged a new batch.
@@ -210,6 +221,21 @@ impl Ledger {
     pub(super) fn check_live_keys(&self, read: &[RecordId]) {
         let sent = self.sent.iter().flat_map(|(producer, next)| (0..*next).map(|sequence| (*producer, sequence)));
         assert_eq!(live_keys(read.iter().copied()), live_keys(sent), "a replica has other live keys than were written");
+    }
+
+    /// Checks all records and the end of a restored partition. Its backup has begun at this age of the world.
+    pub(super) fn check_restored(&self, begun_at: Duration, read: &[RecordId], end: u64) {
+        let kind = self.kind;
+        let lost = self.known_at.range(end..).find(|(_, at)| **at < begun_at);
+        assert_eq!(lost, None, "{kind:?}: the backup of {begun_at:?} ends at {end}, and lacks an older record");
+        if kind == Kind::Compacted {
+            let written = self.records.range(..end).map(|(_, id)| *id);
+            assert_eq!(
+                live_keys(read.iter().copied()),
+                live_keys(written),
+                "a backup has other live keys than its cut"
+            );
+        }
     }
 
     /// Checks that every record has taken one offset. Call it when all producers have their responses.

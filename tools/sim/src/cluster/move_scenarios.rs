@@ -1,11 +1,13 @@
-//! Scenarios of moves and transactions: one fixed schedule for each mutation of the rules V and X. Random seeds hardly
-//! find these schedules. A freeze lasts milliseconds, and most faults need a node with old metadata at that moment.
+//! Scenarios of moves, transactions, tiers and backups: one fixed schedule for each mutation of the rules V, X, B and
+//! K. Random seeds hardly find these schedules. A freeze lasts milliseconds, and most faults need a node with old
+//! metadata at that moment.
 //!
 //! A scenario holds without its mutation. It usually ends with [`Cluster::finish`](super::nodes::Cluster::finish),
 //! which checks that every replica has every acknowledged record.
 
 mod arrivals;
 mod assignment_epochs;
+mod buckets;
 mod copies;
 mod fixture;
 mod follower_reads;
@@ -19,7 +21,7 @@ mod waits;
 use ouzel_protocol::mutation::Mutation;
 
 use super::mistakes;
-use super::transactions::scenarios as transactions;
+use super::transactions::{bucket_scenarios, scenarios as transactions};
 
 /// Lists the scenario of each mutation, and makes a test of it.
 macro_rules! move_scenarios {
@@ -85,4 +87,13 @@ move_scenarios! {
     a_leader_that_returns_has_no_verification: EnrolmentSurvivesTerm => transactions::returning_leader;
     a_new_copy_knows_the_last_marker: MarkerStaysBehind => transactions::copy_without_the_marker;
     a_pending_offset_survives_a_snapshot: SnapshotSkipsPending => transactions::snapshot_with_a_pending_offset;
+    a_chunk_has_no_open_transaction: ChunkPassesStable => bucket_scenarios::late_abort;
+    a_tier_takes_no_chunk_of_a_lost_history: TierWithoutCompare => buckets::chunk_of_a_lost_history;
+    records_stay_on_disk_while_the_bucket_is_down: LogStartPassesTier => buckets::long_outage;
+    a_follower_knows_the_tier_before_it_drops_records: LogStartBeforeTier => buckets::follower_without_the_tier;
+    a_placeholder_hides_no_tiered_record: PlaceholderHidesChunk => buckets::rescue_of_half_a_copy;
+    a_rescue_uses_no_tiered_offset_again: LogEndsBelowTier => buckets::rescue_without_a_copy;
+    a_backup_tears_no_transaction: CutWithoutHold => bucket_scenarios::commits_during_a_cut;
+    a_backup_has_no_group_ahead_of_its_input: GroupsCutLast => bucket_scenarios::offsets_during_a_cut;
+    a_backup_has_no_deleted_key: CompactionPassesCut => buckets::tombstone_between_two_backups;
 }

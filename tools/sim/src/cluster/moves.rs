@@ -12,7 +12,7 @@ use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
-use super::{admin, mover, round};
+use super::{admin, mover, round, tiers};
 
 const KINDS: [Kind; 4] = [Kind::Plain, Kind::Trimmed, Kind::Compacted, Kind::Single];
 pub(super) const FAULTS: [Fault; 10] = [
@@ -32,11 +32,13 @@ const FAULT_COUNT: usize = 6;
 const MOVER_PAUSE_MS_MAX: u64 = 150;
 
 /// Plays a seed, and returns the hash of its trace.
-pub(super) fn play(seed: u64) -> u64 {
+pub(super) fn play(seed: u64, has_bucket: bool) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
     let count = rng.random_range(3..=5);
     let size = ShardSize { store: round::draw_store(seed, rng), ..ShardSize::smallest() };
-    let mut cluster = Cluster::found_unequal(seed, vec![rng.random_range(1..=2); count], vec![size; count]);
+    let bucket = has_bucket.then(|| tiers::draw_bucket(rng));
+    let mut cluster = Cluster::found_for(seed, vec![rng.random_range(1..=2); count], vec![size; count], None, bucket);
+    tiers::start_faults(&cluster);
     mover::start(&cluster, MOVER_PAUSE_MS_MAX);
     let (nodes, kind) = (Rc::clone(&cluster.nodes), *KINDS.choose(rng).expect("there are kinds"));
     let load = Load::Random { pause_ms_max: rng.random_range(10..100), large_every: 20 };

@@ -12,9 +12,10 @@ use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex, SetId, TopicId
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::{Store, StoreConfig};
 
+use super::bucket::SimulatedBucket;
 use super::clients::{Clients, SharedLedger};
 use super::ledger::{Kind, Ledger, RecordId, ids_of};
-use super::{comparisons, events, rot};
+use super::{comparisons, events, restores, rot, tiers};
 
 /// The nodes of most scenarios.
 #[cfg(test)]
@@ -90,6 +91,9 @@ pub(super) struct Cluster {
     pub(super) may_refuse: Option<usize>,
     /// The shards of each node that surely have a reserve for the full disk.
     pub(super) reserves: Vec<u16>,
+    /// Whether later starts have no peers.
+    pub(super) is_alone: bool,
+    pub(super) bucket: Option<SimulatedBucket>,
     /// The settings of a cluster for transactions. Such a cluster listens for Kafka's clients too.
     transactions: Option<TransactionConfig>,
 }
@@ -102,15 +106,16 @@ impl Cluster {
 
     /// Starts nodes with these shards and sizes, and waits until they have joined.
     pub(super) fn found_unequal(seed: u64, shards: Vec<u16>, sizes: Vec<ShardSize>) -> Self {
-        Self::found_for(seed, shards, sizes, None)
+        Self::found_for(seed, shards, sizes, None, None)
     }
 
-    /// Does the same as [`Self::found_unequal`], with settings for transactions.
+    /// Does the same as [`Self::found_unequal`], with settings for transactions and with a bucket.
     pub(super) fn found_for(
         seed: u64,
         shards: Vec<u16>,
         sizes: Vec<ShardSize>,
         transactions: Option<TransactionConfig>,
+        bucket: Option<SimulatedBucket>,
     ) -> Self {
         let count = shards.len();
         let mut world = ManuallyDrop::new(World::new(seed));
@@ -118,7 +123,7 @@ impl Cluster {
         let machine = world.add_machine([10, 0, 1, 1]);
         let mut clients = None;
         world.start(machine, 0, |shard| {
-            clients = Some(Clients::new(shard, count));
+            clients = Some(Clients::new(shard, count, bucket.is_some()));
             std::future::pending::<()>()
         });
         let clients = clients.expect("a core starts at once");
@@ -133,6 +138,9 @@ impl Cluster {
             forgets_join: false,
             may_refuse: None,
             reserves: vec![0; count],
+            // A cluster waits for three nodes before it creates an internal topic. A broker without peers does not.
+            is_alone: transactions.is_some() && count == 1,
+            bucket,
             transactions,
         };
         (0..count).for_each(|node| cluster.start(node));
@@ -142,6 +150,10 @@ impl Cluster {
 
     pub(super) fn node_count(&self) -> usize {
         self.machines.len()
+    }
+
+    pub(super) fn bucket(&self) -> &SimulatedBucket {
+        self.bucket.as_ref().expect("the cluster has a bucket")
     }
 
     /// Starts a node unless it runs.
@@ -178,13 +190,13 @@ impl Cluster {
             memory_bytes_max: u64::from(shards) * size.memory_bytes,
             journal_bytes_max: u64::from(shards) * size.journal_bytes,
             accept_loss: std::mem::take(&mut self.accepts_loss),
+            remote: self.bucket.as_ref().map(|bucket| bucket.config(node)).unwrap_or_default(),
             ..DEFAULTS.clone()
         };
         let seeds = if std::mem::take(&mut self.forgets_join) { 0..0 } else { 0..self.node_count() };
         config.cluster.join = seeds.map(|seed| (native_address(seed).ip().to_string(), PEER_PORT)).collect();
         config.cluster.peer = Some(SocketAddr::new(native.ip(), PEER_PORT));
-        // A cluster waits for three nodes before it creates an internal topic. A broker without peers does not.
-        if self.transactions.is_some() && self.node_count() == 1 {
+        if self.is_alone {
             config.cluster = DEFAULTS.cluster.clone();
         }
         config.topic_defaults.retention_check_ms = 200;
@@ -223,6 +235,25 @@ impl Cluster {
         }
     }
 
+    /// Runs a client, and returns its result. `flaw` is the message if it does not end.
+    pub(super) fn run<T: 'static>(&mut self, flaw: String, client: impl AsyncFnOnce(Rc<Clients>) -> T + 'static) -> T {
+        self.run_within(PATIENCE, flaw, client)
+    }
+
+    /// Does the same as [`Self::run`], with another limit.
+    pub(super) fn run_within<T: 'static>(
+        &mut self,
+        limit: Duration,
+        flaw: String,
+        client: impl AsyncFnOnce(Rc<Clients>) -> T + 'static,
+    ) -> T {
+        let result = Rc::new(RefCell::new(None));
+        let shared = Rc::clone(&result);
+        self.clients.spawn(async move |clients| drop(shared.replace(Some(client(clients).await))));
+        self.expect_within(limit, |_| result.borrow().is_none().then(|| flaw.clone()));
+        result.take().expect("the wait has ended")
+    }
+
     fn unstarted(&self) -> Option<String> {
         (0..self.node_count())
             .find(|node| !self.nodes.of(*node).has_started())
@@ -252,14 +283,25 @@ impl Cluster {
         self.nodes.of(node).shards().iter().flat_map(SimulatedShard::led).collect()
     }
 
-    /// Checks that every partition takes records, and that every replica has them all. Returns the hash of the trace.
+    /// Checks the replicas, and then some backups. Returns the hash of the trace.
     pub(super) fn finish(mut self) -> u64 {
+        let ledgers = self.check_replicas();
+        for backup in restores::draw_backups(&mut self) {
+            restores::check_ledgers(&mut self, backup, &ledgers);
+        }
+        self.end()
+    }
+
+    /// Checks that every partition takes records, and that every replica has them all. Returns their ledgers.
+    pub(super) fn check_replicas(&mut self) -> Vec<SharedLedger> {
         self.clients.is_ending.set(true);
         self.settle();
         if events::counted(events::ROT) > 0 {
-            rot::await_repairs(&mut self);
+            rot::await_repairs(self);
         }
-        for ledger in self.clients.ledgers.take().iter().filter(|ledger| !ledger.borrow().is_void) {
+        let mut ledgers = self.clients.ledgers.take();
+        ledgers.retain(|ledger| !ledger.borrow().is_void);
+        for ledger in &ledgers {
             self.expect(|cluster| cluster.lag(&ledger.borrow()));
             let Ledger { topic_id, partition, .. } = *ledger.borrow();
             self.check_producers(topic_id, partition);
@@ -267,8 +309,21 @@ impl Cluster {
                 ledger.borrow().check_live_keys(records);
             }
             ledger.borrow().check_total();
-            comparisons::check_agreement(&mut self, topic_id, partition);
+            comparisons::check_agreement(self, topic_id, partition);
+            if self.is_tiered(ledger.borrow().kind) {
+                tiers::check(self, ledger);
+            }
         }
+        ledgers
+    }
+
+    /// Returns whether the older records of a topic are only in the bucket.
+    pub(super) fn is_tiered(&self, kind: Kind) -> bool {
+        self.bucket.is_some() && kind.may_be_tiered()
+    }
+
+    /// Ends the world, and checks that nothing has leaked. Returns the hash of the trace.
+    pub(super) fn end(self) -> u64 {
         (0..self.node_count()).for_each(|node| self.count(node));
         events::count("simulated milliseconds", World::last_turn().0.as_millis() as u64);
         drop(self.clients);
@@ -285,8 +340,9 @@ impl Cluster {
     /// Returns the records of each replica of a partition, and notes them in its ledger.
     pub(super) fn read_replicas(&mut self, ledger: &SharedLedger) -> Vec<Vec<RecordId>> {
         let replicas = self.replicas(&ledger.borrow());
+        let is_tiered = self.is_tiered(ledger.borrow().kind);
         let read = |(shard, id): (SimulatedShard, PartitionId)| {
-            let mut read = shard.spawn(read_all(shard.store(), id, Rc::clone(ledger)));
+            let mut read = shard.spawn(read_all(shard.store(), id, Rc::clone(ledger), is_tiered));
             let mut records = None;
             self.world.run_until(PATIENCE, || {
                 records = records.take().or_else(|| read.try_recv());
@@ -317,7 +373,11 @@ impl Cluster {
         self.replicas_of(ledger.topic_id, ledger.partition)
     }
 
-    fn replicas_of(&self, topic_id: TopicId, partition: PartitionIndex) -> Vec<(SimulatedShard, PartitionId)> {
+    pub(super) fn replicas_of(
+        &self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) -> Vec<(SimulatedShard, PartitionId)> {
         let stored = |shard: SimulatedShard| {
             let id = shard.image().partition(topic_id, partition).expect("a topic stays").partition_id;
             shard.store().has_partition(id).then_some((shard, id))
@@ -339,12 +399,13 @@ fn remembered(store: &Store, id: PartitionId) -> Vec<u64> {
     batches.chain(known.iter().filter_map(|(_, producer)| Some(producer.marker?.offset.0))).collect()
 }
 
-async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger) -> Vec<RecordId> {
+async fn read_all(store: Store, id: PartitionId, ledger: SharedLedger, is_tiered: bool) -> Vec<RecordId> {
     let mut offset = 0;
     let mut records = Vec::new();
     loop {
         let (log_start, end) = range(&store, id);
-        ledger.borrow_mut().note_range(Default::default(), log_start, end);
+        // `tiers::check` judges the start that clients see.
+        ledger.borrow_mut().note_range(Default::default(), if is_tiered { 0 } else { log_start }, end);
         let from = log_start.max(offset);
         if from == end {
             return records;

@@ -10,11 +10,12 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use rand::{RngExt, SeedableRng};
 use strum::VariantArray;
 
+use super::bucket::SimulatedBucket;
 use super::clients::Load;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, ShardSize};
-use super::{admin, comparisons, mistakes, mover, progress};
+use super::{admin, comparisons, mistakes, mover, progress, tiers};
 
 const KIB: usize = 1024;
 /// Most seeds have three nodes, because larger clusters take longer.
@@ -23,10 +24,12 @@ const MISTAKE_NODE_COUNTS: [usize; 8] = [3, 3, 3, 3, 4, 4, 5, 5];
 const KINDS: [Kind; 6] = [Kind::Plain, Kind::Trimmed, Kind::Retained, Kind::Compacted, Kind::Single, Kind::Recreated];
 
 /// Plays a seed, and returns the hash of its trace. Few seeds have a mistake by themselves, because it takes long.
-pub(super) fn play(seed: u64, wants_mistake: bool) -> u64 {
-    let has_mistake = wants_mistake || seed % 50 == 7;
+pub(super) fn play(seed: u64, wants_mistake: bool, has_bucket: bool) -> u64 {
+    let has_mistake = wants_mistake || (seed % 50 == 7 && !has_bucket);
     let rng = &mut SmallRng::seed_from_u64(seed);
-    let mut cluster = draw_cluster(seed, rng, if has_mistake { &MISTAKE_NODE_COUNTS } else { &NODE_COUNTS });
+    let bucket = has_bucket.then(|| tiers::draw_bucket(rng));
+    let mut cluster = draw_cluster(seed, rng, if has_mistake { &MISTAKE_NODE_COUNTS } else { &NODE_COUNTS }, bucket);
+    tiers::start_faults(&cluster);
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
     let pause_ms = if rng.random_ratio(1, 10) && !has_mistake { 15..80 } else { 150..500 };
@@ -81,7 +84,7 @@ fn check_progress(cluster: &mut Cluster, rng: &mut SmallRng) {
 }
 
 /// Starts a cluster. In half of the seeds, each node has its own sizes, and some have more shards.
-fn draw_cluster(seed: u64, rng: &mut SmallRng, node_counts: &[usize]) -> Cluster {
+fn draw_cluster(seed: u64, rng: &mut SmallRng, node_counts: &[usize], bucket: Option<SimulatedBucket>) -> Cluster {
     let count = *node_counts.choose(rng).expect("there are counts");
     let is_unequal = rng.random();
     let shards_max = if is_unequal { 4 } else { 2 };
@@ -89,7 +92,7 @@ fn draw_cluster(seed: u64, rng: &mut SmallRng, node_counts: &[usize]) -> Cluster
         (0..count).map(|_| if rng.random_ratio(1, 5) { rng.random_range(2..=shards_max) } else { 1 }).collect();
     let mut draw_size = || ShardSize { store: draw_store(seed, rng), ..ShardSize::smallest() };
     let sizes = if is_unequal { (0..count).map(|_| draw_size()).collect() } else { vec![draw_size(); count] };
-    Cluster::found_unequal(rng.random(), shards, sizes)
+    Cluster::found_for(rng.random(), shards, sizes, None, bucket)
 }
 
 fn has_direct_writes(seed: u64) -> bool {

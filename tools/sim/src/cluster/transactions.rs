@@ -3,6 +3,7 @@
 //! time. The promises are in `transactions/history.rs`.
 
 mod audit;
+pub(super) mod bucket_scenarios;
 mod fixture;
 mod history;
 mod load;
@@ -27,7 +28,7 @@ use strum::VariantArray;
 use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, Processes, ShardSize};
-use super::{admin, mover, moves, round};
+use super::{admin, mover, moves, round, tiers};
 use test_cluster::TransactionCluster;
 
 /// Two nodes cannot create internal topics.
@@ -35,7 +36,7 @@ const NODE_COUNTS: [usize; 8] = [1, 1, 3, 3, 3, 3, 4, 5];
 const MOVER_PAUSE_MS_MAX: u64 = 200;
 
 /// Plays a seed, and returns the hash of its trace.
-pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
+pub(super) fn play(seed: u64, has_moves: bool, has_bucket: bool) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
     let count = if has_moves { rng.random_range(3..=5) } else { *NODE_COUNTS.choose(rng).expect("there are counts") };
     let shards = (0..count).map(|_| if rng.random_ratio(1, 3) { 2 } else { 1 }).collect();
@@ -45,13 +46,15 @@ pub(super) fn play(seed: u64, has_moves: bool) -> u64 {
     if seed.is_multiple_of(3) {
         config.epoch_max = ProducerEpoch(5);
     }
-    let mut cluster = Cluster::found_for(rng.random(), shards, vec![size; count], Some(config));
+    let bucket = has_bucket.then(|| tiers::draw_bucket(rng));
+    let mut cluster = Cluster::found_for(rng.random(), shards, vec![size; count], Some(config), bucket);
     cluster.settle();
     // A lost partition would tear transactions. So a seed has either partitions with one replica or faults that lose
     // data.
     let has_singles = count < 3 || rng.random_ratio(1, 3);
     let test_cluster = create_topics(&mut cluster, rng, has_singles);
     let ids = load::start(&test_cluster, rng.random_range(20..200));
+    tiers::start_faults(&cluster);
     if has_moves {
         let (nodes, test_cluster) = (Rc::clone(&cluster.nodes), Rc::clone(&test_cluster));
         cluster.clients.spawn(async move |_| move_partitions(&test_cluster, &nodes, &ids, has_singles).await);
@@ -83,7 +86,7 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
     let second = if rng.random_ratio(1, 4) { Kind::Retained } else { Kind::Compacted };
     let topics = [(Kind::Plain, 2), (second, 1)].map(|(kind, partitions)| {
         let is_single = cluster.node_count() < 3 || (has_singles && rng.random());
-        let mut configs = admin::configs(kind);
+        let mut configs = cluster.clients.configs(kind);
         // Transactions must ignore this setting (rule X2).
         configs.extend(rng.random_ratio(1, 3).then(|| ("ouzel.durability".to_owned(), "written".to_owned())));
         let topic_id = TopicId(1 + kind as u128);

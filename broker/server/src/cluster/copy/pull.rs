@@ -19,7 +19,7 @@ use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{StorageError, Store};
 
 use super::producers;
-use super::source::{COPY_BYTES_MIN, copy_bytes_max};
+use super::source::{COPY_BYTES_MIN, await_metadata, copy_bytes_max};
 use crate::peers::calls::{GetLegacyRecords, GetRecords};
 use crate::replication::machine::{ApplyError, Source};
 use crate::shard::state::ShardState;
@@ -182,6 +182,7 @@ impl Puller {
         body: &[u8],
     ) -> Result<(), ApplyError> {
         let store = &self.state.store;
+        await_barriers(&self.state, body).await?;
         let uncovered = producers::uncovered(store, body);
         if !uncovered.is_empty() {
             // The other partitions may have gaps too, and share the checkpoint.
@@ -232,6 +233,16 @@ impl Puller {
 fn fitting_bytes(bytes: usize, took: Duration, shortest: Duration) -> usize {
     let fitting = bytes as u128 * (shortest + COPY_TIME).as_micros() / took.as_micros().max(1);
     usize::try_from(fitting).unwrap_or(usize::MAX)
+}
+
+/// Waits a while until this shard knows the tiers on which the log starts of a response rely (rule B5). Cancel-safe.
+pub(crate) async fn await_barriers(state: &ShardState, body: &[u8]) -> Result<(), ApplyError> {
+    for (_, operation) in operations(body).map_while(Result::ok) {
+        if let Operation::Barrier(version) = operation {
+            await_metadata(state, version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn unless_deleted(outcome: Result<(), StorageError>) -> Result<(), StorageError> {

@@ -135,7 +135,7 @@ async fn read_one(
     let from = extent.from.max(state.store.log_start(extent.partition)?);
     let _loan = if at_least_one { LargeReadPermit::take(state, extent.partition, from).await } else { None };
     let mut out = Vec::new();
-    read(&state.store, call, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
+    read(state, call, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
 }
 
 /// Returns the producers of the batches in `body` that their partitions remember.
@@ -151,13 +151,14 @@ fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
 
 /// Appends the next batches of a partition, or its log start if it has no records.
 async fn read(
-    store: &Store,
+    state: &ShardState,
     call: Call,
     extent: Extent,
     bytes_max: usize,
     at_least_one: bool,
     out: &mut Vec<u8>,
 ) -> Result<(), StorageError> {
+    let store = &state.store;
     let id = extent.partition;
     let mut next = extent.from;
     let LogOffsets { log_start, high_watermark: end, .. } = store.offsets(id)?;
@@ -167,6 +168,7 @@ async fn read(
     out.reserve(bytes.len() + bytes.len() / 8);
     // The asker may have batches whose markers are deleted. It must not serve them.
     if call == Call::GetRecords && next < log_start && (log_start == end || proven.end > log_start) {
+        state.topics.write_tier_barrier(id, out);
         write_deletion(id, log_start, LeaderEpoch(0), out);
     }
     let placeholders = LazyCell::new(|| level_6::placeholders(store, id));

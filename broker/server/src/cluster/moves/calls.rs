@@ -207,6 +207,9 @@ async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'sta
 async fn end(state: &ShardState, freeze: MetadataVersion, ids: &[PartitionId]) -> PeerResponse<Vec<FrozenEnd>> {
     let not_leader = || (ErrorCode::NotLeader, format!("node {} does not lead the partitions", state.node));
     let first = frozen(state, freeze, ids.iter().copied())?[0];
+    if ids.iter().any(|id| state.topics.short_logs.contains(*id)) {
+        return Err(not_leader());
+    }
     let terms = if let Some(set) = first.set {
         let replica = state.replica(set).ok_or_else(not_leader)?;
         let barrier = |body: &mut Vec<u8>| {

@@ -1,6 +1,7 @@
 //! The offsets and sizes of given partitions: one query for each shard that leads some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -88,7 +89,7 @@ pub(crate) async fn gather(
 
 /// Describes this shard's replicas of the partitions of a query.
 pub(super) async fn handle(
-    state: &ShardState,
+    state: &Rc<ShardState>,
     timestamps: &Timestamps,
     mut query: Reader<'_>,
 ) -> Result<Bytes, DecodeError> {

@@ -5,12 +5,15 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::Partition;
 use ouzel_protocol::{BatchHeader, LeaderEpoch, Offset, PartitionId};
+use ouzel_remote::BLOCK_BYTES_MAX;
 use ouzel_runtime::{Instant, timeout_at};
 
+use crate::partitions::tiered::fetch as tiered;
 use crate::shard::state::ShardState;
 
 /// Bytes that a shard may read from disk in one period.
@@ -52,7 +55,7 @@ impl Timestamps {
     /// cannot be read within the budget and the deadline.
     pub(super) async fn age_ms(
         &self,
-        state: &ShardState,
+        state: &Rc<ShardState>,
         partition: &Partition,
         mut unread: Range<Offset>,
         deadline: Instant,
@@ -71,19 +74,24 @@ impl Timestamps {
         None
     }
 
-    async fn batch(&self, state: &ShardState, at: Position, deadline: Instant) -> Option<Batch> {
+    async fn batch(&self, state: &Rc<ShardState>, at: Position, deadline: Instant) -> Option<Batch> {
         let kept = self.newer.borrow().get(&at).copied().or_else(|| self.older.borrow_mut().remove(&at));
         if let Some(batch) = kept {
             return Some(self.keep(at, batch));
         }
 
         let (id, _, offset) = at;
+        if tiered::is_remote(state, id, offset) {
+            // No query waits for the bucket. The next one finds the block in memory.
+            let may_load = || self.admits_read(state.shard.now(), BLOCK_BYTES_MAX);
+            return Some(self.keep(at, Batch::of(&tiered::header_at(state, id, offset, may_load)?)));
+        }
         if !state.store.plan_read(id, offset, 1, true).ok()?.needs_disk() {
             return Some(Batch::of(&state.store.header_at(id, offset).await.ok()??));
         }
 
         let now = state.shard.now();
-        if now >= deadline || !self.admits_read(now) {
+        if now >= deadline || !self.admits_read(now, READ_BYTES_MIN) {
             return None;
         }
         let header = timeout_at(&state.shard, deadline, state.store.header_at(id, offset)).await.ok()?.ok()??;
@@ -92,12 +100,12 @@ impl Timestamps {
     }
 
     /// Takes the least cost of a read from the budget, if any is left.
-    fn admits_read(&self, now: Instant) -> bool {
+    fn admits_read(&self, now: Instant, bytes: usize) -> bool {
         if self.period_end.get().is_none_or(|end| now >= end) {
             self.period_end.set(Some(now + BUDGET_PERIOD));
             self.spent_bytes.set(0);
         }
-        self.spent_bytes.replace(self.spent_bytes.get() + READ_BYTES_MIN) < BUDGET_BYTES
+        self.spent_bytes.replace(self.spent_bytes.get() + bytes) < BUDGET_BYTES
     }
 
     fn keep(&self, at: Position, batch: Batch) -> Batch {
@@ -136,7 +144,7 @@ mod tests {
     #[test]
     fn each_period_admits_a_limited_number_of_reads() {
         let timestamps = Timestamps::default();
-        let admitted = |now| (0..1_000).filter(|_| timestamps.admits_read(now)).count();
+        let admitted = |now| (0..1_000).filter(|_| timestamps.admits_read(now, READ_BYTES_MIN)).count();
         let start = Instant::from_nanos(1);
         assert_eq!([start, start + BUDGET_PERIOD / 2, start + BUDGET_PERIOD].map(admitted), [512, 0, 512]);
     }

@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ouzel_protocol::ClusterId;
 use ouzel_toolkit::flags::parse_pair;
 
+use crate::bucket::BucketArgs;
 use crate::connect::{AdminArgs, BrokerArgs};
 use crate::logging::parse_level;
+use crate::units::{parse_cluster_id, parse_time};
 
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
@@ -64,8 +67,9 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster rescue 4 5\n  \
                             ouzel cluster rescue 4 5 --accept-loss --plan 1a2b3c4d")]
     Rescue(RescueArgs),
-    /// Make a new cluster of the stopped survivors or their backups, after a lost majority; first shows the loss
-    #[command(after_help = "Examples:\n  ouzel cluster recover --data-dir /var/lib/ouzel\n  \
+    /// Make a new cluster from a backup in a bucket, or from the stopped survivors of a lost majority
+    #[command(after_help = "Examples:\n  ouzel cluster recover --from s3://acme/ouzel --data-dir /var/lib/ouzel\n  \
+                            ouzel cluster recover --data-dir /var/lib/ouzel\n  \
                             ouzel cluster recover --data-dir /mnt/one --data-dir /mnt/two --accept-loss\n  \
                             ouzel cluster recover --data-dir /var/lib/ouzel --save-inventory /tmp/survivors\n  \
                             ouzel cluster recover --data-dir /var/lib/ouzel --inventories /tmp/survivors")]
@@ -91,7 +95,7 @@ pub(crate) struct RescueArgs {
 /// `ouzel cluster recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Data directory of a surviving node, or a copy of it; repeat the option for each one on this host
+    /// Data directory of a surviving node, or a copy of it; once for each on this host. With --from, an empty one
     #[arg(long, value_name = "DIR", required = true)]
     pub(crate) data_dir: Vec<PathBuf>,
     /// Address at which the other survivors will reach this one, if it has changed; once for each --data-dir
@@ -103,9 +107,34 @@ pub(crate) struct RecoverArgs {
     /// Directory with these files of all survivors; it must have the same files on each host
     #[arg(long, value_name = "DIR")]
     pub(crate) inventories: Option<PathBuf>,
-    /// Recover, and give up the data that all survivors lack; without this option, the command only shows that data
+    /// Recover, and give up the data that all survivors lack; without this option, the command only shows that data.
+    /// With --from, let each partition end at its first missing or damaged pack
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    #[command(flatten, next_help_heading = "Restore from a bucket")]
+    pub(crate) restore: RestoreArgs,
+}
+
+/// The flags of `ouzel cluster recover` for a backup in a bucket.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// The bucket, as in remote.storage.url; the command only reads it
+    #[arg(long, value_name = "URL", conflicts_with_all = ["peer", "save_inventory", "inventories"])]
+    pub(crate) from: Option<String>,
+    /// The newest backup at or before this time [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "from")]
+    pub(crate) backup: Option<i64>,
+    /// The cluster that has made the backup; needed if the bucket has backups of several
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id, requires = "from")]
+    pub(crate) cluster: Option<ClusterId>,
+    /// Id of the restored node [default: 0]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u32).range(..1 << 31), requires = "from")]
+    pub(crate) node_id: Option<u32>,
+    /// The token of a secure cluster at the time of the backup
+    #[arg(long, value_name = "FILE", env = "OUZEL_TOKEN_FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) bucket: BucketArgs,
 }
 
 fn peer_address(text: &str) -> Result<(String, u16), &'static str> {
@@ -174,6 +203,9 @@ pub(crate) struct VerifyArgs {
     /// Replace the records that differ by those of a replica that agrees with the majority
     #[arg(long)]
     pub(crate) repair: bool,
+    /// Also read and check all tiered records in the bucket
+    #[arg(long)]
+    pub(crate) remote: bool,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }

@@ -10,10 +10,15 @@ use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
 use super::args::RecoverArgs;
+use super::restore;
 use crate::output::{listed, print_json, print_line, table};
 
-/// Runs the command. Without `--accept-loss`, it only prints, and fails.
+/// Runs the command. Without `--accept-loss` or `--from`, it only prints, and fails.
 pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
+    if let Some(url) = &args.restore.from {
+        return restore::run(url, args, json);
+    }
+
     ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "give --peer once for each --data-dir, or not at all");
     let survivors = Survivors { data_dirs: args.data_dir.clone(), peers: args.peer.clone() };
     if let Some(to) = &args.save_inventory {

@@ -20,15 +20,18 @@ const POLL_MAX: Duration = Duration::from_millis(500);
 /// Time between two lines about the progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 
-/// Runs `ouzel cluster verify`. Fails unless all replicas were compared and agree.
+/// Runs `ouzel cluster verify`. Fails unless all replicas were compared and agree, and no chunk has failed.
 pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
     let (report, body) = block_on(final_report(args, json))?;
-    let printed = if json { print_json(&body) } else { print_line(&text(&report, args.repair)) };
+    let printed = if json { print_json(&body) } else { print_line(&text(&report, args)) };
     if !report.is_agreed {
         let Verification { differing, not_compared, partitions, .. } = report;
         bail!(
             "not all replicas are known to agree: of {partitions} partitions, {differing} differ and {not_compared} were not compared"
         );
+    }
+    if report.chunk_failures > 0 {
+        bail!("not all tiered records can be read from the bucket: {}", counted(report.chunk_failures, "failure"));
     }
     printed
 }
@@ -36,7 +39,8 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
 /// Begins a verification, and returns its last report, also as JSON.
 async fn final_report(args: &VerifyArgs, json: bool) -> Result<(Verification, Value)> {
     let mut http = args.port.http()?;
-    let mut body = http.post(PATH, &NewVerification { topic: args.topic.clone(), repair: args.repair }).await?;
+    let request = NewVerification { topic: args.topic.clone(), repair: args.repair, remote: args.remote };
+    let mut body = http.post(PATH, &request).await?;
     // Only this node knows the verification.
     http = http.at(http.address());
 
@@ -61,9 +65,10 @@ fn progress(report: &Verification) -> String {
     format!("{done} of {} partitions done, {} read", report.partitions, human_bytes(report.read_bytes))
 }
 
-/// Returns a line for each finding with its remedy, and the summary. `repairs` is set if a repair was ordered.
-fn text(report: &Verification, repairs: bool) -> String {
-    let mut lines: Vec<String> = report.findings.iter().flat_map(|finding| finding_lines(finding, repairs)).collect();
+/// Returns a line for each finding with its remedy, and the summary.
+fn text(report: &Verification, args: &VerifyArgs) -> String {
+    let mut lines: Vec<String> =
+        report.findings.iter().flat_map(|finding| finding_lines(finding, args.repair)).collect();
     let mut not_compared: BTreeMap<(&str, &str), Vec<u32>> = BTreeMap::new();
     for finding in &report.findings {
         if let Some(reason) = &finding.not_compared {
@@ -78,6 +83,15 @@ fn text(report: &Verification, repairs: bool) -> String {
     }
     if report.left_out > 0 {
         lines.push(format!("{} further partitions are not listed", report.left_out));
+    }
+    lines.extend_from_slice(&report.chunk_findings);
+    if report.chunk_failures > 0 {
+        lines.push(
+            "  put each missing or damaged object back, or give up its records with kafka-delete-records".to_owned(),
+        );
+    }
+    if args.remote {
+        lines.push(format!("chunks in the bucket: {} intact, {} failed", report.intact_chunks, report.chunk_failures));
     }
     lines.push(summary(report));
     lines.join("\n")

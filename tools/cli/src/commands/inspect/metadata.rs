@@ -196,6 +196,9 @@ fn describe(record: &Record) -> String {
         Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
+        Record::PredecessorsForgotten => "the chunks of earlier clusters were taken over".to_owned(),
+        Record::BucketOwnerSet { owner } => format!("owner id for the bucket set to {owner}"),
+        Record::TiersChanged { tiers } => format!("{} changed", counted(tiers.len(), "tier")),
         Record::AccessAltered { change } => describe_access(change),
     }
 }

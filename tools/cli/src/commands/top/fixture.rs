@@ -53,6 +53,7 @@ pub(super) fn sample(at: Instant) -> Sample {
             ..NodeStatus::default()
         },
         node_count: 1,
+        bucket: None,
         cluster_id: Some("AAAAAAAAAAAAAAAAAAAAAA".to_string()),
         partitions: 6,
         started_s: 1_000.0,

@@ -28,14 +28,19 @@ pub(super) fn traffic(overview: &Overview) -> Vec<String> {
     ]
 }
 
-/// Returns the node's connections, CPU, memory and partitions.
+/// Returns the node's connections, CPU, memory and partitions, and the cluster's part of the bucket.
 pub(super) fn holdings(overview: &Overview) -> Vec<String> {
-    vec![
+    let mut facts = vec![
         format!("connections {}", overview.connection_count),
         format!("cpu {}", known(overview.cpu_ratio, percent)),
         format!("memory {}", human_bytes(overview.rss_bytes)),
         format!("partitions {}", overview.partition_count),
-    ]
+    ];
+    if let Some(bucket) = &overview.bucket {
+        facts.push(format!("backup {}", known(bucket.last_backup_age_ms, |ms| format!("{} ago", human_age(ms)))));
+        facts.push(format!("in bucket {}", human_bytes(bucket.remote_bytes)));
+    }
+    facts
 }
 
 /// Returns the warnings: shards or a cluster with a problem, and missing data.

@@ -1,7 +1,7 @@
 //! The values to show: numbers of the last sample, and rates since the sample before. `--json` prints the same values.
 //! Knows no screen.
 
-use ouzel_admin_api::Connection;
+use ouzel_admin_api::{Bucket, Connection};
 use serde::Serialize;
 
 /// All values of one moment. A rate is `None` until there are two samples of the same process.
@@ -21,6 +21,7 @@ pub(super) struct TopSnapshot {
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Overview {
     pub(super) cluster_id: Option<String>,
+    pub(super) bucket: Option<Bucket>,
     pub(super) node: u64,
     /// Nodes of the cluster. Topics and groups are those of the cluster, and all else is of this node.
     pub(super) node_count: usize,

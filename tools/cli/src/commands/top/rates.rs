@@ -45,6 +45,7 @@ fn overview(before: Option<&Sample>, now: &Sample, seconds: f64) -> Overview {
     });
     Overview {
         cluster_id: now.cluster_id.clone(),
+        bucket: now.bucket.clone(),
         node: now.node.node.into(),
         node_count: now.node_count,
         version: now.node.version.clone(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ouzel_admin_api::{NodeStatus, ShardLoad, ShardStatus};
+use ouzel_admin_api::{Bucket, NodeStatus, ShardLoad, ShardStatus};
 
 use super::picture::TopicRow;
 
@@ -15,6 +15,7 @@ pub(super) struct Sample {
     pub(super) node: NodeStatus,
     pub(super) node_count: usize,
     pub(super) cluster_id: Option<String>,
+    pub(super) bucket: Option<Bucket>,
     pub(super) partitions: u64,
     /// Start time of the broker. Samples with different start times are of different processes.
     pub(super) started_s: f64,

@@ -53,6 +53,7 @@ impl Sampler {
             node,
             node_count: cluster.nodes.len(),
             cluster_id: cluster.cluster_id,
+            bucket: cluster.bucket,
             partitions: cluster.partitions as u64,
             started_s: metrics.total("process_start_time_seconds"),
             cpu_s: metrics.total("process_cpu_seconds_total"),

@@ -12,11 +12,12 @@ use ouzel_storage::{Store, StoreConfig};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use crate::cluster::bucket::SimulatedBucket;
 use crate::cluster::clients::SharedLedger;
 use crate::cluster::connection::Connection;
 use crate::cluster::ledger::{Kind, Ledger};
 use crate::cluster::nodes::{Cluster, PATIENCE, PEER_PORT, Processes, ShardSize};
-use crate::cluster::{admin, round};
+use crate::cluster::{admin, round, tiers};
 
 /// The slot of the partitions.
 pub(super) const SLOT: u16 = 1;
@@ -48,10 +49,25 @@ impl Fixture {
         kind: Kind,
         configs: Vec<(String, String)>,
     ) -> Self {
+        Self::found(node_count, assignment, kind, configs, None)
+    }
+
+    /// Does the same as [`Self::new`] with a bucket. The batch is not tiered yet.
+    pub(super) fn with_bucket(node_count: usize, assignment: &[usize], kind: Kind) -> Self {
+        Self::found(node_count, assignment, kind, tiers::configs(kind), Some(tiers::bucket_of_scenarios()))
+    }
+
+    fn found(
+        node_count: usize,
+        assignment: &[usize],
+        kind: Kind,
+        configs: Vec<(String, String)>,
+        bucket: Option<SimulatedBucket>,
+    ) -> Self {
         // The window of a set has 4 KiB.
         let store = StoreConfig { dirty_bytes_max: 64 * 1024, ..round::draw_store(1, &mut SmallRng::seed_from_u64(1)) };
         let size = ShardSize { store, ..ShardSize::smallest() };
-        let cluster = Cluster::found_unequal(1, vec![2; node_count], vec![size; node_count]);
+        let cluster = Cluster::found_for(1, vec![2; node_count], vec![size; node_count], None, bucket);
         let topic_id = TopicId(1);
         let partition = |index| {
             let ledger = Rc::new(RefCell::new(Ledger::new(kind, topic_id, PartitionIndex(index), 1)));
@@ -84,6 +100,7 @@ impl Fixture {
     /// Ends all faults, and checks every replica.
     pub(super) fn finish(mut self) {
         self.cluster.world.heal_links();
+        self.cluster.bucket.iter().for_each(SimulatedBucket::heal);
         (0..self.cluster.node_count()).for_each(|node| self.cluster.start(node));
         self.cluster.finish();
     }

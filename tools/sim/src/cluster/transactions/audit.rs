@@ -1,14 +1,15 @@
 //! The end of a seed or a scenario: waits until no transaction is open, reads every replica, and checks the history.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_remote::Backup;
+
 use super::history::Read;
 use super::reader::{Reader, stable_offset};
-use super::test_cluster::TransactionCluster;
+use super::test_cluster::{TransactionCluster, group_coordinator};
 use crate::cluster::nodes::Cluster;
-use crate::cluster::{comparisons, events, rot};
+use crate::cluster::{comparisons, events, restores, rot, tiers};
 
 /// Time in which a cluster without faults ends every transaction. An ongoing transaction asks every 10 s (rule X6).
 const HANGING: Duration = Duration::from_secs(25);
@@ -20,21 +21,53 @@ pub(super) fn finish(mut cluster: Cluster, test_cluster: Rc<TransactionCluster>)
     if events::counted(events::ROT) > 0 {
         rot::await_repairs(&mut cluster);
     }
-    let committed =
-        within(&mut cluster, &test_cluster, "the group has a pending offset".to_owned(), async |test_cluster| {
-            stable_offset(&test_cluster, &mut test_cluster.connection(false)).await
-        });
-    let mut replicas = Vec::new();
-    for place in 0..test_cluster.places.len() {
-        replicas.extend(read_replicas(&mut cluster, &test_cluster, place));
-    }
+    let (replicas, committed) = read_all(&mut cluster, &test_cluster);
     test_cluster.history.borrow().check(&replicas, committed);
     for place in &test_cluster.places {
         cluster.check_producers(place.topic_id, place.index);
         comparisons::check_agreement(&mut cluster, place.topic_id, place.index);
     }
+    cluster.check_replicas();
+
+    if cluster.bucket.is_some() {
+        for place in test_cluster.places.iter().filter(|place| place.kind.may_be_tiered()) {
+            tiers::await_empty_disks(&mut cluster, place.topic_id, place.index);
+        }
+        let (replicas, committed) = read_all(&mut cluster, &test_cluster);
+        test_cluster.history.borrow().check(&replicas, committed);
+    }
+    for backup in restores::draw_backups(&mut cluster) {
+        check_backup(&mut cluster, &test_cluster, backup);
+    }
     drop(test_cluster);
-    cluster.finish()
+    cluster.end()
+}
+
+/// Restores a backup, and checks all promises for the transactions up to its cut.
+pub(super) fn check_backup(cluster: &mut Cluster, test_cluster: &TransactionCluster, backup: Backup) {
+    let has_topics = group_coordinator(&backup.image).is_some()
+        && test_cluster.places.iter().all(|place| backup.image.partition(place.topic_id, place.index).is_some());
+    let begun_at = restores::restore(cluster, backup);
+    if !has_topics {
+        return assert!(test_cluster.history.borrow().is_empty_at(begun_at), "lost: a backup lacks a topic");
+    }
+
+    let restored = test_cluster.restored();
+    let (replicas, committed) = read_all(cluster, &restored);
+    restored.history.borrow_mut().rewind(begun_at, &replicas);
+    restored.history.borrow().check(&replicas, committed);
+}
+
+/// Returns a read of each whole replica, and the group's offset.
+fn read_all(cluster: &mut Cluster, test_cluster: &Rc<TransactionCluster>) -> (Vec<Read>, u64) {
+    let committed = within(cluster, test_cluster, "the group has a pending offset".to_owned(), async |test_cluster| {
+        stable_offset(&test_cluster, &mut test_cluster.connection(false)).await
+    });
+    let mut replicas = Vec::new();
+    for place in 0..test_cluster.places.len() {
+        replicas.extend(read_replicas(cluster, test_cluster, place));
+    }
+    (replicas, committed)
 }
 
 /// Reads a place at each of its replicas, and as a client of Kafka. A follower uses its own last stable offset and its
@@ -83,9 +116,6 @@ pub(super) fn within<T: 'static>(
     client: impl AsyncFnOnce(Rc<TransactionCluster>) -> T + 'static,
 ) -> T {
     let limit = HANGING + test_cluster.stray_timeout.get();
-    let result = Rc::new(RefCell::new(None));
-    let (test_cluster, shared) = (Rc::clone(test_cluster), Rc::clone(&result));
-    cluster.clients.spawn(async move |_| drop(shared.replace(Some(client(test_cluster).await))));
-    cluster.expect_within(limit, |_| result.borrow().is_none().then(|| format!("hanging: {flaw}")));
-    result.take().expect("the wait has ended")
+    let test_cluster = Rc::clone(test_cluster);
+    cluster.run_within(limit, format!("hanging: {flaw}"), async move |_| client(test_cluster).await)
 }

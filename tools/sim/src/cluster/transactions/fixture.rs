@@ -19,9 +19,10 @@ use super::producer::{Producer, Receiver, Refused, TransactionalId, exchange};
 use super::reader::Reader;
 use super::requests::{Request, Style};
 use super::test_cluster::{self, Place, TransactionCluster};
+use crate::cluster::bucket::SimulatedBucket;
 use crate::cluster::ledger::Kind;
 use crate::cluster::nodes::{Cluster, PATIENCE, ShardSize};
-use crate::cluster::{admin, round};
+use crate::cluster::{admin, round, tiers};
 
 /// The node that coordinates the producer and the group. Place 0 is on node 0, and place 1 on node 1.
 pub(super) const COORDINATOR: usize = 2;
@@ -49,10 +50,26 @@ impl Fixture {
         configs: Vec<(String, String)>,
         assignments: [&[u32]; 2],
     ) -> Self {
+        Self::found(style, kind, configs, assignments, None)
+    }
+
+    /// Returns a fixture with a bucket and a tiered topic.
+    pub(super) fn with_bucket(assignments: [&[u32]; 2]) -> Self {
+        let bucket = Some(tiers::bucket_of_scenarios());
+        Self::found(Style::Protocol2, Kind::Plain, tiers::configs(Kind::Plain), assignments, bucket)
+    }
+
+    fn found(
+        style: Style,
+        kind: Kind,
+        configs: Vec<(String, String)>,
+        assignments: [&[u32]; 2],
+        bucket: Option<SimulatedBucket>,
+    ) -> Self {
         // The window of a set has 4 KiB, so a follower that returns must copy.
         let store = StoreConfig { dirty_bytes_max: 64 * 1024, ..round::draw_store(1, &mut SmallRng::seed_from_u64(1)) };
         let sizes = vec![ShardSize { store, ..ShardSize::smallest() }; 3];
-        let cluster = Cluster::found_for(1, vec![1; 3], sizes, Some(Default::default()));
+        let cluster = Cluster::found_for(1, vec![1; 3], sizes, Some(Default::default()), bucket);
         let places = [0, 1].map(|index| Place { kind, topic_id: TOPIC_ID, index: PartitionIndex(index) });
         let test_cluster = TransactionCluster::new(&cluster.clients, places.into());
         let mut fixture =
@@ -81,6 +98,13 @@ impl Fixture {
         let Self { cluster, test_cluster, producer, .. } = self;
         drop(producer);
         audit::finish(cluster, test_cluster);
+    }
+
+    /// Ends a scenario that has destroyed its cluster.
+    pub(super) fn end(self) {
+        let Self { cluster, test_cluster, producer, .. } = self;
+        drop((producer, test_cluster));
+        cluster.end();
     }
 
     /// Replaces the process of the producer. The new one fences the old one.

@@ -6,6 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
+
+use ouzel_runtime::sim::World;
 
 use super::test_cluster::INPUT;
 use crate::cluster::events;
@@ -30,9 +33,11 @@ pub(super) enum KnownOutcome {
     Aborted,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Transaction {
     fate: KnownOutcome,
+    /// The age of the world at which the producer has last learned of the fate.
+    noted_at: Duration,
     /// The transactions whose values this one has read.
     sources: BTreeSet<TransactionId>,
     /// The offsets of the input that this transaction copies, and the offset that it commits for the group.
@@ -59,6 +64,7 @@ pub(super) struct Read {
 }
 
 /// The facts about one partition.
+#[derive(Clone)]
 struct Log {
     kind: Kind,
     /// The records whose offset is known, of any fate.
@@ -67,6 +73,7 @@ struct Log {
     last_stable: u64,
 }
 
+#[derive(Clone)]
 pub(super) struct History {
     transactions: Vec<Transaction>,
     writes: Vec<Write>,
@@ -116,6 +123,7 @@ impl History {
 
     pub(super) fn note_fate(&mut self, transaction: TransactionId, fate: KnownOutcome) {
         tracing::debug!(transaction, ?fate, "fate noted");
+        self.transactions[transaction].noted_at = World::last_turn().0;
         let known = std::mem::replace(&mut self.transactions[transaction].fate, fate);
         assert!(
             known != KnownOutcome::Seen || fate == KnownOutcome::Committed,
@@ -164,6 +172,38 @@ impl History {
         events::count("transactions: cycles of writes (G0, legal)", cycle_count(&self.write_edges()));
         for transaction in &self.transactions {
             events::count(&format!("transactions: ended as {:?}", transaction.fate), 1);
+        }
+    }
+
+    /// Returns the history for a restored cluster, whose logs may end earlier.
+    pub(super) fn without_reads(&self) -> Self {
+        let mut history = self.clone();
+        history.reads.clear();
+        history.logs.iter_mut().for_each(|log| log.last_stable = 0);
+        history
+    }
+
+    /// Returns whether no commit was acknowledged before this age of the world.
+    pub(super) fn is_empty_at(&self, age: Duration) -> bool {
+        self.transactions.iter().all(|one| one.fate != KnownOutcome::Committed || one.noted_at >= age)
+    }
+
+    /// Takes back the commits that a backup may lack: those that were not acknowledged at `begun_at`, and of which the
+    /// `restored` partitions show no value. All other transactions must be whole.
+    pub(super) fn rewind(&mut self, begun_at: Duration, restored: &[Read]) {
+        let values = restored.iter().flat_map(|read| read.values.values());
+        let visible: BTreeSet<_> = values.map(|value| self.writes[*value].transaction).collect();
+        let values = restored.iter().flat_map(|read| self.logs[read.place].values.range(read.range.end..));
+        let cut_off: BTreeSet<_> = values.map(|(_, value)| self.writes[*value].transaction).collect();
+
+        for (id, transaction) in self.transactions.iter_mut().enumerate().filter(|(id, _)| !visible.contains(id)) {
+            transaction.fate = match transaction.fate {
+                KnownOutcome::Committed if transaction.noted_at < begun_at => continue,
+                KnownOutcome::Open | KnownOutcome::Aborted => continue,
+                _ if cut_off.contains(&id) => KnownOutcome::Aborted,
+                // Compaction or retention may have removed all of its values.
+                _ => KnownOutcome::Unknown,
+            };
         }
     }
 

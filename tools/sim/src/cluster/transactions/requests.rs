@@ -62,6 +62,24 @@ impl Request {
         })
     }
 
+    /// Returns an OffsetCommit of [`GROUP`], without a member and without a transaction.
+    pub(super) fn commit(place: Place, offset: u64) -> Self {
+        let name = &format!("{:?}", place.kind);
+        let partition = kafka::OffsetCommitPartition {
+            partition_index: place.index.0.cast_signed(),
+            committed_offset: offset.cast_signed(),
+            ..Default::default()
+        };
+        let topics =
+            [kafka::OffsetCommitTopic { name, topic_id: place.topic_id, partitions: [partition].into() }].into();
+        let request = kafka::OffsetCommitRequest { group_id: GROUP, topics, ..Default::default() };
+        Self::new(8, &request, |body, version| {
+            let response: kafka::OffsetCommitResponse<'_> = decode(body, version);
+            let result = response.topics.iter().find_map(|topic| topic.partitions.iter().next());
+            Response::of(result.expect("each partition has a result").error_code)
+        })
+    }
+
     pub(super) fn parse(&self, response: &Bytes) -> Response {
         (self.parse)(response, self.version)
     }

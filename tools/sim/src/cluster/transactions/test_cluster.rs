@@ -45,6 +45,17 @@ impl TransactionCluster {
         Rc::new(Self { clients: Rc::clone(clients), places, history, stray_timeout: Cell::default() })
     }
 
+    /// Returns the state for the clients of a restored cluster.
+    pub(super) fn restored(&self) -> Rc<Self> {
+        let history = RefCell::new(self.history.borrow().without_reads());
+        Rc::new(Self {
+            clients: Rc::clone(&self.clients),
+            places: self.places.clone(),
+            history,
+            stray_timeout: Cell::default(),
+        })
+    }
+
     /// Returns a connection in Kafka's protocol or in the native one.
     pub(super) fn connection(&self, is_kafka: bool) -> Connection {
         let mut connection = Connection::new(&self.clients.shard, self.clients.node_count);

@@ -1,0 +1,37 @@
+//! The bucket of a cluster, and the backups that an operator requests.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The bucket as one node knows it. No API has its credentials.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct Bucket {
+    pub url: String,
+    pub endpoint: Option<String>,
+    pub region: Option<String>,
+    /// The folder of this cluster's objects.
+    pub cluster_id: Option<String>,
+    /// The tiered records of all topics. Packs and deleted records do not count.
+    pub remote_bytes: u64,
+    /// The time of the newest backup, in milliseconds since 1970; null if the node knows none.
+    pub last_backup_ms: Option<i64>,
+    pub last_backup_age_ms: Option<u64>,
+}
+
+/// A backup to make now.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewBackup {
+    /// Uses no pack of an earlier backup.
+    #[serde(default)]
+    pub full: bool,
+}
+
+/// The progress of a requested backup. When it is done, it has either a time or an error.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct RequestedBackup {
+    pub id: u64,
+    pub is_done: bool,
+    pub time_ms: Option<i64>,
+    pub error: Option<String>,
+}

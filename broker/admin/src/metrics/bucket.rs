@@ -1,0 +1,38 @@
+//! Metrics of the bucket and the backups. A node without a bucket has none of them.
+
+use std::sync::Arc;
+
+use ouzel_broker::handle::{BucketSnapshot, ShardSnapshot, View};
+use ouzel_broker::{RequestCounts, WriteAccess};
+use ouzel_broker_core::ClusterKey;
+
+use super::table::{self, Metric};
+use super::text::Text;
+use crate::responses::age_ms;
+
+type Value = fn(&RequestCounts) -> u64;
+
+static REQUEST_VALUES: &[(&Metric, Value)] = &[
+    (&table::BUCKET_REQUESTS, |counts| counts.count),
+    (&table::BUCKET_FAILURES, |counts| counts.failures),
+    (&table::BUCKET_BYTES, |counts| counts.bytes),
+];
+
+pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>], view: &View) {
+    let Some(first) = shards.first() else { return };
+    let Some(BucketSnapshot { status, last_backup_ms, .. }) = &first.bucket else { return };
+
+    let is_writable = status.fault.is_none() && status.access == WriteAccess::Granted;
+    text.family(&table::BUCKET_UP).sample(&[], u8::from(is_writable));
+    for (metric, value) in REQUEST_VALUES {
+        let mut family = text.family(metric);
+        status.requests.iter().for_each(|counts| family.sample(&[counts.request.name()], value(counts)));
+    }
+
+    let parts = || shards.iter().filter_map(|shard| shard.bucket.as_ref());
+    text.family(&table::BUCKET_UNREADABLE).sample(&[], parts().map(|part| part.unreadable_partitions).sum::<usize>());
+    text.family(&table::UNTIERED).sample(&[], parts().map(|part| part.untiered_bytes).sum::<u64>());
+
+    text.family(&table::BACKUP_AGE).sample(&[], last_backup_ms.map_or(first.uptime_ms, age_ms) as f64 / 1e3);
+    text.family(&table::BACKUP_INTERVAL).sample(&[], view.image.setting(ClusterKey::BackupIntervalMs) as f64 / 1e3);
+}

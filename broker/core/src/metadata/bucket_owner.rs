@@ -1,0 +1,50 @@
+//! The id that the object `owner` in the bucket must have, so that the nodes may write there (decision 85).
+
+use ouzel_protocol::FeatureLevel;
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+
+use super::MetadataImage;
+use super::owner_id::OwnerId;
+use super::record::Record;
+
+impl MetadataImage {
+    /// Returns the id under which this cluster writes to its bucket; `None` if it has never had a bucket.
+    pub fn bucket_owner(&self) -> Option<OwnerId> {
+        self.bucket_owner
+    }
+
+    pub(super) fn propose_bucket_owner(&self, before: Option<OwnerId>, owner: OwnerId) -> Record {
+        let kept = self.bucket_owner.filter(|present| Some(*present) != before);
+        Record::BucketOwnerSet { owner: kept.unwrap_or(owner) }
+    }
+
+    pub(super) fn write_bucket_owner(&self, out: &mut Vec<u8>) {
+        if self.level() >= FeatureLevel::TIERS {
+            self.bucket_owner.write(out);
+        }
+    }
+
+    pub(super) fn read_bucket_owner(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        if self.level() >= FeatureLevel::TIERS {
+            self.bucket_owner = reader.read("owner of the bucket")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_owner_changes_by_compare_and_set_and_survives_a_snapshot() {
+        let mut image = MetadataImage::new();
+        image.apply(&Record::LevelRaised { level: FeatureLevel::TIERS }).expect("it fits");
+        for (before, owner, expected) in [(None, 1, 1), (None, 2, 1), (Some(2), 3, 1), (Some(1), 4, 4)] {
+            let record = image.propose_bucket_owner(before.map(OwnerId), OwnerId(owner));
+            image.apply(&record).expect("it fits");
+            let decoded = MetadataImage::decode_snapshot(&image.encode_snapshot()).expect("a snapshot");
+            assert_eq!(decoded.bucket_owner(), Some(OwnerId(expected)));
+        }
+    }
+}

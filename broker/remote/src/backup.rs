@@ -1,0 +1,245 @@
+//! The backup object: the metadata, and the place of every record between the tiers and the cut.
+//!
+//! Layout, in the encodings of the native protocol:
+//!
+//! | Field | Type |
+//! |---|---|
+//! | magic, version | `OZBACK`, u16: 1 |
+//! | cluster id, time in ms | u128, i64 |
+//! | fingerprint of the token | 8 hexadecimal digits; 8 zero bytes without a token |
+//! | topics, partitions, packed bytes, tiered bytes | u32, u32, u64, u64 |
+//! | CRC-32C of all bytes before it | u32; the header ends here |
+//! | metadata without users, ACLs and quotas | u32 length, snapshot |
+//! | users, ACLs and quotas | u32 length, bytes; with a token they are encrypted, with the header as the context |
+//! | partitions | u32 x partition, in the order of their ids |
+//! | partition | id u64, start u64, from u64, end u64, leader epoch u32, u32 x piece |
+//! | piece | pack u128, position u32, bytes u32, CRC-32C u32, from u64, end u64 |
+//! | CRC-32C of all bytes before it | u32 |
+//!
+//! Deletion must read every kept backup, also after a rotation of the token. So the rest is not encrypted.
+
+pub(crate) mod partition;
+pub(crate) mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_broker_core::{MetadataError, MetadataImage};
+use ouzel_protocol::crc::crc32c;
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::peer::PackId;
+use ouzel_protocol::{ClusterId, PartitionId};
+use ouzel_security::Token;
+
+use self::partition::PartitionBackup;
+
+/// Largest backup object. It has room for about 20 pieces of each partition that a cluster may have.
+pub const BACKUP_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+const MAGIC: &[u8] = b"OZBACK";
+const VERSION: u16 = 1;
+const NO_TOKEN: &[u8] = &[0; 8];
+
+/// The first bytes of a backup object, which describe it for a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the other fields suffice")]
+pub struct BackupHeader {
+    pub cluster: ClusterId,
+    /// The time of the cut, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The fingerprint of the token that decrypts the users, ACLs and quotas.
+    pub token: Option<String>,
+    pub topic_count: u32,
+    pub partition_count: u32,
+    /// The bytes that a restore downloads.
+    pub packed_bytes: u64,
+    /// The bytes that stay in the bucket after a restore.
+    pub tiered_bytes: u64,
+}
+
+/// A cluster at one cut.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    /// The description of the backup.
+    pub header: BackupHeader,
+    /// The metadata without users, ACLs and quotas.
+    pub image: MetadataImage,
+    /// All partitions of the image, except those of `__transaction_state`.
+    pub partitions: BTreeMap<PartitionId, PartitionBackup>,
+    /// The users, ACLs and quotas as they are stored.
+    access: Vec<u8>,
+}
+
+/// The reason why a backup object cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum BackupError {
+    #[error("the backup is damaged: {0}; choose another backup")]
+    Damaged(&'static str),
+    #[error("the backup has format version {got}, and this binary reads version {VERSION}; use a newer ouzel")]
+    Version { got: u16 },
+    #[error("the backup is damaged: {0}; choose another backup")]
+    Malformed(#[from] DecodeError),
+    #[error("the metadata of the backup cannot be read: {0}")]
+    Metadata(#[from] MetadataError),
+    #[error("the backup is damaged: it lacks offsets of partition {partition}; choose another backup")]
+    Incomplete { partition: PartitionId },
+    #[error("the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file")]
+    NeedsToken { fingerprint: String },
+}
+
+impl BackupHeader {
+    /// The size of an encoded header.
+    pub const BYTES: usize = 68;
+
+    /// Reads the first [`Self::BYTES`] of a backup object.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or a newer binary wrote them.
+    pub fn decode(bytes: &[u8]) -> Result<Self, BackupError> {
+        let bytes = Reader::new("backup", bytes).take("header", Self::BYTES)?;
+        let mut reader = Reader::new("backup", bytes);
+        if reader.take("magic", MAGIC.len())? != MAGIC {
+            return Err(BackupError::Damaged("its first bytes are wrong"));
+        }
+        match reader.read("version")? {
+            VERSION => without_checksum(bytes)?,
+            got => return Err(BackupError::Version { got }),
+        };
+
+        Ok(Self {
+            cluster: reader.read("cluster id")?,
+            time_ms: reader.read("time")?,
+            token: match reader.take("token", NO_TOKEN.len())? {
+                NO_TOKEN => None,
+                digits if digits.iter().all(u8::is_ascii_hexdigit) => Some(String::from_utf8_lossy(digits).into()),
+                _ => return Err(BackupError::Damaged("the fingerprint of its token is malformed")),
+            },
+            topic_count: reader.read("topics")?,
+            partition_count: reader.read("partitions")?,
+            packed_bytes: reader.read("packed bytes")?,
+            tiered_bytes: reader.read("tiered bytes")?,
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut out = MAGIC.to_vec();
+        VERSION.write(&mut out);
+        (self.cluster, self.time_ms).write(&mut out);
+        out.extend_from_slice(self.token.as_ref().map_or(NO_TOKEN, String::as_bytes));
+        (self.topic_count, self.partition_count).write(&mut out);
+        (self.packed_bytes, self.tiered_bytes).write(&mut out);
+        crc32c(&out).write(&mut out);
+        assert_eq!(out.len(), Self::BYTES, "a fingerprint has eight digits");
+        out
+    }
+}
+
+impl Backup {
+    /// Creates the backup of a cluster. Its users, ACLs and quotas are encrypted if it has a token.
+    pub fn new(
+        time_ms: i64,
+        image: &MetadataImage,
+        partitions: BTreeMap<PartitionId, PartitionBackup>,
+        token: Option<&Token>,
+    ) -> Self {
+        let header = BackupHeader {
+            cluster: image.cluster_id().expect("a start names the cluster"),
+            time_ms,
+            token: token.map(Token::fingerprint),
+            topic_count: image.topics().filter(|topic| topic.name != TRANSACTIONS_TOPIC).count() as u32,
+            partition_count: partitions.len() as u32,
+            packed_bytes: partitions.values().flat_map(|one| &one.pieces).map(|piece| u64::from(piece.bytes)).sum(),
+            tiered_bytes: image.tiers().map(|(_, tier)| tier.bytes).sum(),
+        };
+        let (image, access) = image.with_own_settings().split_access();
+        let access = match token {
+            Some(token) => token.encrypt(&header.encode(), access),
+            None => access,
+        };
+        Self { header, image, partitions, access }
+    }
+
+    /// Returns the object.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = self.header.encode();
+        for part in [&self.image.encode_snapshot(), &self.access] {
+            part.len().write(&mut out);
+            out.extend_from_slice(part);
+        }
+        self.partitions.len().write(&mut out);
+        for (id, partition) in &self.partitions {
+            id.write(&mut out);
+            partition.write(&mut out);
+        }
+        crc32c(&out).write(&mut out);
+        out
+    }
+
+    /// Reads an object. Needs no token.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or a newer binary wrote them.
+    pub fn decode(bytes: &[u8]) -> Result<Self, BackupError> {
+        let header = BackupHeader::decode(bytes)?;
+        let mut reader = Reader::new("backup", without_checksum(bytes)?);
+        reader.take("header", BackupHeader::BYTES)?;
+        let mut part = |what| reader.count(what, 1, BACKUP_BYTES_MAX).and_then(|length| reader.take(what, length));
+        let image = MetadataImage::decode_snapshot(part("metadata")?)?;
+        let access = part("users, ACLs and quotas")?.to_vec();
+        let partitions = BTreeMap::from_iter(reader.read::<Vec<_>>("partitions")?);
+        reader.finish()?;
+
+        let backup = Self { header, image, partitions, access };
+        backup.check()?;
+        Ok(backup)
+    }
+
+    /// Checks that tiers and pieces have all offsets of all partitions.
+    ///
+    /// # Errors
+    /// The parts of the backup contradict each other.
+    pub fn check(&self) -> Result<(), BackupError> {
+        let mut count = 0;
+        for (.., partition) in self.image.partitions().filter(|(topic, ..)| topic.name != TRANSACTIONS_TOPIC) {
+            let partition = partition.partition_id;
+            let tier_end = self.image.tier_or_default(partition).end;
+            if !self.partitions.get(&partition).is_some_and(|one| one.is_complete(tier_end)) {
+                return Err(BackupError::Incomplete { partition });
+            }
+            count += 1;
+        }
+        if count != self.partitions.len() || self.image.cluster_id() != Some(self.header.cluster) {
+            return Err(BackupError::Damaged("it has the metadata of another cut"));
+        }
+        Ok(())
+    }
+
+    /// Returns the whole metadata.
+    ///
+    /// # Errors
+    /// [`BackupError::NeedsToken`] if the backup's token is not among `tokens`. The bytes are damaged.
+    pub fn image_with_access(&self, tokens: &[Token]) -> Result<MetadataImage, BackupError> {
+        let Some(fingerprint) = self.header.token.clone() else { return Ok(self.image.join_access(&self.access)?) };
+        let token = tokens.iter().find(|token| token.fingerprint() == fingerprint);
+        let token = token.ok_or(BackupError::NeedsToken { fingerprint })?;
+        let access = token.decrypt(&self.header.encode(), &self.access);
+        Ok(self.image.join_access(&access.ok_or(BackupError::Damaged("its users and ACLs were changed"))?)?)
+    }
+
+    /// Returns the packs that the backup needs.
+    pub fn packs(&self) -> BTreeSet<PackId> {
+        let pieces = self.partitions.values().flat_map(|partition| &partition.pieces);
+        pieces.filter(|piece| piece.bytes > 0).map(|piece| piece.pack).collect()
+    }
+}
+
+/// Checks the checksum at the end of `bytes`, and returns the bytes before it.
+fn without_checksum(bytes: &[u8]) -> Result<&[u8], BackupError> {
+    match bytes.split_last_chunk() {
+        Some((covered, checksum)) if crc32c(covered) == u32::from_le_bytes(*checksum) => Ok(covered),
+        _ => Err(BackupError::Damaged("its checksum is wrong")),
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests of the backup object's bytes.
+
+use ouzel_broker_core::Command;
+use ouzel_broker_core::access::AccessChange;
+use ouzel_protocol::peer::Piece;
+use ouzel_protocol::{Incarnation, LeaderEpoch, NodeId, Offset, TopicId};
+
+use super::*;
+
+const ID: PartitionId = PartitionId(0);
+
+/// Returns the image of a node with one partition, whose security is enforced.
+fn image() -> MetadataImage {
+    let mut image = MetadataImage::new();
+    let name = "orders".to_owned();
+    for command in [
+        Command::NameCluster { cluster_id: ClusterId(7) },
+        Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
+        Command::CreateTopic { name, topic_id: TopicId(9), partitions: 1, replication_factor: 1, configs: Vec::new() },
+    ] {
+        let record = image.propose(command).unwrap();
+        image.apply(&record).unwrap();
+    }
+    let mut access = Vec::new();
+    vec![AccessChange::Enforce].write(&mut access);
+    image.join_access(&access).unwrap()
+}
+
+fn sample(token: Option<&Token>) -> Backup {
+    let piece = |(from, end)| Piece { pack: PackId(3), position: 8, bytes: 100, checksum: 0xcc, from, end };
+    let pieces = [(Offset(0), Offset(4)), (Offset(4), Offset(9))].map(piece).to_vec();
+    let from = Offset(2);
+    let partition = PartitionBackup { start: from, from, end: Offset(9), leader_epoch: LeaderEpoch(5), pieces };
+    Backup::new(0x1122, &image(), BTreeMap::from([(ID, partition)]), token)
+}
+
+#[test]
+fn a_backup_has_the_golden_bytes_and_reads_back() {
+    const HEAD: &str = "4f5a4241434b 0100 07000000000000000000000000000000 2211000000000000 0000000000000000 \
+        01000000 01000000 c800000000000000 0000000000000000";
+    const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 02000000 \
+        03000000000000000000000000000000 08000000 64000000 cc000000 0000000000000000 0400000000000000 \
+        03000000000000000000000000000000 08000000 64000000 cc000000 0400000000000000 0900000000000000";
+
+    let backup = sample(None);
+    let bytes = backup.encode();
+    let hex = Vec::from_iter(without_checksum(&bytes).unwrap().iter().map(|byte| format!("{byte:02x}"))).concat();
+    assert!(hex.starts_with(&HEAD.replace(' ', "")) && hex.ends_with(&TAIL.replace(' ', "")), "{hex}");
+    assert_eq!(BackupHeader::decode(&bytes[..BackupHeader::BYTES]).as_ref(), Ok(&backup.header));
+    assert_eq!(backup.image_with_access(&[]), Ok(image()));
+    assert_eq!(Backup::decode(&bytes), Ok(backup));
+}
+
+#[test]
+fn any_damage_is_noticed_and_a_forged_checksum_causes_no_panic() {
+    let bytes = sample(None).encode();
+    for at in 0..bytes.len() {
+        assert!(Backup::decode(&bytes[..at]).is_err(), "cut at {at}");
+        for bit in 0..8 {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 1 << bit;
+            assert!(Backup::decode(&damaged).is_err(), "bit {bit} of byte {at}");
+
+            damaged.truncate(bytes.len() - 4);
+            crc32c(&damaged).write(&mut damaged);
+            let _ = Backup::decode(&damaged).map(|backup| backup.image_with_access(&[]));
+        }
+    }
+}
+
+#[test]
+fn a_backup_that_lacks_offsets_is_refused() {
+    let changes: [fn(&mut PartitionBackup); 4] = [
+        |partition| _ = partition.pieces.remove(0),
+        |partition| _ = partition.pieces.remove(1),
+        |partition| partition.pieces[1].from = Offset(5),
+        |partition| partition.start = Offset(1),
+    ];
+    for change in changes {
+        let mut backup = sample(None);
+        change(backup.partitions.get_mut(&ID).unwrap());
+        assert_eq!(Backup::decode(&backup.encode()), Err(BackupError::Incomplete { partition: ID }));
+    }
+}
+
+#[test]
+fn only_the_token_gives_the_users_and_acls() {
+    let tokens = [Token::generate(), Token::generate()];
+    let mut backup = Backup::decode(&sample(Some(&tokens[1])).encode()).unwrap();
+    assert_ne!(backup.image, image());
+    assert_eq!(backup.image_with_access(&tokens), Ok(image()));
+    let fingerprint = tokens[1].fingerprint();
+    assert_eq!(backup.image_with_access(&tokens[..1]), Err(BackupError::NeedsToken { fingerprint }));
+
+    backup.header.time_ms += 1;
+    assert!(matches!(backup.image_with_access(&tokens), Err(BackupError::Damaged(_))));
+}

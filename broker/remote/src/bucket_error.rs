@@ -1,0 +1,106 @@
+//! The failure of a request to a bucket.
+
+use std::fmt;
+
+/// The text of a store reaches logs and the status, so it has a limit.
+const DETAIL_CHARS_MAX: usize = 400;
+
+/// A request that has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub struct BucketError {
+    /// The kind of the request.
+    pub request: BucketRequest,
+    /// The object or the folder.
+    pub key: String,
+    /// The kind of the failure.
+    pub fault: BucketFault,
+    /// The words of the store or of the kernel, on one line. May be empty.
+    pub detail: String,
+}
+
+/// The kind of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the methods of a bucket have these names")]
+pub enum BucketRequest {
+    Put,
+    Get,
+    Copy,
+    List,
+    Delete,
+}
+
+/// The kind of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages explain the variants")]
+pub enum BucketFault {
+    #[error("the object is missing")]
+    Missing,
+    #[error("the object is too short")]
+    Short,
+    #[error("access is denied")]
+    Denied,
+    #[error("the bucket throttles requests")]
+    Throttled,
+    #[error("the request has timed out")]
+    TimedOut,
+    #[error("the bucket is unavailable")]
+    Unavailable,
+    #[error("this node may only read")]
+    ReadOnly,
+}
+
+impl BucketError {
+    /// Creates an error without a detail.
+    pub fn new(request: BucketRequest, key: impl fmt::Display, fault: BucketFault) -> Self {
+        Self { request, key: key.to_string(), fault, detail: String::new() }
+    }
+
+    /// Sets the detail.
+    #[must_use]
+    pub fn because(self, detail: impl fmt::Display) -> Self {
+        let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
+        Self { detail: detail.to_string().chars().take(DETAIL_CHARS_MAX).map(printable).collect(), ..self }
+    }
+}
+
+impl fmt::Display for BucketError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let key = if self.key.is_empty() { "the objects" } else { &self.key };
+        write!(f, "cannot {} {key}: {}", self.request.name(), self.fault)?;
+        if self.detail.is_empty() { Ok(()) } else { write!(f, " ({})", self.detail) }
+    }
+}
+
+impl BucketRequest {
+    /// All kinds, in the order of their discriminants.
+    pub const ALL: [Self; 5] = [Self::Put, Self::Get, Self::Copy, Self::List, Self::Delete];
+
+    /// Returns the name in messages and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::Copy => "copy",
+            Self::List => "list",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+impl BucketFault {
+    /// Returns whether the bucket works, and only the object is at fault. A retry does not help then.
+    pub fn is_of_object(self) -> bool {
+        matches!(self, Self::Missing | Self::Short)
+    }
+
+    /// Returns the next step for an operator.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Missing | Self::Short => "put the object back, and make sure that the bucket expires nothing",
+            Self::Denied => "check the credentials, and their permissions to put, get, list and delete",
+            Self::Throttled => "raise the limits of the bucket, or reduce its load",
+            Self::TimedOut | Self::Unavailable => "check remote.storage.url, remote.storage.endpoint and the store",
+            Self::ReadOnly => "`ouzel cluster status` has the reason",
+        }
+    }
+}

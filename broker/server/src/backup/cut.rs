@@ -1,0 +1,162 @@
+//! Takes a cut that tears no transaction, and puts no group ahead of its records (rules K1 to K3). Runs on shard 0 of
+//! the leader of the metadata.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ouzel_broker_core::{MetadataImage, Topic};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{CutId, CutRequest, OwnerCall, OwnerRequest, PartitionCut};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionId, SetId};
+
+use super::calls::ask;
+use super::error::{RoundError, name_of};
+use super::pinning;
+use crate::peers::calls::CutPartitions;
+use crate::requests::paced::pace_at;
+use crate::shard::leader_wait::LeaderWait;
+use crate::shard::metadata_changes::refresh;
+use crate::shard::owner_calls;
+use crate::shard::state::ShardState;
+
+/// The topic of Confluent's schema registry.
+const SCHEMAS_TOPIC: &str = "_schemas";
+/// Longest wait until this node has applied the committed metadata.
+const APPLY_WAIT: Duration = Duration::from_secs(1);
+
+/// The metadata and the ends of all partitions.
+pub(super) struct Cut {
+    pub(super) id: CutId,
+    pub(super) time_ms: i64,
+    pub(super) image: Arc<MetadataImage>,
+    /// The partitions, by the node that has pinned them.
+    pub(super) partitions: BTreeMap<NodeId, Vec<PartitionCut>>,
+}
+
+/// The topics whose ends are asked for together. A record may depend on those of a later stage.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Groups,
+    Records,
+    Schemas,
+}
+
+impl Stage {
+    fn of(topic: &Topic) -> Option<Self> {
+        match topic.name.as_str() {
+            TRANSACTIONS_TOPIC => None,
+            OFFSETS_TOPIC if Mutation::GroupsCutLast.is_active() => Some(Self::Schemas),
+            OFFSETS_TOPIC => Some(Self::Groups),
+            SCHEMAS_TOPIC => Some(Self::Schemas),
+            _ => Some(Self::Records),
+        }
+    }
+}
+
+/// Takes a cut. Cancel-safe: holds and pins end by themselves.
+pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, RoundError> {
+    let before = current_image(state, term).await?;
+    // Without a leader for each partition, the hold would delay commits in vain.
+    by_leader(state, &before, |_| true).await?;
+
+    let id = CutId(state.shard.random());
+    let held = async {
+        tell_coordinators(state, &before, OwnerRequest::Hold(id)).await?;
+        let mut cut = Cut { id, time_ms: 0, image: Arc::clone(&before), partitions: BTreeMap::new() };
+        cut.add(state, Stage::Groups).await?;
+        // This image has every topic that the groups have read or written.
+        cut.image = current_image(state, term).await?;
+        cut.time_ms = state.shard.wall_ms();
+        cut.add(state, Stage::Records).await?;
+        cut.add(state, Stage::Schemas).await?;
+        Ok::<_, RoundError>(cut)
+    };
+    let cut = Box::pin(held).await;
+    let released = tell_coordinators(state, &before, OwnerRequest::Release(id)).await;
+    let cut = cut?;
+    released?;
+
+    // The coordinators of a new topic have not held, and its groups were not cut.
+    let after = current_image(state, term).await?;
+    for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC] {
+        let ids = partition_ids(&before, name);
+        if ids != partition_ids(&cut.image, name) || ids != partition_ids(&after, name) {
+            return Err(RoundError::Changed(format!("the topic {name}")));
+        }
+    }
+    Ok(cut)
+}
+
+/// Returns the term of the metadata. A single node has none.
+pub(super) fn term(state: &ShardState) -> Option<u64> {
+    state.replica(SetId::METADATA).map(|replica| replica.state().term())
+}
+
+/// Returns the metadata with every change that was committed before the call, if this node still leads in `led_term`.
+pub(super) async fn current_image(state: &ShardState, led_term: Option<u64>) -> Result<Arc<MetadataImage>, RoundError> {
+    let is_current = match state.replica(SetId::METADATA) {
+        None => state.topics.image().members().is_empty(),
+        Some(replica) => {
+            LeaderWait::begin(state).is_confirmed(&replica).await
+                && replica.becomes_current(state.shard.now() + APPLY_WAIT).await
+        }
+    };
+    refresh(state).await;
+    if is_current && term(state) == led_term { Ok(state.topics.image()) } else { Err(RoundError::Deposed) }
+}
+
+impl Cut {
+    /// Asks the leaders for the ends of one stage.
+    async fn add(&mut self, state: &ShardState, stage: Stage) -> Result<(), RoundError> {
+        let led = by_leader(state, &self.image, |topic| Stage::of(topic) == Some(stage)).await?;
+        let calls = led.into_iter().map(|(node, partitions)| {
+            let call = CutPartitions(CutRequest { cut: self.id, version: self.image.version(), partitions });
+            async move { ask(state, node, call, |call| pinning::cut(state, call.0)).await.map(|cuts| (node, cuts)) }
+        });
+        for (node, cuts) in try_join_all(calls).await? {
+            self.partitions.entry(node).or_default().extend(cuts);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the partitions of the wanted topics by their leaders, each with the end of its tier.
+async fn by_leader(
+    state: &ShardState,
+    image: &MetadataImage,
+    is_wanted: impl Fn(&Topic) -> bool,
+) -> Result<BTreeMap<NodeId, Vec<(PartitionId, Offset)>>, RoundError> {
+    let leaders = state.topics.leaders();
+    let mut led = BTreeMap::<_, Vec<_>>::new();
+    for (index, (topic, _, partition)) in image.partitions().enumerate() {
+        if is_wanted(topic) {
+            let id = partition.partition_id;
+            let Some(leader) = leaders.resolve(image, partition).leader else {
+                let partition = name_of(image, id);
+                return Err(RoundError::Unavailable { partition, code: ErrorCode::LeaderNotAvailable });
+            };
+            led.entry(leader).or_default().push((id, image.tier_or_default(id).end));
+        }
+        pace_at(index).await;
+    }
+    Ok(led)
+}
+
+/// Sends a request to each coordinator of transactions, also if another one fails.
+async fn tell_coordinators(state: &ShardState, image: &MetadataImage, request: OwnerRequest) -> Result<(), RoundError> {
+    if Mutation::CutWithoutHold.is_active() {
+        return Ok(());
+    }
+    let tell = async |to| {
+        let told = owner_calls::call(state, OwnerCall { to, request: request.clone() }).await;
+        told.map(drop).map_err(|code| RoundError::NotHeld { partition: name_of(image, to), code })
+    };
+    join_all(partition_ids(image, TRANSACTIONS_TOPIC).into_iter().map(tell)).await.into_iter().collect()
+}
+
+fn partition_ids(image: &MetadataImage, topic: &str) -> Vec<PartitionId> {
+    image.topic_named(topic).iter().flat_map(|topic| &topic.partitions).map(|one| one.partition_id).collect()
+}

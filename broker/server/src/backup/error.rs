@@ -1,0 +1,80 @@
+//! The reasons why a round makes no backup.
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId};
+use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
+use ouzel_storage::StorageError;
+
+use crate::shard::calls::ShardGone;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RoundError {
+    #[error("the node has no bucket; set remote.storage.url on every node")]
+    NoBucket,
+    #[error("backups need feature level {}; run `ouzel cluster upgrade`", FeatureLevel::TIERS)]
+    OldLevel,
+    #[error("the node may not write to the bucket; `ouzel cluster status` has the reason")]
+    ReadOnly,
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error("the leader of the metadata has changed; try again")]
+    Deposed,
+    #[error("the node is stopping")]
+    Stopping,
+    #[error("{partition} cannot be cut: {code}; see `ouzel cluster status`")]
+    Unavailable { partition: String, code: ErrorCode },
+    #[error("{partition} has not held its commits for the whole cut: {code}; look for a slow node or a full disk")]
+    NotHeld { partition: String, code: ErrorCode },
+    #[error("{0} has changed during the backup; try again")]
+    Changed(String),
+    #[error("{partition} cannot be read: {source}")]
+    Read { partition: String, source: StorageError },
+    #[error("the backup object would have {0} bytes, and may have {BACKUP_BYTES_MAX}; raise backup.interval.ms")]
+    TooLarge(usize),
+    #[error("the nodes have reported another cut than the metadata has")]
+    Inconsistent(#[from] BackupError),
+    #[error("the records were not uploaded within half a day; the bucket is too slow")]
+    TooSlow,
+    #[error("node {node}: {text}")]
+    Node { node: NodeId, code: ErrorCode, text: String },
+}
+
+impl RoundError {
+    /// Returns whether another cut may succeed at once. A request to the bucket has had its retries.
+    pub(super) fn is_passing(&self) -> bool {
+        matches!(self.code(), ErrorCode::LeaderNotAvailable | ErrorCode::RequestTimedOut)
+    }
+
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::NoBucket | Self::OldLevel | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
+            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow => ErrorCode::StorageError,
+            Self::Deposed => ErrorCode::NotController,
+            Self::Stopping => ErrorCode::ShuttingDown,
+            // A node may not write until it has read the object `owner`.
+            Self::ReadOnly | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
+            Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
+            Self::Node { code, .. } => *code,
+        }
+    }
+}
+
+impl From<ShardGone> for RoundError {
+    fn from(_: ShardGone) -> Self {
+        Self::Stopping
+    }
+}
+
+impl From<RoundError> for (ErrorCode, String) {
+    fn from(error: RoundError) -> Self {
+        (error.code(), error.to_string())
+    }
+}
+
+/// Returns the name of a partition for a message.
+pub(super) fn name_of(image: &MetadataImage, id: PartitionId) -> String {
+    match image.locate(id) {
+        Some((topic, index, _)) => format!("partition {index} of {}", topic.name),
+        None => "a deleted partition".to_owned(),
+    }
+}

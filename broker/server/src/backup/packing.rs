@@ -1,0 +1,143 @@
+//! Writes one pack with the records that this node has pinned. Shard 0 collects them from the owners, so a quiet node
+//! makes one object in a round, however many shards it has.
+
+use std::rc::Rc;
+
+use ouzel_broker_core::ClusterKey;
+use ouzel_protocol::Offset;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{CutId, PackId, PackOutcome, PackRange, PackRequest};
+use ouzel_remote::{ObjectName, PackWriter, has_every_offset};
+use ouzel_runtime::pace;
+use ouzel_storage::{ProvenRange, StorageError};
+
+use super::calls::{on_all_shards, writable_bucket};
+use super::error::{RoundError, name_of};
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::state::ShardState;
+
+/// Bytes that are read, or copied into the pack, in one turn.
+const STEP_BYTES: usize = 256 * 1024;
+
+/// The work on one pack. Its memory counts against the budget of the shard until this is dropped.
+struct OpenPack<'a> {
+    state: &'a ShardState,
+    cut: CutId,
+    /// The size at which the pack takes no further batch.
+    full_bytes: usize,
+    counted_bytes: usize,
+}
+
+/// The result of one read at the owner.
+enum Found {
+    Batches(ProvenRange),
+    /// The partition now starts at this offset.
+    Deleted(Offset),
+}
+
+/// Packs ranges until the pack is full, and uploads it. Returns their outcomes. Cancel-safe.
+pub(super) async fn write(state: &ShardState, request: PackRequest) -> Result<Vec<PackOutcome>, RoundError> {
+    let PackRequest { cut, ranges } = request;
+    let bucket = writable_bucket(state)?;
+    on_all_shards(state, move |there| there.backups.renew(cut, there.shard.now())).await?;
+
+    let id = PackId(state.shard.random());
+    let full_bytes = 2 * state.topics.setting(ClusterKey::ChunkBytes) as usize;
+    let mut writer = PackWriter::new(id, full_bytes + STEP_BYTES);
+    let mut pack = OpenPack { state, cut, full_bytes, counted_bytes: 0 };
+    let mut outcomes = Vec::new();
+    for range in ranges {
+        outcomes.push(pack.add(&mut writer, range).await?);
+        if writer.batch_bytes() >= full_bytes {
+            break;
+        }
+        pace().await;
+    }
+
+    if writer.batch_bytes() > 0 {
+        bucket.put(ObjectName::pack(state.cluster_id(), id.0), vec![writer.finish()]).await?;
+    }
+    Ok(outcomes)
+}
+
+impl OpenPack<'_> {
+    /// Adds the first part of a range, as far as it fits.
+    async fn add(&mut self, writer: &mut PackWriter, range: PackRange) -> Result<PackOutcome, RoundError> {
+        let mut piece = writer.begin(range.from);
+        while piece.end < range.end && writer.batch_bytes() < self.full_bytes {
+            let bytes_max = STEP_BYTES.min(self.full_bytes - writer.batch_bytes());
+            let ProvenRange { batches, end } =
+                match self.read(PackRange { from: piece.end, ..range }, bytes_max).await? {
+                    Found::Batches(proven) => proven,
+                    Found::Deleted(start) => return Ok(PackOutcome::Deleted(start)),
+                };
+            // The missing record may be a tombstone or a marker that an earlier piece needs (rule K5).
+            let must_be_whole = range.is_increment && !Mutation::CompactionPassesCut.is_active();
+            if must_be_whole && !has_every_offset(&batches, piece.end..end) {
+                return Ok(PackOutcome::Gap);
+            }
+
+            self.count(writer.batch_bytes() + batches.len());
+            piece.end = end;
+            for step in batches.chunks(STEP_BYTES) {
+                writer.extend(&mut piece, step, end);
+                pace().await;
+            }
+        }
+        Ok(PackOutcome::Packed(piece))
+    }
+
+    /// Reads on the shard that stores the partition. This node need not lead it any more.
+    async fn read(&self, range: PackRange, bytes_max: usize) -> Result<Found, RoundError> {
+        let Self { state, cut, .. } = *self;
+        let image = state.topics.image();
+        let stored = image.locate(range.partition);
+        let shard = stored.and_then(|(.., partition)| image.shard_on(partition, state.node, state.links.len() as u16));
+        let work = async move |owner: Rc<ShardState>| Box::pin(read_at_owner(&owner, cut, range, bytes_max)).await;
+        state.link(shard.unwrap_or(state.index)).requests.call(image.version(), work).await?
+    }
+
+    fn count(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.counted_bytes, bytes);
+        self.state.uploads.memory_bytes.update(|all| all - before + bytes);
+        self.state.memory_changed();
+    }
+}
+
+impl Drop for OpenPack<'_> {
+    fn drop(&mut self) {
+        self.count(0);
+    }
+}
+
+/// Reads the next batches of a range, if the log is still as it was at the cut (rule K4).
+async fn read_at_owner(
+    state: &ShardState,
+    cut: CutId,
+    range: PackRange,
+    bytes_max: usize,
+) -> Result<Found, RoundError> {
+    let PackRange { partition: id, from, end, .. } = range;
+    // A backup must not depend on slow clients, so it reads without a loan if the wait takes too long.
+    let _loan = LargeReadPermit::take(state, id, from).await;
+    let read = state.store.read_proven(id, from..end, bytes_max, true).await;
+
+    let image = state.topics.image();
+    let changed = || RoundError::Changed(name_of(&image, id));
+    let Some((.., partition)) = image.locate(id) else { return Ok(Found::Deleted(Offset::MAX)) };
+    let is_pinned = state.backups.pin_of(id).is_some_and(|(pinned_by, pin)| {
+        (pinned_by, pin.first_epoch) == (cut, partition.leader_epoch)
+            && pin.repair_count.is_none_or(|count| count == state.store.stats().segments_repaired)
+    });
+    let log_start = state.store.log_start(id).ok().filter(|_| is_pinned).ok_or_else(changed)?;
+    if log_start > from {
+        // Otherwise the records are in a newer chunk than the backup has.
+        let start = image.tier_or_default(id).visible_start(log_start);
+        return if start > from { Ok(Found::Deleted(start)) } else { Err(changed()) };
+    }
+    match read {
+        Ok(proven) if proven.end > from => Ok(Found::Batches(proven)),
+        Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(changed()),
+        Err(source) => Err(RoundError::Read { partition: name_of(&image, id), source }),
+    }
+}

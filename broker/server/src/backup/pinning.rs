@@ -1,0 +1,129 @@
+//! A node's part in a cut: reports the ends of the partitions that it leads, and pins them until the round ends (rules
+//! K2 and K4). A call arrives on shard 0, which passes it to the owners.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use ouzel_protocol::peer::{BackupStatus, CutId, CutRequest, PartitionCut};
+use ouzel_protocol::{ErrorCode, Offset, PartitionId, ShardIndex};
+use ouzel_runtime::timeout_at;
+
+use super::calls::on_all_shards;
+use super::error::{RoundError, name_of};
+use crate::peers::calls::{CutPartitions, PeerCall, WritePack};
+use crate::requests::error_map;
+use crate::requests::paced::{Paced, pace_at};
+use crate::requests::partition_requests::PartitionRef;
+use crate::shard::backups::Pin;
+use crate::shard::leader_wait::LeaderWait;
+use crate::shard::owner_calls::locate;
+use crate::shard::state::ShardState;
+
+/// Time without a call of their round after which pins end. The round has failed by then.
+pub(super) const PIN_TIME_MAX: Duration = WritePack::TIME_LIMIT;
+
+/// A partition of a [`CutRequest`].
+#[derive(Clone, Copy)]
+struct WantedPartition {
+    id: PartitionId,
+    at: PartitionRef,
+    tier_end: Offset,
+}
+
+/// Returns the ends of partitions, as of a time after the call. Leaves out the deleted ones.
+pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<PartitionCut>, RoundError> {
+    let CutRequest { cut, version, partitions } = request;
+    // Nothing would expire the pins of such a node.
+    if state.bucket.is_none() {
+        return Err(RoundError::NoBucket);
+    }
+    let reached =
+        timeout_at(&state.shard, state.shard.now() + CutPartitions::TIME_LIMIT, state.topics.reached(version));
+    reached.await.map_err(|_| RoundError::Changed("the metadata".to_owned()))?;
+
+    let mut by_shard = BTreeMap::<ShardIndex, Vec<_>>::new();
+    for (index, (id, tier_end)) in partitions.into_iter().enumerate() {
+        let Ok((at, _)) = locate(state, id) else { continue };
+        let shard = state.topics.route(at).map_err(|code| unavailable(state, id, code))?.shard;
+        by_shard.entry(shard).or_default().push(WantedPartition { id, at, tier_end });
+        pace_at(index).await;
+    }
+    let calls = by_shard.into_iter().map(|(shard, wanted)| async move {
+        let work = async move |owner: Rc<ShardState>| cut_at_owner(&owner, cut, &wanted).await;
+        state.link(shard).requests.call(version, work).await?
+    });
+    Ok(try_join_all(calls).await?.concat())
+}
+
+/// Notes the result of a round, and ends all pins.
+pub(super) async fn end(state: &ShardState, status: BackupStatus) -> Result<(), RoundError> {
+    state.backups.hear(status);
+    on_all_shards(state, |there| there.backups.unpin_if(|_| true)).await
+}
+
+/// Ends the pins of a round whose end this node has not heard of.
+pub(super) async fn expire(state: &ShardState) -> Result<(), RoundError> {
+    on_all_shards(state, |there| there.backups.unpin_if(|used_at| there.shard.now() - used_at > PIN_TIME_MAX)).await
+}
+
+async fn cut_at_owner(
+    state: &ShardState,
+    cut: CutId,
+    wanted: &[WantedPartition],
+) -> Result<Vec<PartitionCut>, RoundError> {
+    // All replica sets ask their majorities at the same time. A failure shows again at the first partition of its set.
+    let leader_wait = LeaderWait::begin(state);
+    let mut by_set = BTreeMap::new();
+    wanted.iter().for_each_paced(|one| by_set.extend(state.topics.owned(one.at).map(|led| (led.set, *one)))).await;
+    join_all(by_set.values().map(|one| leader_wait.confirmed(state, one.at))).await;
+    // With one replica and the durability `written`, acknowledged records may be above the high watermark.
+    if let Some(one) = by_set.get(&None) {
+        state.store.flush().await.map_err(|error| unavailable(state, one.id, error_map::of_storage(&error)))?;
+    }
+
+    let mut cuts = Vec::with_capacity(wanted.len());
+    let repair_count = state.store.stats().segments_repaired;
+    for (index, one) in wanted.iter().enumerate() {
+        match end_of(state, leader_wait, *one, repair_count).await {
+            Ok((end, pin)) => {
+                state.backups.pin(cut, one.id, pin, state.shard.now());
+                cuts.push(end);
+            }
+            Err(_) if locate(state, one.id).is_err() => {}
+            Err(code) => return Err(unavailable(state, one.id, code)),
+        }
+        pace_at(index).await;
+    }
+    Ok(cuts)
+}
+
+async fn end_of(
+    state: &ShardState,
+    leader_wait: LeaderWait,
+    WantedPartition { id, at, tier_end }: WantedPartition,
+    repair_count: u64,
+) -> Result<(PartitionCut, Pin), ErrorCode> {
+    let led = leader_wait.current(state, at).await?;
+    // On a full disk, that call does not wait for the committed entries.
+    if state.store.refuses_appends() && state.trailing_replica(&led).is_some() {
+        return Err(ErrorCode::DiskFull);
+    }
+
+    let offsets = state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
+    let image = state.topics.image();
+    let (topic, _, partition) = image.locate(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let is_compacted = topic.is_internal() || topic.config.rules().compaction.is_some();
+    let first_epoch = partition.leader_epoch;
+    let start = image.tier_or_default(id).visible_start(offsets.log_start);
+    let repair_count = is_compacted.then_some(repair_count);
+    Ok((
+        PartitionCut { partition: id, start, end: offsets.high_watermark, first_epoch, leader_epoch: led.leader_epoch },
+        Pin { tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
+    ))
+}
+
+fn unavailable(state: &ShardState, id: PartitionId, code: ErrorCode) -> RoundError {
+    RoundError::Unavailable { partition: name_of(&state.topics.image(), id), code }
+}

@@ -1,0 +1,226 @@
+//! One round: takes a cut, has the missing offsets packed, and writes the backup object (rules K5 to K7). Runs on shard
+//! 0 of the leader of the metadata.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::{Either, join_all, select};
+use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
+use ouzel_protocol::peer::{BackupStatus, PackOutcome, PackRequest, PartitionCut};
+use ouzel_protocol::{NodeId, PartitionId};
+use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan};
+use ouzel_runtime::timeout_at;
+
+use super::calls::{ask, writable_bucket};
+use super::cut::{self, Cut};
+use super::error::{RoundError, name_of};
+use super::{packing, pinning};
+use crate::peers::calls::{CreateBackup, EndBackup, PeerCall, WritePack};
+use crate::requests::paced::{Paced, pace_at};
+use crate::shard::backups::Plans;
+use crate::shard::state::ShardState;
+
+/// Age of the oldest pack at which a round packs everything anew. So a damaged pack spoils no backup after that time.
+const PACK_REUSE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The pauses before the further attempts of a round, in milliseconds. Together they outlast an election.
+const RETRY_PAUSES_MS: [u64; 6] = [20, 50, 150, 400, 1_000, 2_000];
+/// Time in cuts after which a scheduled round makes no further attempt, because each cut delays commits.
+const CUT_TIME_MAX: Duration = Duration::from_secs(3);
+/// Attempts that are repeated because records of their cut were deleted (rule K6).
+const OVERTAKEN_COUNT_MAX: usize = 2;
+/// Partitions in one request for a pack.
+const RANGE_COUNT_MAX: usize = 8_192;
+
+/// The cause of a round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trigger {
+    Schedule,
+    Operator { is_full: bool },
+}
+
+struct Round<'a> {
+    state: &'a ShardState,
+    /// The term in which this node leads the metadata.
+    term: Option<u64>,
+    plans: RefCell<BTreeMap<PartitionId, PartitionPlan>>,
+    cut_time: Duration,
+    overtaken_count: usize,
+}
+
+/// Makes a backup after any round that runs now, tells all nodes the result, and returns its time. Cancel-safe.
+pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<i64, RoundError> {
+    let _turn = state.backups.turn.acquire(1).await;
+    let now_ms = state.shard.wall_ms();
+    let term = cut::term(state);
+    let is_full = trigger == Trigger::Operator { is_full: true };
+    let Plans { since_ms, partitions, .. } = Some(state.backups.plans.take())
+        .filter(|plans| !is_full && plans.term == term && now_ms.abs_diff(plans.since_ms) < PACK_REUSE_MS)
+        .unwrap_or(Plans { term, since_ms: now_ms, partitions: BTreeMap::new() });
+    let plans = RefCell::new(partitions);
+    let mut round = Round { state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
+
+    let attempts = timeout_at(&state.shard, state.shard.now() + CreateBackup::TIME_LIMIT, round.attempts(trigger));
+    let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
+        Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
+        Either::Right(_) => return Err(RoundError::Stopping),
+    };
+    // The announcement of a deposed leader would end the pins of its successor.
+    if cut::term(state) == round.term && !matches!(made, Err(RoundError::Deposed)) {
+        state.backups.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
+        announce(state, &made).await;
+    }
+    made
+}
+
+impl Round<'_> {
+    /// Repeats the attempt while its failures may pass. A later attempt uses the packs of the earlier ones.
+    async fn attempts(&mut self, trigger: Trigger) -> Result<i64, RoundError> {
+        let cut_time_max = if trigger == Trigger::Schedule { CUT_TIME_MAX } else { Duration::MAX };
+        let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
+        loop {
+            match (Box::pin(self.attempt()).await, pauses_ms.next()) {
+                (Err(error), Some(pause_ms)) if error.is_passing() && self.cut_time < cut_time_max => {
+                    tracing::debug!(%error, "a backup needs another cut");
+                    self.state.shard.sleep(Duration::from_millis(pause_ms)).await;
+                }
+                (made, _) => return made,
+            }
+        }
+    }
+
+    async fn attempt(&mut self) -> Result<i64, RoundError> {
+        let state = self.state;
+        writable_bucket(state)?;
+        let begun = state.shard.now();
+        let cut = Box::pin(cut::take(state, self.term)).await;
+        self.cut_time += state.shard.now() - begun;
+        let cut = cut?;
+
+        self.plan(&cut).await?;
+        let mut overtaken = self.plan_deleted(&cut).await;
+        let packed = join_all(cut.partitions.iter().map(|(node, led)| self.pack(&cut, *node, led))).await;
+        overtaken.extend(packed.into_iter().collect::<Result<Vec<_>, _>>()?.concat());
+        if let Some(first) = overtaken.first().map(|id| name_of(&cut.image, *id)) {
+            self.overtaken_count += 1;
+            if self.overtaken_count <= OVERTAKEN_COUNT_MAX {
+                return Err(RoundError::Changed(first));
+            }
+            tracing::warn!(%first, count = overtaken.len(), "a backup lacks records that were deleted during it");
+        }
+        self.publish(cut).await
+    }
+
+    /// Moves the plans to a cut. Drops those of deleted partitions.
+    async fn plan(&mut self, cut: &Cut) -> Result<(), RoundError> {
+        let plans = self.plans.get_mut();
+        let mut earlier = std::mem::take(plans);
+        for (index, one) in cut.partitions.values().flatten().enumerate() {
+            let tier_end = cut.image.tier_or_default(one.partition).end;
+            // A rescued log has not been filled up to its tier yet (rule B7).
+            if one.start.max(tier_end) > one.end {
+                plans.append(&mut earlier);
+                return Err(RoundError::Changed(name_of(&cut.image, one.partition)));
+            }
+            let mut plan = earlier.remove(&one.partition).unwrap_or_default();
+            plan.advance(*one, tier_end);
+            plans.insert(one.partition, plan);
+            pace_at(index).await;
+        }
+        Ok(())
+    }
+
+    /// Gives empty plans to the partitions that were deleted between the image and their ends. Returns them.
+    async fn plan_deleted(&mut self, cut: &Cut) -> Vec<PartitionId> {
+        let plans = self.plans.get_mut();
+        let image = self.state.topics.image();
+        let ids = cut.image.partitions().map(|(.., partition)| partition.partition_id);
+        let deleted = ids.filter_paced(|id| !plans.contains_key(id) && image.locate(*id).is_none()).await;
+        let empty = |id: &PartitionId| PartitionPlan::empty(cut.image.tier_or_default(*id));
+        deleted.iter().for_each_paced(|id| _ = plans.insert(*id, empty(id))).await;
+        deleted
+    }
+
+    /// Has a node write packs until its partitions lack nothing. Returns those whose records were deleted meanwhile.
+    async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<Vec<PartitionId>, RoundError> {
+        let state = self.state;
+        let mut waiting = VecDeque::new();
+        led.iter()
+            .for_each_paced(|one| waiting.extend(self.plans.borrow()[&one.partition].missing(one.partition)))
+            .await;
+
+        let mut overtaken = Vec::new();
+        while let Some(first) = waiting.front().map(|range| range.partition) {
+            let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
+            let call = WritePack(PackRequest { cut: cut.id, ranges });
+            let outcomes = ask(state, node, call, |call| packing::write(state, call.0)).await?;
+            if !(1..=waiting.len()).contains(&outcomes.len()) {
+                return Err(RoundError::Changed(name_of(&cut.image, first)));
+            }
+            // An unfinished partition goes to the end, so a large one does not keep the others waiting.
+            for (index, outcome) in outcomes.into_iter().enumerate() {
+                pace_at(index).await;
+                let id = waiting.pop_front().expect("the outcomes were counted").partition;
+                let mut plans = self.plans.borrow_mut();
+                let plan = plans.get_mut(&id).expect("each partition of the cut has a plan");
+                if !plan.note(outcome) {
+                    return Err(RoundError::Changed(name_of(&cut.image, id)));
+                }
+                waiting.extend(plan.missing(id));
+                overtaken.extend(matches!(outcome, PackOutcome::Deleted(_)).then_some(id));
+            }
+        }
+        Ok(overtaken)
+    }
+
+    /// Writes the backup object, and returns its time.
+    async fn publish(&mut self, cut: Cut) -> Result<i64, RoundError> {
+        let state = self.state;
+        // The names keep the order of the backups, also if a clock goes back.
+        let time_ms = cut.time_ms.max(state.backups.status().newest_ms.map_or(0, |newest| newest.saturating_add(1)));
+        let partitions =
+            self.plans.get_mut().iter().map(|(id, plan)| (*id, plan.backup().clone())).collect_paced().await;
+        let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
+        let encode = async move {
+            let backup = Backup::new(time_ms, &cut.image, partitions.into_iter().collect(), token.as_ref());
+            backup.check().map(|()| backup.encode())
+        };
+        let object = state.shard.offload(encode).await?;
+        if object.len() > BACKUP_BYTES_MAX {
+            return Err(RoundError::TooLarge(object.len()));
+        }
+
+        // A successor does not wait for this round before it deletes chunks.
+        cut::current_image(state, self.term).await?;
+        let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
+        writable_bucket(state)?.put(name, vec![object.into()]).await?;
+        Ok(time_ms)
+    }
+}
+
+/// Logs a change of the status, and tells all nodes that the round has ended.
+async fn announce(state: &ShardState, made: &Result<i64, RoundError>) {
+    let before = state.backups.status();
+    let mut status = BackupStatus { failure: None, ..before };
+    match made {
+        Ok(time_ms) => {
+            if before.failure.is_some() || before.newest_ms.is_none() {
+                tracing::info!(time_ms, "the cluster has a backup");
+            }
+            status.newest_ms = Some(*time_ms);
+        }
+        Err(error) => {
+            if before.failure.is_none() {
+                tracing::warn!(%error, "a backup has failed");
+            }
+            let text = status.failure.insert(error.to_string());
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        }
+    }
+
+    // A node that misses this call hears of the next round, and its pins expire.
+    let image = state.topics.image();
+    let nodes = image.members().keys().copied().filter(|node| *node != state.node).chain([state.node]);
+    join_all(nodes.map(|node| ask(state, node, EndBackup(status.clone()), |call| pinning::end(state, call.0)))).await;
+}

@@ -1,0 +1,158 @@
+//! Takes over the chunks of earlier clusters, and deletes unused objects (rules K11 to K14). `ouzel_remote` decides.
+//! Lives on shard 0, and works while this node leads the metadata.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ouzel_broker_core::{ClusterKey, Command};
+use ouzel_protocol::PartitionId;
+use ouzel_remote::{BackupNeeds, Bucket, ListedBackup, Mark, SweepCounts, SweepError, Sweeper, TierTable, take_over};
+use ouzel_runtime::pace;
+
+use super::calls::{metadata_leader, writable_bucket};
+use super::cut;
+use super::error::{RoundError, name_of};
+use crate::requests::paced::Paced;
+use crate::shard::metadata_changes::propose;
+use crate::shard::state::ShardState;
+
+/// Longest time between two looks at the leader and the settings.
+const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Longest time before a failed step is repeated.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Partitions whose chunks are copied at once.
+const TAKEOVER_COUNT_MAX: usize = 4;
+
+/// Copies the chunks of the predecessors. Ends when the metadata names none.
+pub(crate) async fn take_over_chunks(state: Rc<ShardState>) {
+    let mut done = BTreeSet::new();
+    while !state.topics.image().predecessors().is_empty() {
+        let failure = match bucket_of_leader(&state) {
+            Some(bucket) => Box::pin(copy_chunks(&state, bucket, &mut done)).await.err(),
+            None => None,
+        };
+        let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { LOOK_PAUSE_MAX };
+        note(&state.backups.takeover_failure, failure, "the chunks of an earlier cluster were not all copied");
+        if state.stops_within(interval(&state).min(pause_max)).await {
+            return;
+        }
+    }
+    state.backups.takeover_failure.take();
+}
+
+/// Deletes unused objects until the broker stops.
+pub(crate) async fn delete_objects(state: Rc<ShardState>) {
+    while !state.stops_within(interval(&state).min(LOOK_PAUSE_MAX)).await {
+        if let Some(bucket) = bucket_of_leader(&state) {
+            Box::pin(sweep_while_leading(&state, bucket)).await;
+            state.backups.deletion_failure.take();
+        }
+    }
+}
+
+/// Copies the chunks of the partitions that are not `done`, and then lets the metadata forget the predecessors.
+async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSet<PartitionId>) -> Result<(), String> {
+    let image = state.topics.image();
+    let mut waiting = Vec::new();
+    image.tiers().for_each_paced(|(id, _)| waiting.extend((!done.contains(&id)).then_some(id))).await;
+
+    let copy = |id| async move { (id, take_over(bucket, &state.topics.image(), id).await) };
+    let mut copies = stream::iter(waiting).map(copy).buffer_unordered(TAKEOVER_COUNT_MAX);
+    let mut damage = None;
+    while let Some((id, copied)) = copies.next().await {
+        match copied {
+            Ok(()) => _ = done.insert(id),
+            Err(error) if error.is_damage() => damage = damage.or(Some((id, error))),
+            Err(error) => return Err(error.to_string()),
+        }
+        if bucket_of_leader(state).is_none() {
+            return Ok(());
+        }
+        pace().await;
+    }
+
+    if let Some((id, error)) = damage {
+        let remedy = format!("put the object back, or delete the records before offset {}", error.offsets.end);
+        return Err(format!("{}: {error}; {remedy}", name_of(&image, id)));
+    }
+    propose(state, Command::ForgetPredecessors).await.map(drop).map_err(|(_, text)| text)
+}
+
+async fn sweep_while_leading(state: &ShardState, bucket: &dyn Bucket) {
+    let mut sweeper = Sweeper::new(bucket, state.cluster_id());
+    loop {
+        // The interval lets the other nodes learn of the marked tiers, and finish their reads of older ones.
+        let marked = mark(state, &sweeper).await;
+        if !leads_for(state, if marked.is_ok() { Duration::MAX } else { RETRY_PAUSE_MAX }).await {
+            return;
+        }
+
+        // The status has the reasons why a mark can fail: a fault of the bucket, or an election.
+        if let Ok(mark) = marked {
+            let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
+            note(&state.backups.deletion_failure, failure, "unused objects were not deleted from the bucket");
+        }
+    }
+}
+
+/// Takes a mark between two rounds (rule K12).
+async fn mark(state: &ShardState, sweeper: &Sweeper<'_>) -> Result<Mark, RoundError> {
+    let mut packs = sweeper.list_packs().await?;
+    let _turn = state.backups.turn.acquire(1).await;
+    let image = cut::current_image(state, cut::term(state)).await?;
+
+    let plans = state.backups.plans.take();
+    let pieces = plans.partitions.values().flat_map(|plan| &plan.backup().pieces);
+    pieces.for_each_paced(|piece| _ = packs.remove(&piece.pack)).await;
+    state.backups.plans.replace(plans);
+    Ok(Mark { tiers: state.shard.offload(async move { TierTable::of(&image) }).await, packs })
+}
+
+async fn sweep(
+    state: &ShardState,
+    bucket: &dyn Bucket,
+    sweeper: &mut Sweeper<'_>,
+    mark: Mark,
+) -> Result<(), SweepError> {
+    let read = async |listed: ListedBackup| {
+        let bytes = listed.download(bucket).await?;
+        state.shard.offload(async move { listed.decode(&bytes).map(|backup| BackupNeeds::of(&backup)) }).await
+    };
+    let retention_ms = state.topics.setting(ClusterKey::BackupRetentionMs);
+    let kept_since_ms = state.shard.wall_ms().saturating_sub_unsigned(retention_ms);
+
+    let SweepCounts { backups, packs, chunks } = sweeper.sweep(mark, kept_since_ms, read).await?;
+    if backups + packs + chunks > 0 {
+        tracing::info!(backups, packs, chunks, "unused objects were deleted from the bucket");
+    }
+    Ok(())
+}
+
+/// Waits for the interval of deletion, but at most for `time_max`. Returns whether the node still runs and leads.
+async fn leads_for(state: &ShardState, time_max: Duration) -> bool {
+    let begun = state.shard.now();
+    while state.shard.now() - begun < interval(state).min(time_max) {
+        if state.stops_within(interval(state).min(LOOK_PAUSE_MAX)).await || bucket_of_leader(state).is_none() {
+            return false;
+        }
+    }
+    true
+}
+
+fn bucket_of_leader(state: &ShardState) -> Option<&dyn Bucket> {
+    writable_bucket(state).ok().filter(|_| metadata_leader(state) == Some(state.node))
+}
+
+fn interval(state: &ShardState) -> Duration {
+    Duration::from_millis(state.topics.setting(ClusterKey::DeleteIntervalMs))
+}
+
+/// Keeps the result of a step for the status. Logs the first failure in a row.
+fn note(kept: &RefCell<Option<String>>, failure: Option<String>, message: &str) {
+    if let (None, Some(error)) = (kept.replace(failure.clone()), failure) {
+        tracing::warn!(error, "{message}");
+    }
+}

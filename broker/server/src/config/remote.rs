@@ -1,0 +1,86 @@
+//! The settings of tiered storage and of backups. Data alone.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_broker_core::ClusterKey;
+use ouzel_remote::Bucket;
+use ouzel_runtime::Shard;
+
+/// The bucket of a node, and its values of the cluster's settings for it. The default has no bucket.
+#[derive(Clone, Debug)]
+pub struct RemoteConfig {
+    /// The open bucket. The caller opens it by the next four fields, because the broker links no HTTP client.
+    pub bucket: Option<BucketSource>,
+    /// The bucket and the prefix of the objects (`remote.storage.url`).
+    pub url: Option<String>,
+    /// The server of a store other than Amazon's (`remote.storage.endpoint`).
+    pub endpoint: Option<String>,
+    /// The region of the bucket (`remote.storage.region`).
+    pub region: Option<String>,
+    /// The file with the access key (`remote.storage.credentials.file`).
+    pub credentials_file: Option<PathBuf>,
+    /// Whether the node changes nothing in the bucket (`remote.storage.read.only`).
+    pub is_read_only: bool,
+    /// The time between two backups; 0 for none (`backup.interval.ms`).
+    pub backup_interval_ms: u64,
+    /// The time for which a backup stays (`backup.retention.ms`).
+    pub backup_retention_ms: u64,
+    /// The bytes of a partition at which a chunk is due (`remote.storage.chunk.bytes`).
+    pub chunk_bytes: u64,
+    /// The time between two changes of the tiers by one node (`remote.storage.upload.interval.ms`).
+    pub upload_interval_ms: u64,
+    /// The time between two searches for unused objects (`remote.storage.delete.interval.ms`).
+    pub delete_interval_ms: u64,
+}
+
+/// A bucket that each shard can connect to.
+#[derive(Clone)]
+pub struct BucketSource {
+    pub(crate) url: String,
+    connect: Arc<Connect>,
+}
+
+type Connect = dyn Fn(&Shard) -> Rc<dyn Bucket> + Send + Sync;
+
+impl Default for RemoteConfig {
+    fn default() -> Self {
+        Self {
+            bucket: None,
+            url: None,
+            endpoint: None,
+            region: None,
+            credentials_file: None,
+            is_read_only: false,
+            backup_interval_ms: ClusterKey::BackupIntervalMs.default_value(),
+            backup_retention_ms: ClusterKey::BackupRetentionMs.default_value(),
+            chunk_bytes: ClusterKey::ChunkBytes.default_value(),
+            upload_interval_ms: ClusterKey::UploadIntervalMs.default_value(),
+            delete_interval_ms: ClusterKey::DeleteIntervalMs.default_value(),
+        }
+    }
+}
+
+impl BucketSource {
+    /// Creates a source that calls `connect` once on each shard. The URL is only displayed.
+    pub fn new(url: impl Into<String>, connect: impl Fn(&Shard) -> Rc<dyn Bucket> + Send + Sync + 'static) -> Self {
+        Self { url: url.into(), connect: Arc::new(connect) }
+    }
+
+    /// Creates a source that gives each shard a clone of `bucket`.
+    pub fn shared(url: impl Into<String>, bucket: impl Bucket + Clone + Send + Sync + 'static) -> Self {
+        Self::new(url, move |_| Rc::new(bucket.clone()))
+    }
+
+    pub(crate) fn connect(&self, shard: &Shard) -> Rc<dyn Bucket> {
+        (self.connect)(shard)
+    }
+}
+
+impl fmt::Debug for BucketSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("BucketSource").field(&self.url).finish()
+    }
+}

@@ -1,0 +1,186 @@
+//! Serves fetches from the blocks in memory. A read never waits for the bucket: it begins a *load*, which is a task of
+//! its own. So the other partitions of the fetch are served meanwhile, and a parked fetch holds no memory for records.
+
+use std::collections::btree_map::Entry;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, Offset, PartitionId};
+use ouzel_remote::Block;
+use ouzel_runtime::sync::Event;
+use ouzel_runtime::{Account, timeout_at};
+
+use super::read_ahead;
+use super::reader::TierReader;
+use crate::partitions::committed::truncate;
+use crate::remote::reads::Load;
+use crate::requests::batch_walk::Walk;
+use crate::shard::state::ShardState;
+
+/// Longest time of a load, with its waits for a turn and for memory.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(60);
+/// Time after which a failed load reports its failure. Some clients fetch again at once.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
+
+/// Whole batches of one block.
+pub(crate) struct TieredRecords {
+    pub(crate) records: Vec<Bytes>,
+    pub(crate) aborted: Vec<AbortedRange>,
+}
+
+/// Returns whether an offset is not deleted, and is below this shard's log.
+pub(crate) fn is_remote(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
+    state.topics.tier(id).is_some_and(|tier| {
+        state.store.log_start(id).is_ok_and(|local| (tier.visible_start(local)..local).contains(&offset))
+    })
+}
+
+/// Returns whether the tier is responsible for an offset that the local log has failed to read.
+pub(crate) fn has(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
+    state.topics.tier(id).is_some_and(|tier| tier.contains(offset)) || is_remote(state, id, offset)
+}
+
+/// Ends local batches before their [`first_placeholder`]. Returns whether they began with it.
+pub(crate) fn cut_at_placeholder(state: &ShardState, id: PartitionId, from: Offset, pieces: &mut Vec<Bytes>) -> bool {
+    let Some(position) = first_placeholder(state, id, from, pieces) else { return false };
+    truncate(pieces, position);
+    position == 0
+}
+
+/// Returns the position of the first placeholder batch whose offsets the bucket has, among local batches from the
+/// offset `from` on (rule B6).
+pub(crate) fn first_placeholder(
+    state: &ShardState,
+    id: PartitionId,
+    from: Offset,
+    pieces: &[impl AsRef<[u8]>],
+) -> Option<usize> {
+    let tier =
+        state.topics.tier(id).filter(|tier| tier.contains(from) && !Mutation::PlaceholderHidesChunk.is_active())?;
+    let mut walk = Walk::new(pieces);
+    let mut position = 0;
+    while let Some(header) = walk.header().filter(|header| header.base_offset < tier.end) {
+        if header.is_placeholder() {
+            return Some(position);
+        }
+        position += header.total_bytes();
+        walk.advance(header.total_bytes());
+    }
+    None
+}
+
+/// Returns the first batches of `offsets`, as [`Block::read`] does; `None` while their block is loading.
+pub(crate) fn read(
+    state: &Rc<ShardState>,
+    id: PartitionId,
+    offsets: Range<Offset>,
+    bytes_max: usize,
+    at_least_one: bool,
+) -> Result<Option<TieredRecords>, ErrorCode> {
+    let from = offsets.start;
+    let Some((reader, block)) = loaded_block(state, id, from)? else { return Ok(None) };
+    let (records, end) = TieredRecords::of(&block, offsets, bytes_max, at_least_one);
+
+    // A fetch skips placeholder batches, and needs them again if the block after them is not loaded yet.
+    if end == block.entry().offsets.end && block.find(from, |_| true).is_some() {
+        reader.spend(&block);
+        read_ahead::after(state, &reader, block.entry());
+    }
+    Ok(Some(records))
+}
+
+/// Returns the header of the first batch with records from an offset on, once its block is loaded.
+pub(crate) fn header_at(
+    state: &Rc<ShardState>,
+    id: PartitionId,
+    offset: Offset,
+    may_load: impl FnOnce() -> bool,
+) -> Option<BatchHeader> {
+    let block = match reader_at(state, id, offset)?.cached(offset) {
+        None if may_load() => loaded_block(state, id, offset).ok()??.1,
+        cached => cached?,
+    };
+    block.find(offset, |_| true).map(|(header, _)| header)
+}
+
+/// Waits for the end of the load that a read at an offset has begun. Cancel-safe.
+pub(crate) async fn until_loaded(state: &ShardState, id: PartitionId, offset: Offset) {
+    // The read may have skipped placeholder batches.
+    let rest_of_log = (id, offset)..=(id, Offset::MAX);
+    let is_awaited = |(key, load): &(&(PartitionId, Offset), &Load)| **key == (id, offset) || load.failed_at.is_none();
+    let ended =
+        state.remote_reads.loads.borrow().range(rest_of_log).find(is_awaited).map(|(_, load)| Rc::clone(&load.ended));
+    if let Some(ended) = ended {
+        ended.wait().await;
+    }
+}
+
+/// Returns the block with an offset, or begins its load. Reports each failed load once.
+fn loaded_block(
+    state: &Rc<ShardState>,
+    id: PartitionId,
+    offset: Offset,
+) -> Result<Option<(TierReader<'_>, Rc<Block>)>, ErrorCode> {
+    let reader = reader_at(state, id, offset).ok_or(ErrorCode::StorageError)?;
+    let mut loads = state.remote_reads.loads.borrow_mut();
+    let has_failed = loads.get(&(id, offset)).is_some_and(|load| load.failed_at.is_some());
+    if has_failed {
+        loads.remove(&(id, offset));
+    }
+
+    if let Some(block) = reader.cached(offset) {
+        return Ok(Some((reader, block)));
+    }
+    if has_failed {
+        return Err(ErrorCode::StorageError);
+    }
+    if let Entry::Vacant(vacant) = loads.entry((id, offset)) {
+        let place = state.remote_reads.load_places.try_acquire(1).ok_or(ErrorCode::StorageError)?;
+        vacant.insert(Load { ended: Rc::new(Event::new()), failed_at: None, _place: place });
+        state.shard.spawn_for(Account::current(), load(Rc::clone(state), id, offset));
+    }
+    Ok(None)
+}
+
+async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
+    let work = async {
+        let _turn = state.remote_reads.turns.acquire(1).await;
+        let reader = reader_at(&state, id, offset)?;
+        let block = Box::pin(reader.block_at(offset)).await.ok()?;
+        read_ahead::note_wait(&reader, block.entry());
+        Some(())
+    };
+    let is_loaded = matches!(timeout_at(&state.shard, state.shard.now() + LOAD_TIME_MAX, work).await, Ok(Some(())));
+    if !is_loaded {
+        state.shard.sleep(FAILURE_PAUSE).await;
+    }
+
+    let mut loads = state.remote_reads.loads.borrow_mut();
+    let load = loads.remove(&(id, offset)).expect("a load stays until it has ended");
+    load.ended.set();
+    if !is_loaded {
+        loads.insert((id, offset), Load { failed_at: Some(state.shard.now()), ..load });
+    }
+}
+
+/// Returns the reader of a tier that has this offset.
+pub(super) fn reader_at(state: &ShardState, id: PartitionId, offset: Offset) -> Option<TierReader<'_>> {
+    TierReader::new(state, id).filter(|reader| reader.tier.contains(offset))
+}
+
+impl TieredRecords {
+    /// Reads as [`Block::read`] does.
+    pub(super) fn of(block: &Block, offsets: Range<Offset>, bytes_max: usize, at_least_one: bool) -> (Self, Offset) {
+        let (batches, end) = block.read(offsets.clone(), bytes_max, at_least_one);
+        let records = match batches.len() {
+            0 => Vec::new(),
+            bytes if bytes == block.entry().bytes as usize => vec![batches],
+            // A response pays only for its own bytes, so it must not keep the rest of the block in memory.
+            _ => vec![Bytes::copy_from_slice(&batches)],
+        };
+        (Self { records, aborted: block.aborted(offsets.start..end) }, end)
+    }
+}

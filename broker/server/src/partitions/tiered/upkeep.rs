@@ -1,0 +1,56 @@
+//! Frees the memory of readers that have left, and keeps the list of unreadable chunks true.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::{join, select};
+
+use super::fetch::reader_at;
+use super::reader::is_large;
+use crate::shard::state::ShardState;
+
+const TRIM_PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a failed load or a window waits for the next fetch of its consumer.
+const FETCH_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Time between two attempts of a shard to read an unreadable chunk.
+const RETRY_PAUSE: Duration = Duration::from_secs(3);
+
+/// Runs until the broker stops.
+pub(crate) async fn run(state: Rc<ShardState>) {
+    select(pin!(join(trim(&state), retry_unreadable(&state))), pin!(state.stopping.wait())).await;
+}
+
+async fn trim(state: &ShardState) {
+    let reads = &state.remote_reads;
+    loop {
+        state.shard.sleep(TRIM_PAUSE).await;
+        let now = state.shard.now();
+        reads.footers.trim(|_| false);
+        reads.blocks.trim(|block| is_large(block.entry()) && state.memory.is_read_loan_awaited());
+        reads.windows.borrow_mut().retain(|_, window| now < window.begun_at + FETCH_PAUSE_MAX);
+        reads.loads.borrow_mut().retain(|_, load| load.failed_at.is_none_or(|at| now < at + FETCH_PAUSE_MAX));
+        reads.unreadable.borrow_mut().retain(|id, chunk| {
+            state
+                .topics
+                .tier(*id)
+                .is_some_and(|tier| tier.generation == chunk.at.generation && tier.contains(chunk.at.offset))
+        });
+    }
+}
+
+/// Finds out that an operator has put an object back, also if no consumer reads it again.
+async fn retry_unreadable(state: &ShardState) {
+    let unreadable = &state.remote_reads.unreadable;
+    loop {
+        state.shard.sleep(RETRY_PAUSE).await;
+        let oldest = unreadable.borrow().values().min_by_key(|chunk| chunk.tried_at).map(|chunk| chunk.at);
+        if let Some(at) = oldest
+            && let Some(reader) = reader_at(state, at.partition, at.offset)
+            && let Ok(block) = reader.block_at(at.offset).await
+        {
+            reader.spend(&block);
+            unreadable.borrow_mut().retain(|_, chunk| chunk.at != at);
+        }
+    }
+}

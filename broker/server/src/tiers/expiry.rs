@@ -1,0 +1,205 @@
+//! Applies retention to the records that only the bucket has, and keeps the bytes of tiers right. Segments decide about
+//! all later records, as they do without a tier (`partitions/retention.rs`). Lives on every shard, for the partitions
+//! that it leads.
+//!
+//! The shard remembers the oldest chunk of each tier, so it reads a manifest only if that tier will change.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ouzel_broker_core::{ChunkEntry, ClusterKey, Tier, TierChange, TierStep, TopicRules};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
+use ouzel_remote::{ChunkError, ChunkReader, ManifestWalk, Span};
+use ouzel_runtime::pace;
+
+use crate::shard::state::ShardState;
+use crate::shard::uploads::Obstacle;
+
+/// Manifests that a shard reads at once.
+const READ_COUNT_MAX: usize = 8;
+
+/// A tier whose manifest has to be read.
+struct Candidate {
+    id: PartitionId,
+    first_epoch: LeaderEpoch,
+    tier: Tier,
+    newest: ChunkEntry,
+    keep: ChunkRetention,
+}
+
+/// The rules for the chunks of one partition at one moment.
+#[derive(Clone, Copy, Debug)]
+struct ChunkRetention {
+    /// The oldest chunk expires while the others have at least this size.
+    bytes_max: Option<u64>,
+    /// The oldest chunk expires if all its records are older than this time.
+    since_ms: Option<i64>,
+    local_start: Offset,
+}
+
+/// Returns the changes that retention and compaction need. Begins no read after one interval, or after an outage.
+pub(super) async fn changes(state: &ShardState) -> Vec<TierChange> {
+    let (mut changes, candidates) = look(state).await;
+    // On a full disk, the metadata log has room only for changes that free space.
+    let Some(bucket) = state.bucket.as_deref().filter(|_| !state.store.refuses_appends()) else { return changes };
+
+    let interval = Duration::from_millis(state.topics.setting(ClusterKey::UploadIntervalMs));
+    let deadline = Cell::new(state.shard.now() + interval);
+    let in_time = candidates.iter().take_while(|_| state.shard.now() < deadline.get());
+    let reads = in_time.map(async |one| (one, expire(ChunkReader::new(bucket, state.cluster_id(), one.id), one).await));
+    let mut outcomes = stream::iter(reads).buffer_unordered(READ_COUNT_MAX);
+    while let Some((&Candidate { id, first_epoch, tier, .. }, outcome)) = outcomes.next().await {
+        let mut obstacles = state.uploads.expiry_obstacles.borrow_mut();
+        match outcome {
+            Ok((step, oldest)) => {
+                obstacles.remove(&id);
+                match oldest.filter(|_| tier.after(step) == Some(tier)) {
+                    Some(oldest) => _ = state.uploads.oldest_chunks.borrow_mut().insert(id, (tier.start, oldest)),
+                    None => changes.push(TierChange { partition: id, first_epoch, step }),
+                }
+            }
+            Err(error) if error.is_damage() => {
+                let problem = format!("cannot apply its retention to the bucket: {error}");
+                let remedy = format!("put the object back, or delete the records before offset {}", error.offsets.end);
+                obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
+            }
+            Err(_) => deadline.set(state.shard.now()),
+        }
+    }
+    changes
+}
+
+/// Returns the changes that need no manifest, and the tiers that need one. Forgets partitions that have left.
+async fn look(state: &ShardState) -> (Vec<TierChange>, Vec<Candidate>) {
+    let image = state.topics.image();
+    let known_chunks = state.uploads.oldest_chunks.take();
+    let mut obstacles = BTreeMap::new();
+    let mut changes = Vec::new();
+    let mut candidates = Vec::new();
+    for (id, &tier) in image.tiers() {
+        pace().await;
+        let (Some(newest), Ok(local_start)) = (tier.newest, state.store.log_start(id)) else { continue };
+        let Some((topic, _, partition)) = image.locate(id).filter(|(.., one)| state.topics.leads(one)) else {
+            continue;
+        };
+        let first_epoch = partition.leader_epoch;
+        let rules = topic.config.rules();
+
+        if rules.compaction.is_some() {
+            if local_start <= tier.start && !rules.tiering.is_enabled {
+                changes.push(TierChange { partition: id, first_epoch, step: TierStep::Discard { seen: newest.id } });
+                continue;
+            }
+            let problem = "is not compacted, because some of its records may be only in the bucket".to_owned();
+            let remedy = format!("with cleanup.policy=compact,delete, delete the records before offset {}", tier.end);
+            obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
+            if !rules.is_deleting {
+                continue;
+            }
+        }
+
+        let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
+        let keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
+        let still_stays = |(start, oldest): &&(Offset, ChunkEntry)| {
+            (*start, oldest.id.generation()) == (tier.start, tier.generation)
+                && keep.start_after(&Span::of(*oldest), tier.start, tier.bytes).is_none()
+        };
+        if let Some(known) = known_chunks.get(&id).filter(still_stays) {
+            state.uploads.oldest_chunks.borrow_mut().insert(id, *known);
+        } else {
+            obstacles.extend(state.uploads.expiry_obstacles.borrow().get(&id).map(|known| (id, known.clone())));
+            candidates.push(Candidate { id, first_epoch, tier, newest, keep });
+        }
+    }
+
+    // If the time suffices only for some of them, each round begins elsewhere.
+    let first = state.shard.random() as usize % candidates.len().max(1);
+    candidates.rotate_left(first);
+    state.uploads.expiry_obstacles.replace(obstacles);
+    (changes, candidates)
+}
+
+/// Counts the bytes of a tier, and applies the rules. Returns the step, and the oldest chunk that stays.
+async fn expire(reader: ChunkReader<'_>, of: &Candidate) -> Result<(TierStep, Option<ChunkEntry>), ChunkError> {
+    let mut bytes = 0_u64;
+    let count = |span: &Span| {
+        bytes = bytes.saturating_add(span.bytes);
+        false
+    };
+    reader.next(&mut ManifestWalk::new(of.newest, of.tier.start), count).await?;
+
+    let mut start = of.tier.start;
+    let stays = |span: &Span| {
+        start = of.keep.start_after(span, start, bytes).unwrap_or(start);
+        if start >= span.end() {
+            bytes = bytes.saturating_sub(span.bytes);
+        }
+        start < span.end()
+    };
+    let oldest = reader.next(&mut ManifestWalk::new(of.newest, of.tier.start), stays).await?;
+    Ok((TierStep::Expire { seen: of.newest.id, start, bytes }, oldest))
+}
+
+impl ChunkRetention {
+    fn new(rules: &TopicRules, untiered_bytes: u64, local_start: Offset, now_ms: i64) -> Self {
+        let bytes_max = rules.retention_bytes.filter(|_| rules.is_deleting);
+        let age_ms_max = rules.retention_ms.filter(|_| rules.is_deleting);
+        Self {
+            bytes_max: bytes_max.map(|bytes| bytes.saturating_sub(untiered_bytes)),
+            since_ms: age_ms_max.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
+            local_start,
+        }
+    }
+
+    /// Returns the new start of a tier with `start` and `bytes` if its oldest chunks, those of `span`, have expired.
+    fn start_after(self, span: &Span, start: Offset, bytes: u64) -> Option<Offset> {
+        // A timestamp in the future, or none at all, keeps no chunk for ever.
+        let uploaded_ms = span.last.uploaded_ms;
+        let newest_ms = if span.max_timestamp < 0 { uploaded_ms } else { span.max_timestamp.min(uploaded_ms) };
+        let is_old = self.since_ms.is_some_and(|since_ms| newest_ms < since_ms);
+        let is_beyond = self.bytes_max.is_some_and(|most| bytes.saturating_sub(span.bytes) >= most);
+        Some(span.end().min(self.local_start)).filter(|end| (is_old || is_beyond) && *end > start)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_broker_core::{ChunkId, TopicConfig};
+
+    use super::*;
+
+    #[test]
+    fn a_chunk_expires_by_age_or_size_but_only_below_the_local_start() {
+        // The chunk has 100 of the tier's 300 bytes, and was uploaded at 500 ms. 50 bytes are not tiered at 1,000 ms.
+        for (setting, max_timestamp, local_start, expected) in [
+            (("retention.ms", "600"), 400, 30, None),
+            (("retention.ms", "599"), 400, 30, Some(10)),
+            (("retention.ms", "599"), 400, 7, Some(7)),
+            (("retention.ms", "599"), 400, 0, None),
+            (("retention.ms", "599"), -1, 30, None),
+            (("retention.ms", "499"), -1, 30, Some(10)),
+            (("retention.ms", "499"), i64::MAX, 30, Some(10)),
+            (("retention.bytes", "251"), 400, 30, None),
+            (("retention.bytes", "250"), 400, 30, Some(10)),
+        ] {
+            let span = Span::of(ChunkEntry {
+                id: ChunkId(1),
+                base: Offset(0),
+                end: Offset(10),
+                bytes: 110,
+                footer_position: 100,
+                max_timestamp,
+                uploaded_ms: 500,
+                last_epoch: LeaderEpoch(0),
+            });
+            let start_with = |policy| {
+                let config = TopicConfig::from_entries([setting, ("cleanup.policy", policy)]).expect("legal");
+                ChunkRetention::new(config.rules(), 50, Offset(local_start), 1000).start_after(&span, Offset(0), 300)
+            };
+            assert_eq!(start_with("delete"), expected.map(Offset), "{setting:?}, {max_timestamp}, {local_start}");
+            assert_eq!(start_with(""), None);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+"""The runbooks and the alerts of tiered storage and of backups, with a directory as the bucket."""
+import json
+import re
+import shutil
+
+import pytest
+
+from harness import brokers, wire
+from harness.backups import Backups
+from harness.results import until
+from harness.runbook import Section
+from tests.runbooks.cluster import expect_text
+from tests.runbooks.prometheus import Prometheus
+
+pytestmark = pytest.mark.full
+
+BACKUPS = "guides/backups.md"
+TIERS = "guides/tiered-storage.md"
+URL = "s3://acme/ouzel"
+FAST = {"remote.storage.chunk.bytes": 16384, "remote.storage.upload.interval.ms": 500, "log.retention.check.interval.ms": 500}
+ORDERS = [f"{number:0500}\n" for number in range(600)]
+
+
+@pytest.fixture
+def bucket(testbed):
+    return Backups(testbed)
+
+
+@pytest.fixture
+def cluster(new_cluster, bucket):
+    """Five secure nodes with a bucket, under a running application."""
+    for node in new_cluster.nodes:
+        node.settings |= bucket.settings | FAST
+    return new_cluster.open()
+
+
+def test_a_tiered_topic_outlasts_the_faults_of_its_bucket(testbed, cluster, bucket):
+    def fails_at_the_start():
+        with wire.Client(node.bootstrap) as client:
+            return client.fetch("orders", 0, 0)[0] != 0
+
+    node = cluster.node(1)
+    cluster.run("cluster", "config", "backup.interval.ms=5s")
+    cluster.place("orders", [1, 2, 3])
+    prometheus = Prometheus(testbed, cluster)
+
+    with Section(TIERS, "Switch it on") as steps:
+        steps.run(node, replaced={"3600000": 1000})
+        for part in ORDERS[:300], ORDERS[300:]:
+            cluster.run("produce", "orders", lines="".join(part))
+            assert until(0, lambda: json.loads(node.run("topic", "describe", "orders", "--json"))["partitions"][0]["bytes"]) == 0
+        assert steps.quote("in bucket") in steps.run(node)
+
+    with Section(TIERS, "While the bucket is down") as steps:
+        with prometheus.fires("OuzelBucketUnusable", "OuzelBackupOld", at=node):
+            away = bucket.directory.rename(testbed.path("away"))
+        cluster.application.expect_progress()
+        assert steps.quote("cannot use the bucket") in steps.run(node)
+        away.rename(bucket.directory)
+
+    with Section(TIERS, "A missing or damaged object") as steps:
+        [first] = [path for path in bucket.objects("chunks") if re.match("0+-", path.name) and ORDERS[0].strip().encode() in path.read_bytes()]
+        with prometheus.fires("OuzelChunksUnreadable", at=node):
+            first.unlink()
+            assert until(True, lambda: fails_at_the_start() and first.name in node.ask("status", within_s=30)[1])
+        cluster.expect_status(steps.quote("cannot be read from the bucket"))
+        assert first.name in steps.run(node, status=1)
+
+        remedy = re.search(r"`(ouzel topic delete-records .* (\d+))`", node.ask("status", within_s=30)[1])
+        steps.execute(node, remedy[1])
+        assert cluster.run("consume", "orders", "-e") == "".join(ORDERS[int(remedy[2]):])
+    prometheus.expect_resolved()
+
+    with Section(TIERS, "Switch it off") as steps:
+        steps.run(node)
+        assert until("", lambda: cluster.run("consume", "orders", "-e")) == ""
+
+
+def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucket):
+    node = cluster.node(1)
+    real = {URL: bucket.url}
+    cluster.run("topic", "create", "orders", "--partitions", 6)
+    cluster.run("produce", "orders", lines="".join(ORDERS))
+    expect_text("in bucket", lambda: cluster.run("topic", "describe", "orders"))
+    orders = orders_of(cluster)
+
+    with Section(BACKUPS, "Make backups") as steps:
+        time = steps.run(cluster.node(5)).split()[-1]
+        assert time in steps.run(node)
+
+    with Section(BACKUPS, "Verify a backup") as steps:
+        steps.run_rest(node, replaced=real)
+        steps.run_quoted(node, "ouzel backup create --full")
+
+    with Section(BACKUPS, "Run a drill") as steps:
+        steps.run(node, replaced=real)
+        drill = brokers.Ouzel(testbed.binary, testbed.mkdir("drill"), settings=bucket.settings,
+                              extra=["--set", steps.quote("remote.storage.read.only=true")])
+        drill.data = testbed.path("drill")
+        assert orders_of(testbed.start(drill)) == orders
+        drill.kill()
+        shutil.rmtree(drill.data)
+
+    cluster.run("topic", "delete", "orders")
+    bucket.create(cluster)
+    with Section(BACKUPS, "Get a deleted topic back") as steps:
+        for _ in range(3):
+            steps.run(node, replaced=real | {"2026-01-31T08:00:00Z": time})
+        drill.start()
+        steps.run_rest(node, replaced={"drill.lan": drill.bootstrap})
+        drill.kill()
+    assert orders_of(cluster) == orders
+    assert len(list(bucket.directory.iterdir())) == 1, "the drills have written nothing"
+
+    cluster.application.drain()
+    bucket.create(cluster)
+    cluster.crash()
+    for lost in cluster.nodes:
+        shutil.rmtree(lost.data)
+    with Section(BACKUPS, "Restore a destroyed cluster") as steps:
+        for _ in range(2):
+            steps.run(node, replaced=real)
+        cluster.start()
+        steps.run_rest(node)
+    cluster.application.start()
+    assert orders_of(cluster) == orders
+
+
+def orders_of(broker):
+    return sorted(broker.run("consume", "orders", "-e", "--print", "partition,timestamp").splitlines())

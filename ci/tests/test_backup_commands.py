@@ -1,0 +1,153 @@
+"""`ouzel backup`, and the bucket in the status, in the metrics and in the description of a topic."""
+import json
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from harness import brokers, logins
+from harness.backups import Backups
+from harness.results import until
+
+LINES = "".join(f"order {number}\n" for number in range(1000))
+
+
+@pytest.fixture
+def bucket(testbed):
+    return Backups(testbed)
+
+
+def test_one_setting_makes_backups_and_one_command_restores_them(testbed):
+    url = f"file://{testbed.path('bucket')}"
+    node = with_orders(testbed.ouzel(settings={"remote.storage.url": url}))
+
+    time = ouzel(node, "backup create").split()[-1]
+    assert time in ouzel(node, "backup list")
+    assert f"backup {time} is intact" in ouzel(node, "backup verify")
+
+    node.kill()
+    shutil.rmtree(node.data)
+    assert "--from" in ouzel(node, "backup list", status=1)
+    assert as_json(node, f"backup list --from {url}")["backups"][-1]["time"] == time
+    assert as_json(node, f"backup verify --from {url} --backup {time}")["is_intact"]
+
+    ouzel(node, f"cluster recover --from {url} --data-dir {node.data}")
+    node.start()
+    assert node.run("consume", "orders", "-e") == LINES
+
+
+@pytest.mark.parametrize("folder", ["packs", "backups"])
+def test_a_damaged_object_fails_the_verification_until_a_full_backup(testbed, bucket, folder):
+    node = with_orders(testbed.ouzel(settings={**bucket.settings, "backup.interval.ms": 0}))
+    made = as_json(node, "backup create")
+    [path] = bucket.objects(folder)
+    path.write_bytes(bytes(path.stat().st_size))
+
+    report = as_json(node, "backup verify", status=1)
+    assert (report["is_intact"], report["time_ms"]) == (False, made["time_ms"])
+    assert path.name in report["problems"][0]
+    assert ("is damaged" in ouzel(node, "backup list")) == (folder == "backups")
+
+    ouzel(node, "backup create --full")
+    ouzel(node, "backup verify")
+    assert path.name in ouzel(node, f"backup verify --backup {made['time']}", status=1)
+
+
+def test_a_verification_names_the_token_that_a_restore_needs(testbed, bucket):
+    token, other = (logins.create_token(testbed.binary, testbed.path(name)) for name in ("token", "other"))
+    node = testbed.ouzel(settings=bucket.settings, extra=["--token-file", token])
+    assert "denies access" in ouzel(node, "backup create", status=1)
+    ouzel(node, f"backup create --token-file {token}")
+    fingerprint = as_json(node, f"backup list --from {bucket.url}")["backups"][-1]["token"]
+
+    verify = f"backup verify --from {bucket.url}"
+    assert fingerprint in ouzel(node, verify)
+    assert fingerprint in ouzel(node, f"{verify} --token-file {other}", status=1)
+    assert fingerprint not in ouzel(node, f"{verify} --token-file {token}")
+
+
+def test_a_shorter_interval_holds_at_once(testbed, bucket):
+    node = testbed.ouzel(settings=bucket.settings)
+    assert until(1, lambda: len(bucket.objects("backups"))) == 1
+
+    node.run("cluster", "config", "backup.interval.ms=200")
+    assert until(True, lambda: len(bucket.objects("backups")) > 1)
+
+
+def test_all_views_show_the_same_tiered_bytes(testbed, bucket):
+    fast = {"remote.storage.chunk.bytes": 1024, "remote.storage.upload.interval.ms": 100}
+    node = testbed.ouzel(shards=2, settings=bucket.settings | fast)
+    node.run("topic", "create", "orders", "--partitions", 2)
+    node.run("produce", "orders", "--partition", 1, lines="tea" * 1000)
+    assert until(True, lambda: "in bucket" in node.run("topic", "describe", "orders"))
+
+    partitions = as_json(node, "topic describe orders")["partitions"]
+    size = partitions[1]["bytes"]
+    assert [(row["remote_bytes"], row["remote_end"]) for row in partitions] == [(0, None), (size, 1)]
+    assert json.loads(node.get("/api/v1/topics/orders")[1])["partitions"] == partitions
+    assert json.loads(node.get("/api/v1/cluster/topics")[1])["topics"][0]["remote_bytes"] == size
+    assert as_json(node, "cluster status")["bucket"]["remote_bytes"] == size
+    assert as_json(node, "top --once --interval-ms 100")["bucket"]["remote_bytes"] == size
+    assert metric(node, 'ouzel_topic_remote_bytes{topic="orders"}') == size
+    assert metric(node, 'ouzel_bucket_bytes_total{request="put"}') > size
+
+
+def test_an_outage_of_the_bucket_is_a_warning_until_it_ends(testbed, bucket):
+    def warnings():
+        # The disk of the host may cause a warning too.
+        found = [warning["what"] for warning in as_json(node, "cluster status")["health"]["warnings"]]
+        return [what for what in found if re.search("bucket|backup", what)]
+
+    node = testbed.ouzel(settings={**bucket.settings, "backup.interval.ms": 500, "remote.storage.upload.interval.ms": 100})
+    ouzel(node, "backup create")
+    assert metric(node, "ouzel_bucket_up") == 1
+
+    away = bucket.directory.rename(testbed.path("away"))
+    assert "bucket" in ouzel(node, "backup create", status=1)
+    for words in "cannot use the bucket", "the last backup is", "a backup has failed":
+        assert until(True, lambda: words in str(warnings())), warnings()
+    assert metric(node, "ouzel_bucket_up") == 0
+    assert until(True, lambda: metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds"))
+
+    away.rename(bucket.directory)
+    assert until([], warnings) == []
+
+    node.settings = {}
+    node.restart()
+    assert "has no bucket" in str(warnings())
+    node.run("cluster", "config", "backup.interval.ms=0")
+    assert warnings() == []
+
+
+def test_a_node_without_a_bucket_names_the_setting_and_shows_nothing_else(testbed):
+    node = with_orders(testbed.ouzel())
+
+    for command in "create", "list", "verify":
+        assert "remote.storage.url" in ouzel(node, f"backup {command}", status=1)
+    assert "bucket" not in ouzel(node, "cluster status") + ouzel(node, "topic describe orders")
+    assert not re.search("ouzel_(bucket|backup|untiered|topic_remote)", node.get("/metrics")[1])
+
+
+def with_orders(node):
+    node.run("topic", "create", "orders", "--partitions", 1)
+    node.run("produce", "orders", lines=LINES)
+    return node
+
+
+def ouzel(node, line, status=0):
+    """Runs a command, which must end with `status`. Returns stderr and then stdout."""
+    environment = {**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native}
+    done = subprocess.run([node.binary, *line.split()], env=environment, capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
+    assert done.returncode == status, done.stderr
+    return done.stderr + done.stdout
+
+
+def as_json(node, line, **options):
+    objects = [json.loads(text) for text in ouzel(node, f"{line} --json", **options).splitlines()]
+    return objects[-1]
+
+
+def metric(node, series):
+    return float(re.search(rf"^{re.escape(series)} (.+)$", node.get("/metrics")[1], re.MULTILINE)[1])

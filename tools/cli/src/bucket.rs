@@ -1,0 +1,43 @@
+//! Opens a bucket, by the flags of a command or by the settings of a broker.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use ouzel_broker::RemoteConfig;
+use ouzel_bucket::{BucketConfig, StoreBucket};
+
+use crate::urls;
+
+/// The flags that complete the URL of a bucket.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct BucketArgs {
+    /// Server of the bucket, for a store other than Amazon's
+    #[arg(long, value_name = "URL", env = "OUZEL_REMOTE_STORAGE_ENDPOINT", hide_env_values = true)]
+    pub(crate) endpoint: Option<String>,
+    /// Region of the bucket
+    #[arg(long, value_name = "NAME", env = "OUZEL_REMOTE_STORAGE_REGION")]
+    pub(crate) region: Option<String>,
+    /// File with aws_access_key_id and aws_secret_access_key; without it, the AWS_* variables apply
+    #[arg(long, value_name = "FILE", env = "OUZEL_REMOTE_STORAGE_CREDENTIALS_FILE")]
+    pub(crate) credentials_file: Option<PathBuf>,
+}
+
+impl BucketArgs {
+    /// Opens the bucket with this URL. Sends no request.
+    pub(crate) fn open(&self, url: &str) -> Result<StoreBucket> {
+        let Self { endpoint, region, credentials_file } = self.clone();
+        open(&BucketConfig { url: url.to_owned(), endpoint, region, credentials_file })
+    }
+}
+
+/// Returns the way to the bucket of a broker, if it has one.
+pub(crate) fn of_broker(remote: &RemoteConfig) -> Option<BucketConfig> {
+    let RemoteConfig { url, endpoint, region, credentials_file, .. } = remote.clone();
+    Some(BucketConfig { url: url?, endpoint, region, credentials_file })
+}
+
+/// Opens a bucket. Sends no request.
+pub(crate) fn open(config: &BucketConfig) -> Result<StoreBucket> {
+    StoreBucket::open(config).with_context(|| format!("cannot open the bucket {}", urls::hide_in_value(&config.url)))
+}

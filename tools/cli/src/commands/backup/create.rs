@@ -1,0 +1,37 @@
+//! `ouzel backup create`: has the cluster make a backup, and waits for the outcome.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail};
+use ouzel_admin_api::{NewBackup, RequestedBackup};
+use serde_json::json;
+
+use super::args::CreateArgs;
+use crate::connect::parse;
+use crate::output::{print_json, print_line};
+use crate::progress::Progress;
+use crate::units::rfc_3339;
+
+const PATH: &str = "/api/v1/backups";
+
+pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
+    let begun = Instant::now();
+    let mut http = args.port.http()?;
+    let mut backup: RequestedBackup = parse(&http.post(PATH, &NewBackup { full: args.full }).await?)?;
+    // Only this node knows the request.
+    http = http.at(http.address());
+
+    let mut progress = Progress::new(json);
+    while !backup.is_done {
+        progress.pause(format!("the backup has run for {} s", begun.elapsed().as_secs())).await;
+        let body = http.get(&format!("{PATH}/{}", backup.id)).await;
+        backup = parse(&body.context("the outcome is unknown; see `ouzel backup list`")?)?;
+    }
+
+    let Some(time_ms) = backup.time_ms else { bail!("the backup has failed: {}", backup.error.unwrap_or_default()) };
+    let time = rfc_3339(time_ms);
+    if json {
+        return print_json(&json!({ "time": time, "time_ms": time_ms }));
+    }
+    print_line(&format!("created backup {time}"))
+}
