@@ -6,9 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use ouzel_protocol::batch::BatchHeader;
-use ouzel_protocol::records::{Inspection, OffsetAndTimestamp, RecordQuery};
+use ouzel_protocol::records::{OffsetAndTimestamp, RecordQuery};
 use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::timeout_at;
 
@@ -86,7 +84,7 @@ async fn first_in_segment(
         let _place = scan_turn(core, header.total_bytes()).await;
         let bytes = view.bytes(position, position + header.total_bytes() as u64).await?;
         let query = RecordQuery { timestamp, offset: log_start };
-        if let Some(hit) = inspect(core, header, bytes.into(), query).await.found {
+        if let Some(hit) = core.codecs.search(header, bytes.into(), query).await.found {
             return Ok(Some(hit));
         }
         *reached = header.end_offset();
@@ -167,22 +165,7 @@ async fn newest_of_part(
         let batch = view.bytes(position, position + header.total_bytes() as u64).await?;
         // No record has this timestamp, so all of them are searched.
         let query = RecordQuery { timestamp: i64::MAX, offset: log_start };
-        newest = newest.max(Some(inspect(core, header, batch.into(), query).await.newest_timestamp));
+        newest = newest.max(Some(core.codecs.search(header, batch.into(), query).await.newest_timestamp));
     }
     Ok(newest)
-}
-
-/// Searches a stored batch for a record. If the batch cannot be decoded, returns its own offset, so that at worst a
-/// reader begins one batch too early.
-async fn inspect(core: &Core, header: BatchHeader, batch: Bytes, query: RecordQuery) -> Inspection {
-    let searched = core.codecs.run(&header, |mut workspace| {
-        let batch = batch.clone();
-        async move {
-            workspace.inspector().begin(&header, &batch, Some(query))?;
-            workspace.inspect(&header, &batch, usize::MAX).await
-        }
-    });
-    let newest_timestamp = header.max_timestamp;
-    let found = Some((header.base_offset.max(query.offset), newest_timestamp));
-    searched.await.unwrap_or(Inspection { newest_timestamp, found, ..Inspection::default() })
 }
