@@ -167,10 +167,12 @@ class Contest:
         # The first reader comes just before, because some hosts reclaim an idle page cache.
         if server.reads_from_disk and not load.is_cold:
             self.fetch(server, replace(load, readers=1))
+        before = server.cache_counts()
         found = self.metered(server, lambda: self.fetch(server, load, ANY_SECONDS if load.readers == 1 else self.seconds))
         if load.is_cold and found["read_per_byte"] < 0.9:
             raise Missing(f"{mode.name} read only {found['read_per_byte']:.0%} of the cold records from the disk")
-        return {**found, "stored_mib": self.bytes_of(load) >> 20}
+        hits, misses = (now - earlier for now, earlier in zip(server.cache_counts(), before))
+        return {**found, "stored_mib": self.bytes_of(load) >> 20, "hit_share": hits / max(hits + misses, 1)}
 
     def fetch(self, server, load, seconds=ANY_SECONDS):
         return generate(server, "consume", f"stored{load.mib}", READ_PARTITIONS, seconds, self.bytes_of(load), load.readers)

@@ -95,6 +95,10 @@ class Server:
         """Returns the bytes that the idle server will write later."""
         return 0
 
+    def cache_counts(self):
+        """Returns the hits and the misses of the server's own cache, if it has one."""
+        return 0, 0
+
 
 class KafkaWire(Server):
     protocol, synced = "kafka", ()
@@ -119,6 +123,9 @@ class Ouzel(KafkaWire, Serve):
 
     def unwritten_bytes(self):
         return self.metric("ouzel_dirty_bytes")
+
+    def cache_counts(self):
+        return self.metric("ouzel_cache_hits_total"), self.metric("ouzel_cache_misses_total")
 
 
 class Kafka(KafkaWire, brokers.Kafka):
