@@ -35,7 +35,7 @@ TIERED = ["--config", "remote.storage.enable=true", "--config", "local.retention
 def main():
     parser = measuring.parser("bench/tiers", __doc__)
     parser.add_argument("--only", type=measuring.names_of(AIMS), default=list(AIMS), metavar="AIMS", help=f"some of {','.join(AIMS)}")
-    parser.add_argument("--bucket-dir", default="/dev/shm", help="a directory with 2 GB that is not on the broker's disk (default: /dev/shm)")
+    parser.add_argument("--bucket-dir", default="/dev/shm", help="a directory with 1 GB that is not on the broker's disk (default: /dev/shm)")
     asked = parser.parse_args()
 
     results = []
@@ -52,14 +52,21 @@ def main():
 
 
 def measure(name, machine, asked):
-    unit, sides = AIMS[name]
-    samples = [[] for _ in sides]
-    for number in range(asked.rounds):
-        print(f"{name}: round {number + 1} of {asked.rounds}", file=sys.stderr)
-        for side, taken in list(zip(sides, samples))[::-1 if number % 2 else 1]:
-            with Trial(machine, asked.bucket_dir) as trial:
-                taken.append(side(trial))
+    unit, take_samples = AIMS[name]
+    begun = time.monotonic()
+    samples = take_samples(lambda: Trial(machine, asked.bucket_dir), asked.rounds)
+    print(f"{name}: measured in {time.monotonic() - begun:.0f} s", file=sys.stderr)
     return {"name": name, "unit": unit, "samples": samples, **judge(unit, *samples)}
+
+
+def in_turns(sample, sides, new_trial, rounds):
+    """Returns the samples of each side of a ratio."""
+    samples = {side: [] for side in sides}
+    for number in range(rounds):
+        for side in sides[::-1 if number % 2 else 1]:
+            with new_trial() as trial:
+                samples[side].append(sample(trial, side))
+    return list(samples.values())
 
 
 def judge(unit, samples, references=None):
@@ -84,7 +91,7 @@ class Trial(contextlib.ExitStack):
         self.directory = self.enter_context(machine.new_directory(3))
         self.url = "file://" + os.path.abspath(self.enter_context(tempfile.TemporaryDirectory(prefix="ouzel-bucket-", dir=bucket_dir)))
         self.settings = {**SETTINGS, "remote.storage.url": self.url}
-        self.unit_records = (2 if machine.is_quick else 64) * 1024
+        self.unit_records = (2 if machine.is_quick else 32) * 1024
 
     def serve(self, settings, name="node"):
         return self.enter_context(Serve(self.machine, os.path.join(self.directory, name), settings))
@@ -107,7 +114,7 @@ class Trial(contextlib.ExitStack):
 
 def produce_p99_ms(trial, has_bucket):
     node = trial.serve(trial.settings if has_bucket else SETTINGS)
-    node.bench("produce", "--partitions", 32, "--in-flight", 128, "--records", 3 * trial.unit_records)
+    node.bench("produce", "--partitions", 32, "--in-flight", 128, "--records", 6 * trial.unit_records)
     node.run("topic", "create", "live", "--partitions", 4)
     if has_bucket:
         trial.fill(node, 6)
@@ -116,21 +123,28 @@ def produce_p99_ms(trial, has_bucket):
     if has_bucket:
         reader = trial.enter_context(node.bench_beside("consume", "--topic", "old", "--seconds", measuring.RUN_S_MAX))
         trial.callback(reader.kill)
-    report = node.bench("produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 2, "--seconds", 2 * trial.machine.seconds)
+    report = node.bench("produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 1, "--seconds", trial.machine.seconds)
     if has_bucket and reader.poll() is not None:
         raise Missing("the remote reader has ended early")
     return report["p99_us"] / 1000
 
 
-def read_mb_per_s(trial):
-    store = trial.enter_context(SeaweedFs(os.path.join(trial.directory, "store")))
-    proxy = trial.enter_context(FaultyProxy(store.endpoint))
-    node = trial.serve(SETTINGS | store.settings(proxy.endpoint))
-    trial.fill(node, 10)
-    trial.machine.settle(node)
+def read_rates(new_trial, rounds):
+    """Returns the MB/s of each round. The rounds share one filled store, and each begins with a new process."""
+    rates = []
+    with new_trial() as trial:
+        store = trial.enter_context(SeaweedFs(os.path.join(trial.directory, "store")))
+        proxy = trial.enter_context(FaultyProxy(store.endpoint))
+        with trial.serve(SETTINGS | store.settings()) as node:
+            trial.fill(node, 16)
+            node.stop()
 
-    proxy.delay = REQUEST_S
-    return node.bench("consume", "--topic", "old")["mb_per_s"]
+        proxy.delay = REQUEST_S
+        for _ in range(rounds):
+            with trial.serve(SETTINGS | store.settings(proxy.endpoint)) as node:
+                trial.machine.settle(node)
+                rates.append(node.bench("consume", "--topic", "old")["mb_per_s"])
+    return [rates]
 
 
 def restore_s(trial, units):
@@ -159,10 +173,10 @@ def drain_s(trial, units):
     return time.monotonic() - begun
 
 
-# The unit of each aim, its measurement, and the reference of a ratio.
+# The unit of each aim, and its measurement. The second side of a ratio is the reference.
 AIMS = {
-    "latency": ("ms", [functools.partial(produce_p99_ms, has_bucket=has_bucket) for has_bucket in (True, False)]),
-    "read": ("MB/s", [read_mb_per_s]),
-    "restore": ("s", [functools.partial(restore_s, units=units) for units in (10, 1)]),
-    "drain": ("s", [functools.partial(drain_s, units=units) for units in (10, 1)]),
+    "latency": ("ms", functools.partial(in_turns, produce_p99_ms, (True, False))),
+    "read": ("MB/s", read_rates),
+    "restore": ("s", functools.partial(in_turns, restore_s, (10, 1))),
+    "drain": ("s", functools.partial(in_turns, drain_s, (10, 1))),
 }

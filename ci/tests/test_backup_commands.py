@@ -55,6 +55,24 @@ def test_a_damaged_object_fails_the_verification_until_a_full_backup(testbed, bu
     assert path.name in ouzel(node, f"backup verify --backup {made['time']}", status=1)
 
 
+@pytest.mark.parametrize("spoil", [os.unlink, lambda path: path.write_bytes(bytes(path.stat().st_size))], ids=["lost", "damaged"])
+def test_an_unusable_pack_spoils_no_later_backup(testbed, bucket, spoil):
+    node = with_orders(testbed.ouzel(settings={**bucket.settings, "backup.interval.ms": 0}))
+    ouzel(node, "backup create")
+    spoil(*bucket.objects("packs"))
+    ouzel(node, "backup verify", status=1)
+
+    ouzel(node, "backup create")
+    ouzel(node, "backup verify")
+
+
+def test_a_node_that_knows_no_backup_warns_from_its_start(testbed, bucket):
+    node = testbed.ouzel(settings={**bucket.settings, "remote.storage.read.only": "true"})
+
+    assert "no backup is known" in ouzel(node, "cluster status")
+    assert metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds")
+
+
 def test_a_verification_names_the_token_that_a_restore_needs(testbed, bucket):
     token, other = (logins.create_token(testbed.binary, testbed.path(name)) for name in ("token", "other"))
     node = testbed.ouzel(settings=bucket.settings, extra=["--token-file", token])

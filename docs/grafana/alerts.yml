@@ -200,7 +200,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: '{{ $labels.instance }} has seen no backup for {{ $value | humanizeDuration }}'
+          summary: '{{ $labels.instance }} knows no backup from the last three intervals'
           description: A restore would lose all later records. `ouzel backup create` names the obstacle.
       - alert: OuzelCertificateExpires
         expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600

@@ -33,5 +33,7 @@ pub struct RequestedBackup {
     pub id: u64,
     pub is_done: bool,
     pub time_ms: Option<i64>,
+    /// The partitions that lack records, because these were deleted during the backup.
+    pub overtaken_partitions: u32,
     pub error: Option<String>,
 }

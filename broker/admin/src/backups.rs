@@ -20,8 +20,8 @@ const BACKUP_REQUEST_COUNT_MAX: usize = 16;
 /// Time for which a response waits for the outcome.
 const OUTCOME_WAIT: Duration = Duration::from_secs(1);
 
-/// The time of a backup, or the reason why it has failed.
-type Outcome = Shared<BoxFuture<'static, Result<i64, String>>>;
+/// The time of a backup and the number of its overtaken partitions, or the reason why it has failed.
+type Outcome = Shared<BoxFuture<'static, Result<(i64, u32), String>>>;
 
 /// The last requests, by their rising ids.
 #[derive(Debug, Default)]
@@ -55,10 +55,12 @@ pub(super) async fn report(
     })?;
 
     let outcome = timeout(OUTCOME_WAIT, outcome).await.ok();
+    let made = outcome.clone().and_then(Result::ok);
     Ok(Json(api::RequestedBackup {
         id,
         is_done: outcome.is_some(),
-        time_ms: outcome.clone().and_then(Result::ok),
+        time_ms: made.map(|(time_ms, _)| time_ms),
+        overtaken_partitions: made.map_or(0, |(_, count)| count),
         error: outcome.and_then(Result::err),
     }))
 }
@@ -96,7 +98,7 @@ mod tests {
         let requests = Requests::default();
         let add_running = || requests.add(|| Ok(pending().boxed().shared())).ok();
         let oldest = add_running().expect("room");
-        assert_eq!(requests.add(|| Ok(ready(Ok(7)).boxed().shared())).ok(), Some(oldest + 1));
+        assert_eq!(requests.add(|| Ok(ready(Ok((7, 0))).boxed().shared())).ok(), Some(oldest + 1));
 
         assert_eq!(std::iter::from_fn(add_running).take(100).count(), BACKUP_REQUEST_COUNT_MAX - 1);
         assert!(requests.lock().contains_key(&oldest));

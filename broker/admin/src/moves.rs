@@ -115,9 +115,13 @@ pub(super) async fn unclean_election(
     let planned = admin.calls().one_slow(ShardIndex(0), |shard| shard.unclean_election(lost, accepted)).await?;
     let failure = if accept_loss { "the unclean election is not complete" } else { "no unclean election was planned" };
     let (unclean_election, scope) = planned.map_err(|(code, why)| HttpError::of_code(code, failure.to_owned(), why))?;
+    // A log skips to the end of its tier (rule B7).
+    let kept_end = |one: &ElectedPartition| {
+        one.end.max(image.tier(one.partition).filter(|tier| !tier.is_empty()).map(|tier| tier.end))
+    };
     let row = |one: &ElectedPartition| {
         let (topic, index, partition) = image.locate(one.partition)?;
-        let (from, end) = (ids(image.replicas(partition)), one.end.map(|end| end.0));
+        let (from, end) = (ids(image.replicas(partition)), kept_end(one).map(|end| end.0));
         Some(api::ElectedPartition {
             topic: topic.name.to_string(),
             partition: index.0,
@@ -133,7 +137,7 @@ pub(super) async fn unclean_election(
         left_alone: scope.left_count,
         awaited_nodes: Vec::from_iter(scope.awaited.iter().map(|node| node.0)),
         count: unclean_election.partitions.len(),
-        without_copy: unclean_election.partitions.iter().filter(|one| one.end.is_none()).count(),
+        without_copy: unclean_election.partitions.iter().filter(|one| kept_end(one).is_none()).count(),
         replica_sets: Vec::from_iter(unclean_election.sets.iter().map(|set| set.0)),
         partitions: Vec::from_iter(unclean_election.partitions.iter().take(ADMIN_ROW_COUNT_MAX).filter_map(row)),
     }))

@@ -60,10 +60,11 @@ impl Store for Directory {
     }
 
     async fn get(&self, name: ObjectName, range: Range<u64>) -> Result<Bytes, Failure> {
+        // The allocator keeps freed memory for each thread, so the many threads for files allocate no blocks.
+        let mut bytes = vec![0; (range.end - range.start) as usize];
         self.blocking(move |root| {
             let file = access(root, &name.to_string(), File::open)?;
             Failure::unless_within(&range, file.metadata()?.len())?;
-            let mut bytes = vec![0; (range.end - range.start) as usize];
             file.read_exact_at(&mut bytes, range.start)?;
             Ok(bytes.into())
         })

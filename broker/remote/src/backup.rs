@@ -8,11 +8,12 @@
 //! | cluster id, time in ms | u128, i64 |
 //! | fingerprint of the token | 8 hexadecimal digits; 8 zero bytes without a token |
 //! | topics, partitions, packed bytes, tiered bytes | u32, u32, u64, u64 |
+//! | overtaken partitions | u32 |
 //! | CRC-32C of all bytes before it | u32; the header ends here |
 //! | metadata without users, ACLs and quotas | u32 length, snapshot |
 //! | users, ACLs and quotas | u32 length, bytes; with a token they are encrypted, with the header as the context |
 //! | partitions | u32 x partition, in the order of their ids |
-//! | partition | id u64, start u64, from u64, end u64, leader epoch u32, u32 x piece |
+//! | partition | id u64, start u64, from u64, end u64, leader epoch u32, is overtaken bool, u32 x piece |
 //! | piece | pack u128, position u32, bytes u32, CRC-32C u32, from u64, end u64 |
 //! | CRC-32C of all bytes before it | u32 |
 //!
@@ -20,6 +21,7 @@
 
 pub(crate) mod partition;
 pub(crate) mod plan;
+pub(crate) mod reuse;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,7 @@ use ouzel_broker_core::{MetadataError, MetadataImage};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::PackId;
+use ouzel_protocol::units::counted;
 use ouzel_protocol::{ClusterId, PartitionId};
 use ouzel_security::Token;
 
@@ -57,6 +60,8 @@ pub struct BackupHeader {
     pub packed_bytes: u64,
     /// The bytes that stay in the bucket after a restore.
     pub tiered_bytes: u64,
+    /// The partitions that lack records, because these were deleted during the backup (rule K6).
+    pub overtaken_count: u32,
 }
 
 /// A cluster at one cut.
@@ -92,7 +97,7 @@ pub enum BackupError {
 
 impl BackupHeader {
     /// The size of an encoded header.
-    pub const BYTES: usize = 68;
+    pub const BYTES: usize = 72;
 
     /// Reads the first [`Self::BYTES`] of a backup object.
     ///
@@ -121,6 +126,7 @@ impl BackupHeader {
             partition_count: reader.read("partitions")?,
             packed_bytes: reader.read("packed bytes")?,
             tiered_bytes: reader.read("tiered bytes")?,
+            overtaken_count: reader.read("overtaken partitions")?,
         })
     }
 
@@ -131,6 +137,7 @@ impl BackupHeader {
         out.extend_from_slice(self.token.as_ref().map_or(NO_TOKEN, String::as_bytes));
         (self.topic_count, self.partition_count).write(&mut out);
         (self.packed_bytes, self.tiered_bytes).write(&mut out);
+        self.overtaken_count.write(&mut out);
         crc32c(&out).write(&mut out);
         assert_eq!(out.len(), Self::BYTES, "a fingerprint has eight digits");
         out
@@ -153,6 +160,7 @@ impl Backup {
             partition_count: partitions.len() as u32,
             packed_bytes: partitions.values().flat_map(|one| &one.pieces).map(|piece| u64::from(piece.bytes)).sum(),
             tiered_bytes: image.tiers().map(|(_, tier)| tier.bytes).sum(),
+            overtaken_count: partitions.values().filter(|one| one.is_overtaken).count() as u32,
         };
         let (image, access) = image.with_own_settings().split_access();
         let access = match token {
@@ -234,6 +242,12 @@ impl Backup {
         let pieces = self.partitions.values().flat_map(|partition| &partition.pieces);
         pieces.filter(|piece| piece.bytes > 0).map(|piece| piece.pack).collect()
     }
+}
+
+/// Returns the warning about a backup with this [`BackupHeader::overtaken_count`]. `backup` names the backup.
+pub fn overtaken_warning(backup: &str, count: u32) -> Option<String> {
+    (count > 0)
+        .then(|| format!("{backup} lacks records that were deleted during it, in {}", counted(count, "partition")))
 }
 
 /// Checks the checksum at the end of `bytes`, and returns the bytes before it.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ouzel_protocol::ClusterId;
 
-use crate::backup::{BACKUP_BYTES_MAX, Backup, BackupError};
+use crate::backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader};
 use crate::bucket::{Bucket, ListedObject};
 use crate::bucket_error::BucketError;
 use crate::listing::{Listing, clusters};
@@ -93,6 +93,11 @@ impl ListedBackup {
     /// Downloads and decodes the backup.
     pub async fn read(self, bucket: &dyn Bucket) -> Result<Backup, CatalogError> {
         self.decode(&self.download(bucket).await?)
+    }
+
+    /// Downloads and decodes only the header.
+    pub async fn header(self, bucket: &dyn Bucket) -> Result<Result<BackupHeader, BackupError>, BucketError> {
+        Ok(BackupHeader::decode(&bucket.get(self.name, 0..self.bytes.min(BackupHeader::BYTES as u64)).await?))
     }
 
     /// Returns the bytes of the object.

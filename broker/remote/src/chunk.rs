@@ -7,6 +7,7 @@ pub(crate) mod error;
 pub(crate) mod footer;
 pub(crate) mod manifest;
 pub(crate) mod reader;
+mod salvage;
 #[cfg(test)]
 mod tests;
 pub(crate) mod walk;

@@ -14,6 +14,7 @@
 //! | `probe` | Tries each kind of request on a bucket. |
 //! | `catalog`, `unpacking`, `verification` | Choose a backup, read its packs, and check all its objects. |
 //! | `lineage`, `takeover` | Read and copy the chunks that a recovered cluster has inherited. |
+//! | `coverage` | Finds the tiers that lack a chunk. |
 //! | `deletion` | Proves that objects are unused, and deletes them. |
 //! | `memory_bucket` | Keeps objects in memory, for tests and the simulator. |
 #![forbid(unsafe_code)]
@@ -23,6 +24,7 @@ mod bucket;
 mod bucket_error;
 mod catalog;
 mod chunk;
+mod coverage;
 mod deletion;
 mod lineage;
 mod listing;
@@ -39,7 +41,8 @@ mod verification;
 
 pub use backup::partition::PartitionBackup;
 pub use backup::plan::PartitionPlan;
-pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader};
+pub use backup::reuse::ReusedPacks;
+pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader, overtaken_warning};
 pub use bucket::{Bucket, BucketFuture, ListedObject, PAGE_OBJECT_COUNT_MAX, Page, REQUEST_COUNT_MAX};
 pub use bucket_error::{BucketError, BucketFault, BucketRequest};
 pub use catalog::{BackupChoice, CatalogError, ListedBackup, choose_backup, list_backups};
@@ -50,6 +53,7 @@ pub use chunk::manifest::{Manifest, Span};
 pub use chunk::reader::ChunkReader;
 pub use chunk::walk::ManifestWalk;
 pub use chunk::writer::{CHUNK_BYTES_MAX, Chunk, ChunkWriter};
+pub use coverage::find_gaps;
 pub use deletion::proof::TierTable;
 pub use deletion::{BackupNeeds, Mark, SweepCounts, SweepError, Sweeper};
 pub use lineage::Lineage;

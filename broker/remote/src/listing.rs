@@ -21,6 +21,11 @@ impl<'a> Listing<'a> {
         Self { bucket, folder, page: Vec::new().into_iter(), after: None, has_more_pages: true }
     }
 
+    /// Begins after a key instead.
+    pub(crate) fn after(self, key: impl std::fmt::Display) -> Self {
+        Self { after: Some(key.to_string()), ..self }
+    }
+
     /// Returns the next object in the order of the keys. After an error, the next call tries again.
     pub async fn next(&mut self) -> Result<Option<ListedObject>, BucketError> {
         while self.page.len() == 0 && self.has_more_pages {
@@ -49,8 +54,7 @@ pub async fn clusters(bucket: &dyn Bucket) -> Result<Vec<ClusterId>, BucketError
             clusters.push(name.cluster);
         }
         // The tilde is above every letter of a name.
-        let after = Some(format!("{}~", Folder::Cluster(name.cluster)));
-        listing = Listing { after, ..Listing::new(bucket, Folder::Root) };
+        listing = Listing::new(bucket, Folder::Root).after(format!("{}~", Folder::Cluster(name.cluster)));
     }
     Ok(clusters)
 }

@@ -107,7 +107,7 @@ impl SampleCluster {
         let Tier { start, end: from, .. } = self.tier();
         let pieces = (from.0..).zip(packs).map(|(offset, id)| self.write_pack(*id, Offset(offset))).collect();
         let end = Offset(from.0 + packs.len() as u64);
-        let partition = PartitionBackup { start, from, end, leader_epoch: LeaderEpoch(0), pieces };
+        let partition = PartitionBackup { start, from, end, leader_epoch: LeaderEpoch(0), is_overtaken: false, pieces };
         Backup::new(time_ms, &self.image, BTreeMap::from_iter(self.image.locate(ID).map(|_| (ID, partition))), None)
     }
 

@@ -53,7 +53,7 @@ pub struct Verification {
     pub faults: Vec<PartitionFault>,
 }
 
-/// A partition that has records in a missing, short or damaged object.
+/// A partition that has records in a missing, short or damaged object, or in none.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("partition {partition} of {topic}: {error}")]
 #[expect(missing_docs, reason = "the message explains the fields")]
@@ -131,6 +131,12 @@ async fn check(
 }
 
 impl PartitionFault {
+    /// Returns the partitions that a deletion has overtaken (rule K6).
+    pub fn overtaken(backup: &Backup) -> impl Iterator<Item = Self> {
+        let overtaken = backup.partitions.iter().filter(|(_, partition)| partition.is_overtaken);
+        overtaken.map(|(id, _)| Self::new(backup, *id, "the backup lacks records that were deleted during it"))
+    }
+
     /// Names a partition of a backup.
     pub fn new(backup: &Backup, id: PartitionId, error: impl fmt::Display) -> Self {
         let (topic, partition, _) = backup.image.locate(id).expect("the image of a backup has its partitions");

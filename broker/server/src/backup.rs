@@ -25,12 +25,12 @@ use ouzel_protocol::{ErrorCode, FeatureLevel};
 
 use self::error::RoundError;
 use self::round::Trigger;
-use crate::peers::calls::{CreateBackup, PeerResponse, encode, field};
+use crate::peers::calls::{CreateBackup, MadeBackup, PeerResponse, encode, field};
 use crate::shard::state::ShardState;
 
-/// Makes a backup with everything that was acknowledged before the call, and returns its time. A backup that `is_full`
-/// uses no earlier pack. Cancel-safe.
-pub(crate) async fn create(state: &ShardState, is_full: bool) -> PeerResponse<i64> {
+/// Makes a backup with everything that was acknowledged before the call. A backup that `is_full` uses no earlier pack.
+/// Cancel-safe.
+pub(crate) async fn create(state: &ShardState, is_full: bool) -> PeerResponse<MadeBackup> {
     state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
     if state.topics.image().level() < FeatureLevel::TIERS {
         return Err(RoundError::OldLevel.into());
@@ -47,7 +47,7 @@ pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> Resul
     let response = match call {
         Call::CreateBackup => {
             let trigger = Trigger::Operator { is_full: field(body)? };
-            Box::pin(round::run(state, trigger)).await.map(|time_ms| encode(&time_ms))
+            Box::pin(round::run(state, trigger)).await.map(|made| encode(&made))
         }
         Call::CutPartitions => pinning::cut(state, field(body)?).await.map(|cuts| encode(&cuts)),
         Call::WritePack => packing::write(state, field(body)?).await.map(|outcomes| encode(&outcomes)),

@@ -219,9 +219,9 @@ pub(crate) const SCRUB_DELAY_MAX: Duration = Duration::from_secs(30);
 pub(crate) const REMOTE_CACHE_BYTES_MAX: usize = 224 * 1024 * 1024;
 /// Loads and lookups of one principal and shard that use the bucket at once.
 pub(crate) const REMOTE_TURN_COUNT_MAX: usize = 16;
-/// Loads of one principal and shard that run or wait. Further fetches from the bucket get a retriable error.
+/// Loads of one principal and shard that run or wait. Further fetches from the bucket wait for a place.
 pub(crate) const REMOTE_LOAD_COUNT_MAX: usize = 1_024;
-/// Partitions of a shard for which one fetch begins loads. More blocks would not fit into the next responses.
+/// Loads of one fetch, and of one connection, on a shard. More blocks would not fit into the next responses.
 pub(crate) const FETCH_LOAD_COUNT_MAX: usize = 8;
 /// Partitions of a shard whose unreadable chunks the status names.
 pub(crate) const UNREADABLE_COUNT_MAX: usize = 64;

@@ -76,8 +76,9 @@ pub struct TransactionCoordinator {
     ending_count: usize,
     /// The ending transactions whose outcome is a commit.
     committing_count: usize,
-    /// The cut for which EndTxn waits, and the time at which a tick ends that wait (rule K1).
-    hold: Option<(CutId, MonotonicMs)>,
+    hold: Option<Hold>,
+    /// The time limit of the next hold.
+    next_hold_ms: u32,
     busy_bytes: Ledger,
     room: MemoryHeadroom,
     /// The client of the present request, or the holder of the present record; otherwise unknown.
@@ -90,6 +91,14 @@ pub struct TransactionCoordinator {
     /// Its producer may have abandoned any older connection (rule X8).
     loaded_at: ConnectionTime,
     is_postponed: bool,
+}
+
+/// The time in which a cut lets no commit be decided (rule K1).
+#[derive(Clone, Copy, Debug)]
+struct Hold {
+    cut: CutId,
+    since: MonotonicMs,
+    until: MonotonicMs,
 }
 
 impl TransactionCoordinator {
@@ -107,6 +116,7 @@ impl TransactionCoordinator {
             ending_count: 0,
             committing_count: 0,
             hold: None,
+            next_hold_ms: limits::HOLD_MS_MIN,
             busy_bytes: Ledger::default(),
             room: MemoryHeadroom::default(),
             caller: Holder::UNKNOWN,
@@ -229,9 +239,10 @@ impl TransactionCoordinator {
         effects
     }
 
-    /// Decides no commit until [`Self::release`], for at most [`limits::HOLD_MS_MAX`]. Replaces an earlier hold.
-    pub fn hold(&mut self, now: Now, cut: CutId) {
-        self.hold = Some((cut, now.monotonic.after(limits::HOLD_MS_MAX)));
+    /// Decides no commit until [`Self::release`], for at most the returned milliseconds. Replaces an earlier hold.
+    pub fn hold(&mut self, now: Now, cut: CutId) -> u32 {
+        self.hold = Some(Hold { cut, since: now.monotonic, until: now.monotonic.after(self.next_hold_ms) });
+        self.next_hold_ms
     }
 
     /// Returns whether a committed transaction may lack a marker.
@@ -241,8 +252,8 @@ impl TransactionCoordinator {
 
     /// Lets the next tick end a hold. Returns false if the hold has ended before.
     pub fn release(&mut self, now: Now, cut: CutId) -> bool {
-        let Some((_, until)) = self.hold.as_mut().filter(|(held, _)| *held == cut) else { return false };
-        *until = now.monotonic;
+        let Some(hold) = self.hold.as_mut().filter(|hold| hold.cut == cut) else { return false };
+        hold.until = now.monotonic;
         true
     }
 
@@ -254,7 +265,7 @@ impl TransactionCoordinator {
     /// Returns the time at which [`Self::tick`] has something to do.
     pub fn next_deadline(&self) -> MonotonicMs {
         let alarm_at = self.alarms.first().map_or(MonotonicMs::NEVER, |(at, _)| *at);
-        let held_until = self.hold.map_or(MonotonicMs::NEVER, |(_, until)| until);
+        let held_until = self.hold.map_or(MonotonicMs::NEVER, |hold| hold.until);
         self.expiry_at.min(alarm_at).min(held_until)
     }
 
@@ -262,7 +273,9 @@ impl TransactionCoordinator {
     pub fn tick(&mut self, now: Now) -> Effects {
         let is_postponed = std::mem::take(&mut self.is_postponed);
         let mut effects = if is_postponed { self.change_busy(now, Producer::begin_timeout) } else { Effects::new() };
-        if self.hold.take_if(|(_, until)| *until <= now.monotonic).is_some() {
+        if let Some(Hold { since, until, .. }) = self.hold.take_if(|hold| hold.until <= now.monotonic) {
+            let wanted_ms = limits::HOLD_GROWTH * until.0.saturating_sub(since.0);
+            self.next_hold_ms = wanted_ms.clamp(limits::HOLD_MS_MIN.into(), limits::HOLD_MS_MAX.into()) as u32;
             let waiting = self.busy.values().filter(|one| one.parked().next().is_some());
             for id in Vec::from_iter(waiting.map(|one| one.id.clone())) {
                 self.change(now, &id, &mut effects, Producer::resume);

@@ -8,9 +8,13 @@ pub const ID_BYTES_MAX: usize = i16::MAX as usize;
 pub const PARTICIPANT_COUNT_MAX: usize = 65_536;
 /// Longest wait of a request for the markers of the last transaction, in milliseconds. Its client then retries.
 pub const MARKER_WAIT_MS_MAX: u32 = 5_000;
-/// Time after which the hold for a backup ends by itself, in milliseconds.
-pub const HOLD_MS_MAX: u32 = 2_000;
-const _: () = assert!(HOLD_MS_MAX < MARKER_WAIT_MS_MAX, "a held request must not be refused");
+/// Time after which the hold for a backup ends by itself if the last hold was short, in milliseconds.
+pub const HOLD_MS_MIN: u32 = 2_000;
+const _: () = assert!(HOLD_MS_MIN < MARKER_WAIT_MS_MAX, "only the clients of a slow cluster must retry a held request");
+/// Longest hold, in milliseconds. The transactions of Kafka Streams time out after 10 s.
+pub const HOLD_MS_MAX: u32 = 8_000;
+/// Factor by which a hold may be longer than the last one.
+pub(crate) const HOLD_GROWTH: u64 = 4;
 /// Time for which the end of a transaction may stay unrecorded, in milliseconds. The id's next record usually has it.
 pub(crate) const RECORD_DELAY_MS: u32 = 1_000;
 /// Shortest time between two searches for expired ids, in milliseconds.

@@ -127,7 +127,8 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
 
     drill = deployment.node(start=False, settings={"remote.storage.url": url, "remote.storage.read.only": "true"})
     assert "need the token" in recover(drill).stderr
-    output_of(recover(drill, "--token-file", deployment.token_file, "--backup", time))
+    advice = output_of(recover(drill, "--token-file", deployment.token_file, "--backup", time))
+    assert f"--token-file {deployment.token_file}" in advice
     drill.start()
     client = kafka.Client(drill.bootstrap, 1, deployment.librdkafka(drill, USER))
     with contextlib.closing(Teller(client)) as earlier:

@@ -8,6 +8,7 @@ import pytest
 
 from harness import brokers, kafka, nodes
 from harness.backups import Backups
+from harness.program import execute
 from harness.results import until
 
 # A chunk has a few records, and a sweep follows its mark at once.
@@ -123,6 +124,31 @@ def test_a_drill_has_a_deleted_topic_with_its_groups_and_settings_and_writes_not
     assert list(backups.directory.iterdir()) == [production.folder]
 
 
+def test_a_restore_warns_of_expired_records_and_a_read_only_start_saves_them(backups, production):
+    production.client.configure(TOPIC, "retention.ms", "10000")
+    production.back_up()
+    production.broker.kill()
+    assert until(True, lambda: f"1 topic, such as {TOPIC}" in recover(backups, new_node(backups)), WITHIN_S, 2)
+
+    node = new_node(backups, **{"remote.storage.read.only": "true"})
+    recover(backups, node)
+    site = Site(backups, backups.testbed.start(node))
+    assert not until(True, lambda: site.client.range(TOPIC) != (0, 103), 1), "retention deletes nothing"
+
+    site.client.configure(TOPIC, "retention.ms", "-1")
+    del node.settings["remote.storage.read.only"]
+    node.restart()
+    assert site.numbers() == list(range(103))
+
+
+def test_a_restore_prints_the_command_that_lets_a_single_node_create_topics(testbed, backups):
+    Site(backups, testbed.cluster(settings=backups.settings | {"default.replication.factor": 3})).back_up()
+    node = new_node(backups)
+    remedy = recover(backups, node).split("`")[1]
+    testbed.start(node).run(*remedy.split()[1:])
+    node.run("topic", "create", TOPIC)
+
+
 def test_a_restored_node_takes_the_chunks_over_and_deletes_only_its_own(backups, production):
     production.back_up()
     production.broker.kill()
@@ -171,7 +197,7 @@ def test_a_failed_restore_cannot_start_but_can_be_repeated_and_replaces_no_data(
         partial = drill(backups, "--accept-loss")
         assert (partial.numbers("prices"), partial.client.range("prices")) == (list(range(9)), (0, 13))
 
-    recover(backups, node)
+    assert "warning" not in recover(backups, node)
     with pytest.raises(RuntimeError, match="needs an empty data directory"):
         recover(backups, node)
     site = Site(backups, backups.testbed.start(node))
@@ -230,7 +256,7 @@ def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only
 def test_a_survivor_takes_the_chunks_over_too(backups, production):
     survivor = production.broker.nodes[0]
     production.broker.stop()
-    backups.run("cluster", "recover", "--data-dir", survivor.data, "--accept-loss")
+    assert "has no effect" not in execute(survivor.binary, "cluster", "recover", "--data-dir", survivor.data, "--accept-loss")
     survivor.start()
     site = Site(backups, survivor)
     assert not until(False, lambda: site.warns("chunks of cluster"), WITHIN_S)

@@ -2,7 +2,10 @@
 import concurrent.futures
 import contextlib
 import itertools
+import json
+import signal
 import threading
+import time
 
 import pytest
 
@@ -14,6 +17,8 @@ from harness.transactions.client import Client
 from harness.transactions.producer import PROTOCOLS, Producer
 
 ACCOUNTS = 4
+# A round trip takes six such turns, and a cut takes eight round trips. That is longer than the first hold.
+TURN_S = 0.06
 SETTINGS = {"log.retention.check.interval.ms": 100, "remote.storage.upload.interval.ms": 200}
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": 100, "max.compaction.lag.ms": 100, "delete.retention.ms": 1,
              "min.cleanable.dirty.ratio": 0.01}
@@ -102,6 +107,32 @@ def deletions(broker):
             yield number
 
 
+def replacements(broker):
+    """Fills a topic that needs many packs, and deletes the one before it."""
+    batches = dict.fromkeys(range(200), records.build([("key", "x" * 3000)]))
+    with connected(broker) as client:
+        topic = client.create()
+        for number in itertools.count(1):
+            earlier, topic = topic, client.create(len(batches), config={"cleanup.policy": "compact"})
+            client.must(client.leader(topic), "Produce", 11, **client.produce_fields(topic, batches))
+            client.delete(earlier)
+            yield number
+
+
+def turns(cluster):
+    """Lets only one node run at a time, with a pause before each, as an overloaded host does."""
+    try:
+        for number, node in enumerate(itertools.cycle(cluster.nodes), 1):
+            node.process.send_signal(signal.SIGCONT)
+            time.sleep(TURN_S)
+            node.process.send_signal(signal.SIGSTOP)
+            time.sleep(TURN_S)
+            yield number
+    finally:
+        for node in cluster.nodes:
+            node.process.send_signal(signal.SIGCONT)
+
+
 def bookings(client):
     """Returns the sorted values of all accounts. A fetch that does not wait for a chunk would look like the end."""
     values = []
@@ -140,6 +171,19 @@ def test_each_backup_has_whole_transactions_and_no_group_is_ahead(backups, start
             assert bookings(client) == sorted(2 * expected)
             assert {name: client.stable_offset(name, "accounts") for name in totals} == totals
             assert copied <= client.stable_offset("copier", "copies") <= client.end_offset("copies")
+
+
+@pytest.mark.slow
+def test_a_slow_cluster_gets_a_backup_and_goes_on_committing(backups, start):
+    cluster, client = start(3)
+    client.create(ACCOUNTS, name="accounts")
+    client.create(config=COMPACTED, name="totals")
+    with running(*(transfers(cluster, protocol) for protocol in PROTOCOLS)) as progress:
+        progress()
+        with running(turns(cluster)):
+            progress()
+            backups.create(cluster)
+            progress()
 
 
 def test_a_key_stays_deleted_if_its_tombstone_expires_between_two_backups(backups, start):
@@ -204,6 +248,31 @@ def test_clients_that_keep_deleting_prevent_no_backup(backups, start):
 
     with backups.restored(backup) as node, connected(node) as restored:
         assert table(restored, topic) == kept
+
+
+def test_each_view_of_a_backup_says_that_it_lacks_deleted_records(testbed, backups, start):
+    def backup(command):
+        return json.loads(backups.run("backup", command, "--json", OUZEL_ADMIN=broker.admin))
+
+    def status():
+        return backups.run("cluster", "status", OUZEL_ADMIN=broker.admin)
+
+    words = "lacks records that were deleted during it"
+    broker, _ = start(**{"remote.storage.chunk.bytes": 1024})
+    with running(replacements(broker)) as progress:
+        progress()
+        assert until(True, lambda: backup("create")["overtaken_partitions"] > 0)
+
+    assert words in status()
+    assert backup("list")["backups"][-1]["overtaken_partitions"] > 0
+    with pytest.raises(RuntimeError, match=words):
+        backup("verify")
+    assert words in backups.run("cluster", "recover", "--from", backups.url, "--data-dir", testbed.path("restored"))
+    broker.restart()
+    assert until(True, lambda: words in status())
+
+    assert backup("create")["overtaken_partitions"] == 0
+    assert words not in status()
 
 
 def test_a_new_leader_of_the_metadata_continues_the_schedule(backups, start):

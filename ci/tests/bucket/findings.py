@@ -17,11 +17,11 @@ def expect_status(node, text, is_shown=True):
     assert eventually(lambda: (text in status()) == is_shown), status()
 
 
-def doctor(testbed, settings, **environment):
+def doctor(testbed, settings, status=0, **environment):
     """Returns the state and the text of the finding about the bucket."""
     flags = [f"--set={key}={value}" for key, value in settings.items()]
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    report = execute(testbed.binary, "doctor", "--json", "--shards=1", "--data-dir", testbed.path("doctor"), *flags, status=None,
+    report = execute(testbed.binary, "doctor", "--json", "--shards=1", "--data-dir", testbed.path("doctor"), *flags, status=status,
                      stderr=subprocess.DEVNULL, env=inherited | environment)
     [finding] = [finding for finding in json.loads(report)["findings"] if finding["check"] == "bucket"]
     return f"{finding['state']}: {finding['seen']}"

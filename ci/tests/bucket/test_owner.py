@@ -100,6 +100,7 @@ def test_neither_doctor_nor_a_node_that_only_reads_leaves_an_object(testbed):
     assert "does not exist" in doctor(testbed, settings)
     os.mkdir(testbed.path("bucket"))
     assert doctor(testbed, settings).startswith("good")
+    assert doctor(testbed, settings, OUZEL_ADMIN="127.0.0.1:1,127.0.0.1:2").startswith("good")
 
     node = testbed.ouzel(settings={**settings, "remote.storage.read.only": "true"})
     expect_status(node, "remote.storage.read.only is set")

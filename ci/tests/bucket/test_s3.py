@@ -71,7 +71,7 @@ def test_doctor_names_each_mistake_in_the_access_and_no_secret(testbed, s3):
         ({"remote.storage.url": "s3://unknown", "remote.storage.read.only": "true"}, {}, "NoSuchBucket"),
         ({"remote.storage.endpoint": nobody}, {}, "Connection refused"),
     ]:
-        finding = doctor(testbed, s3.settings() | settings, **environment)
+        finding = doctor(testbed, s3.settings() | settings, status=int(expected != "good: "), **environment)
         assert expected in finding and buckets.SECRET not in finding, (settings, finding)
     assert not [key for key in s3.keys() if "/probes/" in key]
 
@@ -143,7 +143,9 @@ def test_a_restored_node_copies_its_chunks_and_a_listing_has_several_pages(testb
     assert made["time"] in [backup["time"] for backup in listed]
     assert len(listed) == len([key for key in s3.keys() if "/backups/0" in key])
     execute(testbed.binary, "backup", "verify", *source, "--cluster", cluster)
-    execute(testbed.binary, "cluster", "recover", *source, "--cluster", cluster, "--data-dir", node.data)
+    advice = execute(testbed.binary, "cluster", "recover", *source, "--region=us-east-1", "--cluster", cluster, "--data-dir", node.data)
+    for key, value in {**s3.settings(), "remote.storage.region": "us-east-1"}.items():
+        assert f"--set {key}={value}" in advice
 
     node.start()
     expect_status(node, "still reads chunks of cluster", is_shown=False)

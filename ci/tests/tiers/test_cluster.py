@@ -52,7 +52,8 @@ def test_a_partition_without_any_replica_keeps_its_tiered_records_and_their_offs
     if remedy == "rescue":
         cluster.wait_for_successors(lost)
         cluster.let_leave(lost)
-        cluster.rescue(lost.id)
+        plan = cluster.rescue(lost.id)
+        assert f"offsets below {topic.offset(LATEST)}" in plan and "lost: all records" not in plan
     else:
         lost.extra.append("--accept-loss")
         cluster.start()

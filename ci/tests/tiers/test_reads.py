@@ -148,6 +148,46 @@ def test_a_bad_object_is_a_retriable_error_until_it_is_put_back_or_given_up(test
     assert ask(node, "verify", "--remote")[0] == 0
 
 
+def test_a_lost_newest_chunk_is_found_without_a_reader_and_costs_only_its_own_records(testbed):
+    node = testbed.ouzel(shards=2, settings={**quick_settings(testbed), "remote.storage.delete.interval.ms": 100})
+    topic = TieredTopic(node, REMOTE)
+    topic.produce(1.5)
+    topic.wait_until_tiered(local_mib=0)
+    newest = max(pathlib.Path(testbed.path("bucket")).glob("*/chunks/*/*"))
+    base, end = map(int, newest.name.split("-")[:2])
+    newest.unlink()
+
+    assert eventually(lambda: newest.name in ask(node, "status")[1])
+    assert fetch(node, {"t": base})["t"]["ErrorCode"] == KAFKA_STORAGE_ERROR
+    code, output = ask(node, "status")
+    assert code == 1 and "damaged partitions: t" in output and output.count(UNREADABLE) == 1, output
+    saved = node.run("consume", "t", "--partition", 0, "--from", "earliest", "--until", base, "--format", "json")
+    assert [int(json.loads(line)["value"]) for line in saved.splitlines()] == list(range(base))
+
+    topic.produce(0.5)
+    topic.wait_until_tiered(local_mib=0)
+    topic.check(topic.delete_before(end))
+    assert eventually(lambda: ask(node, "status")[0] == 0)
+
+
+def test_a_client_that_begins_many_loads_does_not_keep_others_from_the_bucket(testbed):
+    node = testbed.ouzel(shards=1, settings=quick_settings(testbed))
+    topic = TieredTopic(node, REMOTE)
+    assert not topic.client.produce("t", [{"value": b"v"}] * 2000, **{"linger.ms": 1000})
+    topic.wait_until_tiered(local_mib=0)
+    chunks = list(pathlib.Path(testbed.path("bucket")).glob("*/chunks/*/*"))
+    other = TieredTopic(node, REMOTE, name="other")
+    other.produce(0.1)
+    other.wait_until_tiered(local_mib=0)
+
+    # A load that fails keeps its place for a while.
+    for chunk in chunks:
+        chunk.unlink()
+    with wire.Client(node.bootstrap) as greedy:
+        assert {greedy.fetch("t", 0, offset)[0] for offset in range(2000)} == {0}
+        assert fetch(node, {"other": 0})["other"]["Records"]
+
+
 def test_many_partitions_and_batches_beyond_the_cache_are_read_on_small_shards(testbed):
     node = testbed.ouzel(shards=16, settings={**quick_settings(testbed), "memory.bytes.max": "256MiB"})
     topic, values = TieredTopic(node, {**REMOTE, "max.message.bytes": 8 * MIB}), [os.urandom(5 * MIB), b"small", os.urandom(5 * MIB)]
@@ -195,7 +235,6 @@ def test_a_hundred_readers_stay_within_the_memory_and_do_not_evict_each_others_b
     with ThreadPoolExecutor(100) as pool:
         list(pool.map(read, range(0, 100 * share, share)))
     [read_bytes] = [float(line.split()[-1]) for line in node.get("/metrics")[1].splitlines() if line.startswith('ouzel_bucket_bytes_total{request="get"}')]
-    # The code of a dev build alone takes half of this budget.
-    peak = node.memory_bytes("VmHWM") - node.memory_bytes("RssFile")
+    peak = node.memory_bytes("VmHWM")
     print(f"{peak // MIB} MiB of memory, and {read_bytes // MIB} MiB from the bucket")
     assert peak < 128 * MIB and read_bytes < 2 * 300 * MIB

@@ -7,6 +7,7 @@ use clap::Args;
 use ouzel_broker::RemoteConfig;
 use ouzel_bucket::{BucketConfig, StoreBucket};
 
+use crate::shell::shell_word;
 use crate::urls;
 
 /// The flags that complete the URL of a bucket.
@@ -28,6 +29,17 @@ impl BucketArgs {
     pub(crate) fn open(&self, url: &str) -> Result<StoreBucket> {
         let Self { endpoint, region, credentials_file } = self.clone();
         open(&BucketConfig { url: url.to_owned(), endpoint, region, credentials_file })
+    }
+
+    /// Returns the flags that give a broker the same bucket.
+    pub(crate) fn serve_flags(&self, url: &str) -> impl Iterator<Item = String> {
+        let settings = [
+            ("remote.storage.url", Some(url.to_owned())),
+            ("remote.storage.endpoint", self.endpoint.clone()),
+            ("remote.storage.region", self.region.clone()),
+            ("remote.storage.credentials.file", self.credentials_file.as_ref().map(|path| path.display().to_string())),
+        ];
+        settings.into_iter().filter_map(|(key, text)| Some(format!("--set {key}={}", shell_word(&text?))))
     }
 }
 

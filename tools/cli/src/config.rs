@@ -87,6 +87,10 @@ impl EffectiveSettings {
             match SETTINGS.iter().find(|setting| setting::variable(setting) == name) {
                 // Kubernetes sets the variable of a label that a pod lacks to an empty text.
                 Some(setting) if setting.key == "rack" && text.is_empty() => {}
+                // The other commands read the same variable.
+                Some(setting) if setting.key == "admin" && text.contains(',') => {
+                    tracing::warn!("{name} is a list of nodes, so it does not set the admin listener");
+                }
                 Some(setting) => {
                     self.set(setting.key, text.to_owned(), Layer::Environment, format!("environment {name}"))?
                 }

@@ -32,6 +32,7 @@ mod progress;
 mod record_json;
 mod refusal;
 mod selection;
+mod shell;
 mod units;
 mod urls;
 

@@ -33,6 +33,6 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>], view: &View)
     text.family(&table::BUCKET_UNREADABLE).sample(&[], parts().map(|part| part.unreadable_partitions).sum::<usize>());
     text.family(&table::UNTIERED).sample(&[], parts().map(|part| part.untiered_bytes).sum::<u64>());
 
-    text.family(&table::BACKUP_AGE).sample(&[], last_backup_ms.map_or(first.uptime_ms, age_ms) as f64 / 1e3);
+    text.family(&table::BACKUP_AGE).sample(&[], age_ms(last_backup_ms.unwrap_or(0)) as f64 / 1e3);
     text.family(&table::BACKUP_INTERVAL).sample(&[], view.image.setting(ClusterKey::BackupIntervalMs) as f64 / 1e3);
 }

@@ -193,7 +193,7 @@ metrics! {
     BUCKET_BYTES = Counter "ouzel_bucket_bytes_total" ["request"] "Bytes written to the bucket (put) and read from it (get).";
     BUCKET_UNREADABLE = Gauge "ouzel_bucket_unreadable_partitions" [] "Partitions in which a read has met a missing or damaged chunk.";
     UNTIERED = Gauge "ouzel_untiered_bytes" [] "An estimate of the bytes that this node has yet to upload as chunks.";
-    BACKUP_AGE = Gauge "ouzel_backup_age_seconds" [] "Age of the cluster's newest backup. If this node knows none, the time since its start.";
+    BACKUP_AGE = Gauge "ouzel_backup_age_seconds" [] "Age of the cluster's newest backup. If this node knows none, the time since 1970.";
     BACKUP_INTERVAL = Gauge "ouzel_backup_interval_seconds" [] "Time between two scheduled backups; 0 without a schedule.";
 
     GROUPS = Gauge "ouzel_consumergroups" [] "Consumer groups that this node coordinates.";

@@ -74,7 +74,8 @@ impl MetadataImage {
         let Some((topic, _, partition)) = self.locate(change.partition) else { return false };
         let fits_topic = match change.step {
             TierStep::Extend { .. } => self.admits_chunks(topic),
-            TierStep::Discard { .. } => !self.admits_chunks(topic),
+            // Local retention may have raised a log start since the sender has looked (rule B16).
+            TierStep::Discard { .. } => !self.admits_chunks(topic) || !topic.config.rules().tiering.is_enabled,
             TierStep::Expire { .. } | TierStep::Delete { .. } => true,
         };
         fits_topic && (change.first_epoch == partition.leader_epoch || Mutation::TierWithoutCompare.is_active())

@@ -18,6 +18,8 @@ pub struct PartitionBackup {
     pub end: Offset,
     /// The epoch of the leader at the cut.
     pub leader_epoch: LeaderEpoch,
+    /// Set if records of the cut were deleted before they were packed (rule K6).
+    pub is_overtaken: bool,
     /// Pieces with adjacent offsets. The first one may begin below `from`.
     pub pieces: Vec<Piece>,
 }
@@ -40,7 +42,7 @@ impl PartitionBackup {
 }
 
 impl Field for PartitionBackup {
-    const BYTES_MIN: usize = 32;
+    const BYTES_MIN: usize = 33;
 
     fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
         Ok(Self {
@@ -48,6 +50,7 @@ impl Field for PartitionBackup {
             from: reader.read("from")?,
             end: reader.read("end")?,
             leader_epoch: reader.read("leader epoch")?,
+            is_overtaken: reader.read("is overtaken")?,
             pieces: reader.read("pieces")?,
         })
     }
@@ -55,6 +58,7 @@ impl Field for PartitionBackup {
     fn write(&self, out: &mut Vec<u8>) {
         (self.start, self.from).write(out);
         (self.end, self.leader_epoch).write(out);
+        self.is_overtaken.write(out);
         self.pieces.write(out);
     }
 }

@@ -21,9 +21,10 @@ pub struct PartitionPlan {
 }
 
 impl PartitionPlan {
-    /// Returns the plan of a partition that has no record left, also none of this tier.
+    /// Returns the plan of a partition that was deleted during the cut. It has no record, also none of this tier.
     pub fn empty(Tier { end, .. }: Tier) -> Self {
-        Self { backup: PartitionBackup { start: end, from: end, end, ..PartitionBackup::default() }, ..Self::default() }
+        let backup = PartitionBackup { start: end, from: end, end, is_overtaken: true, ..PartitionBackup::default() };
+        Self { backup, ..Self::default() }
     }
 
     /// Moves the plan to a new cut, which must not be below the end of the tier.
@@ -42,7 +43,8 @@ impl PartitionPlan {
         while pieces.pop_if(is_outgrown).is_some() {}
 
         let is_increment = !pieces.is_empty();
-        *self = Self { backup: PartitionBackup { start, from, end, leader_epoch, pieces }, first_epoch, is_increment };
+        let backup = PartitionBackup { start, from, end, leader_epoch, is_overtaken: false, pieces };
+        *self = Self { backup, first_epoch, is_increment };
     }
 
     /// Returns the offsets that are in no piece yet.
@@ -66,6 +68,7 @@ impl PartitionPlan {
             PackOutcome::Deleted(start) if start > from => {
                 backup.start = start.min(backup.end);
                 backup.from = backup.start;
+                backup.is_overtaken = true;
             }
             PackOutcome::Gap if self.is_increment => {}
             _ => return false,
@@ -142,6 +145,10 @@ mod tests {
             assert!(!plan.note(PackOutcome::Gap), "a round must end");
             assert_eq!(pack(&mut plan), expected);
             assert!(plan.backup().is_complete(Offset(10)));
+            assert_eq!(plan.backup().is_overtaken, outcome != PackOutcome::Gap);
+
+            plan.advance(cut(110, 120, 1), Offset(10));
+            assert!(!plan.backup().is_overtaken);
         }
     }
 

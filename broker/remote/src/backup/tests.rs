@@ -30,16 +30,17 @@ fn sample(token: Option<&Token>) -> Backup {
     let piece = |(from, end)| Piece { pack: PackId(3), position: 8, bytes: 100, checksum: 0xcc, from, end };
     let pieces = [(Offset(0), Offset(4)), (Offset(4), Offset(9))].map(piece).to_vec();
     let from = Offset(2);
-    let partition = PartitionBackup { start: from, from, end: Offset(9), leader_epoch: LeaderEpoch(5), pieces };
+    let leader_epoch = LeaderEpoch(5);
+    let partition = PartitionBackup { start: from, from, end: Offset(9), leader_epoch, is_overtaken: true, pieces };
     Backup::new(0x1122, &image(), BTreeMap::from([(ID, partition)]), token)
 }
 
 #[test]
 fn a_backup_has_the_golden_bytes_and_reads_back() {
     const HEAD: &str = "4f5a4241434b 0100 07000000000000000000000000000000 2211000000000000 0000000000000000 \
-        01000000 01000000 c800000000000000 0000000000000000";
-    const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 02000000 \
-        03000000000000000000000000000000 08000000 64000000 cc000000 0000000000000000 0400000000000000 \
+        01000000 01000000 c800000000000000 0000000000000000 01000000";
+    const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 01 \
+        02000000 03000000000000000000000000000000 08000000 64000000 cc000000 0000000000000000 0400000000000000 \
         03000000000000000000000000000000 08000000 64000000 cc000000 0400000000000000 0900000000000000";
 
     let backup = sample(None);

@@ -82,10 +82,8 @@ impl Footer {
 
 /// Returns the footer of a chunk that follows those of `earlier`.
 pub(super) fn encode(partition: PartitionId, id: ChunkId, blocks: &[BlockEntry], earlier: &Manifest) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
+    let mut bytes = head(partition, id);
     let out = &mut bytes;
-    VERSION.write(out);
-    (partition, id).write(out);
 
     blocks.len().write(out);
     for block in blocks {
@@ -109,6 +107,14 @@ pub(super) fn encode(partition: PartitionId, id: ChunkId, blocks: &[BlockEntry],
     }
 
     crc32c(out).write(out);
+    bytes
+}
+
+/// Returns the first bytes of a chunk's footer.
+pub(super) fn head(partition: PartitionId, id: ChunkId) -> Vec<u8> {
+    let mut bytes = MAGIC.to_vec();
+    VERSION.write(&mut bytes);
+    (partition, id).write(&mut bytes);
     bytes
 }
 
@@ -154,5 +160,5 @@ fn read_manifest(reader: &mut Reader<'_>, chunk: &ChunkEntry) -> Result<Manifest
     spans.push(Span::of(*chunk));
 
     ensure(spans.is_sorted_by(|a, b| a.end() == b.base), "the chunks in its footer have a gap")?;
-    Ok(Manifest { spans })
+    Ok(Manifest { spans, is_salvaged: false })
 }

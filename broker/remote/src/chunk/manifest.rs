@@ -4,13 +4,15 @@
 //! object: the footer of its last chunk lists its parts. So the size of a manifest and the requests of a lookup grow
 //! with the logarithm of the number of chunks.
 
-use ouzel_broker_core::ChunkEntry;
+use ouzel_broker_core::{ChunkEntry, ChunkId};
 use ouzel_protocol::Offset;
 
 /// The chunks of a partition, the oldest first. Each span begins at the end of the one before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     pub(super) spans: Vec<Span>,
+    /// Set if the footer of the last chunk is lost. No page may end with that chunk then.
+    pub(super) is_salvaged: bool,
 }
 
 /// One chunk, or a page of consecutive chunks.
@@ -32,11 +34,19 @@ impl Manifest {
     /// Returns the manifest without the spans that end at or below `start`.
     #[must_use]
     pub fn since(&self, start: Offset) -> Self {
-        Self { spans: self.spans.iter().filter(|span| span.end() > start).copied().collect() }
+        Self { spans: self.spans.iter().filter(|span| span.end() > start).copied().collect(), ..*self }
+    }
+
+    /// Returns an id for the next chunk. It repeats 32 random bits of the last chunk's id (rule B15).
+    pub fn next_id(&self, generation: u32, random: u64) -> ChunkId {
+        id_after(self.spans.last().map_or(ChunkId(0), |span| span.last.id), generation, random)
     }
 
     /// Folds the last spans into a page, as long as `page_span_count` of them have the same level.
     pub(super) fn fold(&mut self, page_span_count: usize) {
+        if std::mem::take(&mut self.is_salvaged) {
+            return;
+        }
         while let Some(run @ [first, .., last]) = self.spans.chunk_by(|a, b| a.level == b.level).next_back()
             && run.len() >= page_span_count
         {
@@ -69,4 +79,13 @@ impl Span {
     pub(super) fn is_page(&self) -> bool {
         self.level > 0
     }
+}
+
+/// Returns whether an id was made for the chunk after `before`.
+pub(super) fn follows(id: ChunkId, before: ChunkId) -> bool {
+    id == id_after(before, before.generation(), id.0 as u64)
+}
+
+fn id_after(before: ChunkId, generation: u32, random: u64) -> ChunkId {
+    ChunkId::new(generation, before.0 << u64::BITS | u128::from(random))
 }

@@ -18,9 +18,9 @@ use crate::name::ObjectName;
 /// The chunks of a partition in a bucket. Each read fails if the bucket does, or if the object is missing or damaged.
 #[derive(Clone, Copy)]
 pub struct ChunkReader<'a> {
-    bucket: &'a dyn Bucket,
-    cluster: ClusterId,
-    partition: PartitionId,
+    pub(super) bucket: &'a dyn Bucket,
+    pub(super) cluster: ClusterId,
+    pub(super) partition: PartitionId,
 }
 
 impl<'a> ChunkReader<'a> {
@@ -53,8 +53,11 @@ impl<'a> ChunkReader<'a> {
                 Some(WalkStep::Chunk(chunk)) => return Ok(Some(chunk)),
                 None => return Ok(None),
             };
-            let footer = footer_of(page.last).await?;
-            walk.open(&page, footer.borrow().manifest()).map_err(|fault| self.error(&page.last, fault))?;
+            let opened = match footer_of(page.last).await {
+                Ok(footer) => walk.open(&page, footer.borrow().manifest()),
+                Err(error) => walk.open(&page, &Box::pin(self.salvage(&page.last, error)).await?),
+            };
+            opened.map_err(|fault| self.error(&page.last, fault))?;
         }
     }
 

@@ -34,7 +34,8 @@ impl Fixture {
     fn upload(&mut self, bytes_max: usize, read: &[u8], end: u64, aborted: Vec<AbortedRange>) -> ChunkEntry {
         let mut writer = ChunkWriter::new(PARTITION, self.end(), bytes_max);
         writer.push(read, Offset(end), aborted);
-        let chunk = writer.finish(ChunkId(self.chunks.len() as u128), 0, self.manifest.clone());
+        let id = self.manifest.next_id(0, self.bucket.names().len() as u64 + 1);
+        let chunk = writer.finish(id, 0, self.manifest.clone());
         self.bucket.insert(self.reader().name(&chunk.entry), chunk.parts.concat().into());
         self.manifest = chunk.manifest;
         self.chunks.push(chunk.entry);
@@ -165,6 +166,42 @@ fn a_walk_needs_no_chunk_below_the_start() {
         deleted.iter().for_each(|chunk| drop(fixture.bucket.remove(fixture.reader().name(chunk))));
         assert_eq!(fixture.walk(start, |_| true), kept);
     }
+}
+
+#[test]
+fn a_lost_chunk_hides_no_other_one() {
+    let fixture = tier_of(70);
+    for chunk in &fixture.chunks {
+        let name = fixture.reader().name(chunk);
+        let object = fixture.bucket.remove(name).unwrap();
+        assert_eq!(fixture.walk(0, |_| true), fixture.chunks, "{name}");
+        fixture.bucket.insert(name, object);
+    }
+}
+
+#[test]
+fn a_tier_grows_behind_a_lost_chunk_that_may_come_back() {
+    for count in 2..24 {
+        let mut fixture = tier_of(count);
+        let lost = *fixture.chunks.last().unwrap();
+        let name = fixture.reader().name(&lost);
+        let object = fixture.bucket.remove(name).unwrap();
+        let error = fixture.reader().error(&lost, ChunkFault::Missing);
+        fixture.manifest = done(fixture.reader().salvage(&lost, error)).unwrap();
+        (count..40).for_each(|offset| _ = fixture.upload(1, &batch(offset, 1, None), offset + 1, Vec::new()));
+
+        assert_eq!(fixture.walk(0, |_| true), fixture.chunks);
+        fixture.bucket.insert(name, object);
+        assert_eq!(fixture.walk(0, |_| true), fixture.chunks);
+    }
+}
+
+#[test]
+fn an_upload_that_has_lost_its_race_is_not_taken_for_the_chunk_before() {
+    let mut fixture = Fixture { bucket: tier_of(1).bucket, ..Fixture::default() };
+    let [_, lost] = [0, 1].map(|offset| fixture.upload(1, &batch(offset, 2, None), offset + 1, Vec::new()));
+    fixture.bucket.remove(fixture.reader().name(&lost));
+    assert_eq!(fixture.walk(0, |_| true), fixture.chunks);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::shard::state::ShardState;
 /// The topic of Confluent's schema registry.
 const SCHEMAS_TOPIC: &str = "_schemas";
 /// Longest wait until this node has applied the committed metadata.
-const APPLY_WAIT: Duration = Duration::from_secs(1);
+const APPLY_WAIT: Duration = Duration::from_secs(3);
 
 /// The metadata and the ends of all partitions.
 pub(super) struct Cut {
@@ -63,19 +63,26 @@ pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, R
     by_leader(state, &before, |_| true).await?;
 
     let id = CutId(state.shard.random());
+    let begun = state.shard.now();
+    let log = |step: &str| tracing::debug!(step, after = ?(state.shard.now() - begun), "a cut has made a step");
     let held = async {
         tell_coordinators(state, &before, OwnerRequest::Hold(id)).await?;
+        log("hold");
         let mut cut = Cut { id, time_ms: 0, image: Arc::clone(&before), partitions: BTreeMap::new() };
         cut.add(state, Stage::Groups).await?;
+        log("groups");
         // This image has every topic that the groups have read or written.
         cut.image = current_image(state, term).await?;
+        log("image");
         cut.time_ms = state.shard.wall_ms();
         cut.add(state, Stage::Records).await?;
         cut.add(state, Stage::Schemas).await?;
+        log("records");
         Ok::<_, RoundError>(cut)
     };
     let cut = Box::pin(held).await;
     let released = tell_coordinators(state, &before, OwnerRequest::Release(id)).await;
+    log("release");
     let cut = cut?;
     released?;
 
@@ -97,15 +104,19 @@ pub(super) fn term(state: &ShardState) -> Option<u64> {
 
 /// Returns the metadata with every change that was committed before the call, if this node still leads in `led_term`.
 pub(super) async fn current_image(state: &ShardState, led_term: Option<u64>) -> Result<Arc<MetadataImage>, RoundError> {
-    let is_current = match state.replica(SetId::METADATA) {
+    let replica = state.replica(SetId::METADATA);
+    let leads = match &replica {
         None => state.topics.image().members().is_empty(),
-        Some(replica) => {
-            LeaderWait::begin(state).is_confirmed(&replica).await
-                && replica.becomes_current(state.shard.now() + APPLY_WAIT).await
-        }
+        Some(replica) => LeaderWait::begin(state).is_confirmed(replica).await,
     };
+    if leads
+        && let Some(replica) = &replica
+        && !replica.becomes_current(state.shard.now() + APPLY_WAIT).await
+    {
+        return Err(RoundError::NotApplied);
+    }
     refresh(state).await;
-    if is_current && term(state) == led_term { Ok(state.topics.image()) } else { Err(RoundError::Deposed) }
+    if leads && term(state) == led_term { Ok(state.topics.image()) } else { Err(RoundError::Deposed) }
 }
 
 impl Cut {

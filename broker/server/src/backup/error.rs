@@ -19,6 +19,8 @@ pub(super) enum RoundError {
     Bucket(#[from] BucketError),
     #[error("the leader of the metadata has changed; try again")]
     Deposed,
+    #[error("the leader of the metadata has not applied its changes in time; look for a slow disk")]
+    NotApplied,
     #[error("the node is stopping")]
     Stopping,
     #[error("{partition} cannot be cut: {code}; see `ouzel cluster status`")]
@@ -35,6 +37,8 @@ pub(super) enum RoundError {
     Inconsistent(#[from] BackupError),
     #[error("the records were not uploaded within half a day; the bucket is too slow")]
     TooSlow,
+    #[error("the backup was written, but the bucket lacks a chunk of {partition}; see `ouzel cluster status`")]
+    LacksChunk { partition: String, time_ms: i64 },
     #[error("node {node}: {text}")]
     Node { node: NodeId, code: ErrorCode, text: String },
 }
@@ -48,11 +52,11 @@ impl RoundError {
     fn code(&self) -> ErrorCode {
         match self {
             Self::NoBucket | Self::OldLevel | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
-            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow => ErrorCode::StorageError,
+            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::LacksChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,
             // A node may not write until it has read the object `owner`.
-            Self::ReadOnly | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
+            Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
             Self::Node { code, .. } => *code,
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use ouzel_protocol::peer::{BackupStatus, CutId, CutRequest, PartitionCut};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId, ShardIndex};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::{pace, timeout_at};
 
 use super::calls::on_all_shards;
 use super::error::{RoundError, name_of};
@@ -23,6 +23,8 @@ use crate::shard::state::ShardState;
 
 /// Time without a call of their round after which pins end. The round has failed by then.
 pub(super) const PIN_TIME_MAX: Duration = WritePack::TIME_LIMIT;
+/// Partitions whose ends are awaited together. In a busy replica set, each further wait is for newer entries.
+const END_COUNT_MAX: usize = 256;
 
 /// A partition of a [`CutRequest`].
 #[derive(Clone, Copy)]
@@ -58,8 +60,8 @@ pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<P
 }
 
 /// Notes the result of a round, and ends all pins.
-pub(super) async fn end(state: &ShardState, status: BackupStatus) -> Result<(), RoundError> {
-    state.backups.hear(status);
+pub(super) async fn end(state: &ShardState, (status, overtaken_count): (BackupStatus, u32)) -> Result<(), RoundError> {
+    state.backups.hear(status, overtaken_count);
     on_all_shards(state, |there| there.backups.unpin_if(|_| true)).await
 }
 
@@ -83,18 +85,19 @@ async fn cut_at_owner(
         state.store.flush().await.map_err(|error| unavailable(state, one.id, error_map::of_storage(&error)))?;
     }
 
-    let mut cuts = Vec::with_capacity(wanted.len());
     let repair_count = state.store.stats().segments_repaired;
-    for (index, one) in wanted.iter().enumerate() {
-        match end_of(state, leader_wait, *one, repair_count).await {
-            Ok((end, pin)) => {
-                state.backups.pin(cut, one.id, pin, state.shard.now());
-                cuts.push(end);
-            }
-            Err(_) if locate(state, one.id).is_err() => {}
-            Err(code) => return Err(unavailable(state, one.id, code)),
+    let pin_end = async |one: &WantedPartition| match end_of(state, leader_wait, *one, repair_count).await {
+        Ok((end, pin)) => {
+            state.backups.pin(cut, one.id, pin, state.shard.now());
+            Ok(Some(end))
         }
-        pace_at(index).await;
+        Err(_) if locate(state, one.id).is_err() => Ok(None),
+        Err(code) => Err(unavailable(state, one.id, code)),
+    };
+    let mut cuts = Vec::with_capacity(wanted.len());
+    for some in wanted.chunks(END_COUNT_MAX) {
+        cuts.extend(try_join_all(some.iter().map(&pin_end)).await?.into_iter().flatten());
+        pace().await;
     }
     Ok(cuts)
 }

@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
-use ouzel_protocol::peer::{BackupStatus, PackOutcome, PackRequest, PartitionCut};
+use ouzel_protocol::peer::{BackupStatus, PackRequest, PartitionCut};
 use ouzel_protocol::{NodeId, PartitionId};
-use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan};
+use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan, ReusedPacks, find_gaps};
 use ouzel_runtime::timeout_at;
+use ouzel_transactions::limits::HOLD_MS_MAX;
 
 use super::calls::{ask, writable_bucket};
 use super::cut::{self, Cut};
 use super::error::{RoundError, name_of};
 use super::{packing, pinning};
-use crate::peers::calls::{CreateBackup, EndBackup, PeerCall, WritePack};
+use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, PeerCall, WritePack};
 use crate::requests::paced::{Paced, pace_at};
 use crate::shard::backups::Plans;
 use crate::shard::state::ShardState;
@@ -49,8 +50,8 @@ struct Round<'a> {
     overtaken_count: usize,
 }
 
-/// Makes a backup after any round that runs now, tells all nodes the result, and returns its time. Cancel-safe.
-pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<i64, RoundError> {
+/// Makes a backup after any round that runs now, and tells all nodes the result. Cancel-safe.
+pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<MadeBackup, RoundError> {
     let _turn = state.backups.turn.acquire(1).await;
     let now_ms = state.shard.wall_ms();
     let term = cut::term(state);
@@ -76,11 +77,13 @@ pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<i64, Rou
 
 impl Round<'_> {
     /// Repeats the attempt while its failures may pass. A later attempt uses the packs of the earlier ones.
-    async fn attempts(&mut self, trigger: Trigger) -> Result<i64, RoundError> {
+    async fn attempts(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+        Box::pin(self.check_packs()).await?;
+
         let cut_time_max = if trigger == Trigger::Schedule { CUT_TIME_MAX } else { Duration::MAX };
         let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
         loop {
-            match (Box::pin(self.attempt()).await, pauses_ms.next()) {
+            match (Box::pin(self.attempt(trigger)).await, pauses_ms.next()) {
                 (Err(error), Some(pause_ms)) if error.is_passing() && self.cut_time < cut_time_max => {
                     tracing::debug!(%error, "a backup needs another cut");
                     self.state.shard.sleep(Duration::from_millis(pause_ms)).await;
@@ -90,26 +93,61 @@ impl Round<'_> {
         }
     }
 
-    async fn attempt(&mut self) -> Result<i64, RoundError> {
+    /// Drops all plans if one of their packs is unusable. The same cause may have damaged others.
+    async fn check_packs(&mut self) -> Result<(), RoundError> {
         let state = self.state;
-        writable_bucket(state)?;
-        let begun = state.shard.now();
-        let cut = Box::pin(cut::take(state, self.term)).await;
-        self.cut_time += state.shard.now() - begun;
-        let cut = cut?;
+        let bucket = state.bucket.as_deref().ok_or(RoundError::NoBucket)?;
+        let plans = self.plans.get_mut();
+        let mut packs = ReusedPacks::default();
+        plans.values().flat_map(|plan| &plan.backup().pieces).for_each_paced(|piece| packs.add(*piece)).await;
 
+        if let Some(pack) = packs.find_unusable(bucket, state.cluster_id(), state.shard.random()).await? {
+            tracing::warn!(%pack, "a pack of earlier backups is missing or damaged; the next backup is a full one");
+            plans.clear();
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+        writable_bucket(self.state)?;
+        let cut = self.cut().await?;
         self.plan(&cut).await?;
-        let mut overtaken = self.plan_deleted(&cut).await;
+        self.plan_deleted(&cut).await;
         let packed = join_all(cut.partitions.iter().map(|(node, led)| self.pack(&cut, *node, led))).await;
-        overtaken.extend(packed.into_iter().collect::<Result<Vec<_>, _>>()?.concat());
-        if let Some(first) = overtaken.first().map(|id| name_of(&cut.image, *id)) {
+        packed.into_iter().collect::<Result<(), _>>()?;
+
+        let overtaken = self.plans.get_mut().iter().filter_paced(|(_, plan)| plan.backup().is_overtaken).await;
+        if let Some(first) = overtaken.first().map(|(id, _)| name_of(&cut.image, **id)) {
             self.overtaken_count += 1;
             if self.overtaken_count <= OVERTAKEN_COUNT_MAX {
                 return Err(RoundError::Changed(first));
             }
             tracing::warn!(%first, count = overtaken.len(), "a backup lacks records that were deleted during it");
         }
-        self.publish(cut).await
+
+        let gap = match trigger {
+            Trigger::Operator { .. } => find_gaps(writable_bucket(self.state)?, &cut.image).await?.pop_first(),
+            Trigger::Schedule => None,
+        };
+        // A lost chunk must not keep all other records out of the backups.
+        let lacking = gap.map(|(id, _)| name_of(&cut.image, id));
+        let made @ (time_ms, _) = self.publish(cut).await?;
+        lacking.map_or(Ok(made), |partition| Err(RoundError::LacksChunk { partition, time_ms }))
+    }
+
+    /// Takes a cut, once commits have had as much time as the last one has taken from them.
+    async fn cut(&mut self) -> Result<Cut, RoundError> {
+        let ShardState { shard, backups, .. } = self.state;
+        if let Some(at) = backups.next_cut_at.get() {
+            shard.sleep_until(at).await;
+        }
+
+        let begun = shard.now();
+        let cut = Box::pin(cut::take(self.state, self.term)).await;
+        let time = shard.now() - begun;
+        self.cut_time += time;
+        backups.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
+        cut
     }
 
     /// Moves the plans to a cut. Drops those of deleted partitions.
@@ -131,26 +169,24 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Gives empty plans to the partitions that were deleted between the image and their ends. Returns them.
-    async fn plan_deleted(&mut self, cut: &Cut) -> Vec<PartitionId> {
+    /// Gives empty plans to the partitions that were deleted between the image and their ends.
+    async fn plan_deleted(&mut self, cut: &Cut) {
         let plans = self.plans.get_mut();
         let image = self.state.topics.image();
         let ids = cut.image.partitions().map(|(.., partition)| partition.partition_id);
         let deleted = ids.filter_paced(|id| !plans.contains_key(id) && image.locate(*id).is_none()).await;
         let empty = |id: &PartitionId| PartitionPlan::empty(cut.image.tier_or_default(*id));
         deleted.iter().for_each_paced(|id| _ = plans.insert(*id, empty(id))).await;
-        deleted
     }
 
-    /// Has a node write packs until its partitions lack nothing. Returns those whose records were deleted meanwhile.
-    async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<Vec<PartitionId>, RoundError> {
+    /// Has a node write packs until its partitions lack nothing.
+    async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<(), RoundError> {
         let state = self.state;
         let mut waiting = VecDeque::new();
         led.iter()
             .for_each_paced(|one| waiting.extend(self.plans.borrow()[&one.partition].missing(one.partition)))
             .await;
 
-        let mut overtaken = Vec::new();
         while let Some(first) = waiting.front().map(|range| range.partition) {
             let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
             let call = WritePack(PackRequest { cut: cut.id, ranges });
@@ -168,14 +204,13 @@ impl Round<'_> {
                     return Err(RoundError::Changed(name_of(&cut.image, id)));
                 }
                 waiting.extend(plan.missing(id));
-                overtaken.extend(matches!(outcome, PackOutcome::Deleted(_)).then_some(id));
             }
         }
-        Ok(overtaken)
+        Ok(())
     }
 
-    /// Writes the backup object, and returns its time.
-    async fn publish(&mut self, cut: Cut) -> Result<i64, RoundError> {
+    /// Writes the backup object.
+    async fn publish(&mut self, cut: Cut) -> Result<MadeBackup, RoundError> {
         let state = self.state;
         // The names keep the order of the backups, also if a clock goes back.
         let time_ms = cut.time_ms.max(state.backups.status().newest_ms.map_or(0, |newest| newest.saturating_add(1)));
@@ -184,9 +219,9 @@ impl Round<'_> {
         let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
         let encode = async move {
             let backup = Backup::new(time_ms, &cut.image, partitions.into_iter().collect(), token.as_ref());
-            backup.check().map(|()| backup.encode())
+            backup.check().map(|()| (backup.encode(), backup.header.overtaken_count))
         };
-        let object = state.shard.offload(encode).await?;
+        let (object, overtaken_count) = state.shard.offload(encode).await?;
         if object.len() > BACKUP_BYTES_MAX {
             return Err(RoundError::TooLarge(object.len()));
         }
@@ -195,16 +230,16 @@ impl Round<'_> {
         cut::current_image(state, self.term).await?;
         let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
         writable_bucket(state)?.put(name, vec![object.into()]).await?;
-        Ok(time_ms)
+        Ok((time_ms, overtaken_count))
     }
 }
 
 /// Logs a change of the status, and tells all nodes that the round has ended.
-async fn announce(state: &ShardState, made: &Result<i64, RoundError>) {
+async fn announce(state: &ShardState, made: &Result<MadeBackup, RoundError>) {
     let before = state.backups.status();
     let mut status = BackupStatus { failure: None, ..before };
     match made {
-        Ok(time_ms) => {
+        Ok((time_ms, _)) => {
             if before.failure.is_some() || before.newest_ms.is_none() {
                 tracing::info!(time_ms, "the cluster has a backup");
             }
@@ -214,6 +249,9 @@ async fn announce(state: &ShardState, made: &Result<i64, RoundError>) {
             if before.failure.is_none() {
                 tracing::warn!(%error, "a backup has failed");
             }
+            if let RoundError::LacksChunk { time_ms, .. } = error {
+                status.newest_ms = Some(*time_ms);
+            }
             let text = status.failure.insert(error.to_string());
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         }
@@ -222,5 +260,7 @@ async fn announce(state: &ShardState, made: &Result<i64, RoundError>) {
     // A node that misses this call hears of the next round, and its pins expire.
     let image = state.topics.image();
     let nodes = image.members().keys().copied().filter(|node| *node != state.node).chain([state.node]);
-    join_all(nodes.map(|node| ask(state, node, EndBackup(status.clone()), |call| pinning::end(state, call.0)))).await;
+    let overtaken_count = made.as_ref().map_or(state.backups.overtaken_count.get(), |(_, count)| *count);
+    let end = || EndBackup((status.clone(), overtaken_count));
+    join_all(nodes.map(|node| ask(state, node, end(), |call| pinning::end(state, call.0)))).await;
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::peer::BackupStatus;
-use ouzel_remote::{Bucket, BucketError, Folder, Listing, ObjectKind};
+use ouzel_remote::{Bucket, BucketError, list_backups};
 use ouzel_runtime::Instant;
 
 use super::calls::metadata_leader;
@@ -65,11 +65,10 @@ pub(crate) async fn expire_pins(state: Rc<ShardState>) {
 
 /// Finds the newest backup from before the start of this node.
 async fn note_newest(state: &ShardState, bucket: &dyn Bucket) -> Result<(), BucketError> {
-    let mut listing = Listing::new(bucket, Folder::Backups(state.cluster_id()));
-    while let Some(object) = listing.next().await? {
-        if let ObjectKind::Backup { time_ms, .. } = object.name.kind {
-            state.backups.hear(BackupStatus { newest_ms: Some(time_ms), ..state.backups.status() });
-        }
+    if let Some(newest) = list_backups(bucket, Some(state.cluster_id())).await?.pop() {
+        // A sweep reports a damaged backup.
+        let overtaken_count = newest.header(bucket).await?.map_or(0, |header| header.overtaken_count);
+        state.backups.hear(BackupStatus { newest_ms: Some(newest.time_ms), ..state.backups.status() }, overtaken_count);
     }
     Ok(())
 }

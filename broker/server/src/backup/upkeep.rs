@@ -16,6 +16,7 @@ use super::calls::{metadata_leader, writable_bucket};
 use super::cut;
 use super::error::{RoundError, name_of};
 use crate::requests::paced::Paced;
+use crate::shard::lost_chunk;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 
@@ -75,7 +76,7 @@ async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSe
     }
 
     if let Some((id, error)) = damage {
-        let remedy = format!("put the object back, or delete the records before offset {}", error.offsets.end);
+        let remedy = lost_chunk::remedy(state, id, &error);
         return Err(format!("{}: {error}; {remedy}", name_of(&image, id)));
     }
     propose(state, Command::ForgetPredecessors).await.map(drop).map_err(|(_, text)| text)

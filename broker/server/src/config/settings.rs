@@ -325,7 +325,7 @@ const OF_BUCKET: &[Setting] = &[
         .why("the AWS_* variables apply then, or else the role of the pod or of the host"),
     Setting::of_node("remote.storage.read.only", Kind::Switch, "false")
         .explain("Whether the node changes nothing in the bucket, as in the drill of a restore")
-        .why("a node that only reads makes no backups and uploads no records"),
+        .why("a node that only reads makes no backups, uploads no records and applies no retention"),
     Setting::of_cluster("backup.interval.ms", number("ms", 0, KAFKA_INT_MAX), "300000")
         .explain("Time between two backups to the bucket; 0 makes them only on request")
         .why("a restore loses about five minutes at most, and a quiet cluster makes few requests"),

@@ -221,8 +221,8 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
     }
 
-    /// Makes a backup. The result is its time, or the reason why it has failed. Call it on shard 0.
-    pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<i64, String>> {
+    /// Makes a backup. The result is its time and the number of its overtaken partitions. Call it on shard 0.
+    pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<(i64, u32), String>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             backup::create(&here.state, is_full).await.map_err(|(_, reason)| reason)
         }))

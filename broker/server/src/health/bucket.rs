@@ -1,16 +1,18 @@
-//! The warnings and the numbers about the bucket and the backups. None of them is a problem: clients at the tail do not
-//! need the bucket, so a rolling restart must not wait for it. Sends no request to the bucket. Runs on every shard.
+//! The warnings and the numbers about the bucket and the backups. An outage is no problem: clients at the tail do not
+//! need the bucket, so a rolling restart must not wait for it. A lost chunk is one, and its warning names the remedy.
+//! Sends no request to the bucket. Runs on every shard.
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::BackupStatus;
 use ouzel_protocol::units::human_age;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
+use ouzel_remote::overtaken_warning;
 
 use super::waits::WARNING_COUNT_MAX;
 use crate::remote::status::{BucketStatus, Outage};
+use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
-use crate::shard::status::uptime_ms;
 
 /// Intervals without a backup after which the status warns, as the alert `OuzelBackupOld` does.
 const MISSED_BACKUP_COUNT_MAX: u64 = 3;
@@ -61,7 +63,7 @@ fn of_node(state: &ShardState) -> Vec<Finding> {
     let mut warnings = of_access(state.node, &bucket.status(), now_ms);
     // One node speaks for the cluster.
     if state.replica(SetId::METADATA).is_none() || state.topics.leaders().leader(SetId::METADATA) == Some(state.node) {
-        warnings.extend(of_backups(&state.backups.status(), interval_ms, uptime_ms(state), now_ms));
+        warnings.extend(of_backups(&state.backups.status(), state.backups.overtaken_count.get(), interval_ms, now_ms));
         warnings.extend(image.predecessors().iter().map(|old| Finding {
             what: format!("the cluster still reads chunks of cluster {old}"),
             advice: "keep that folder of the bucket until the cluster has copied them".to_owned(),
@@ -91,12 +93,12 @@ fn of_access(node: NodeId, status: &BucketStatus, now_ms: i64) -> Vec<Finding> {
     outage.into_iter().chain(refusal).collect()
 }
 
-fn of_backups(status: &BackupStatus, interval_ms: u64, uptime_ms: u64, now_ms: i64) -> Vec<Finding> {
-    let age_ms = status.newest_ms.map_or(uptime_ms, |newest_ms| now_ms.abs_diff(newest_ms));
-    let is_late = interval_ms > 0 && age_ms / interval_ms >= MISSED_BACKUP_COUNT_MAX;
+fn of_backups(status: &BackupStatus, overtaken_count: u32, interval_ms: u64, now_ms: i64) -> Vec<Finding> {
+    let age_ms = status.newest_ms.map(|newest_ms| now_ms.abs_diff(newest_ms));
+    let is_late = interval_ms > 0 && age_ms.is_none_or(|age_ms| age_ms / interval_ms >= MISSED_BACKUP_COUNT_MAX);
     let late = is_late.then(|| Finding {
-        what: match status.newest_ms {
-            Some(_) => format!("the last backup is {} old", human_age(age_ms)),
+        what: match age_ms {
+            Some(age_ms) => format!("the last backup is {} old", human_age(age_ms)),
             None => "no backup is known".to_owned(),
         },
         advice: "`ouzel backup create` makes one, or names the obstacle".to_owned(),
@@ -105,7 +107,11 @@ fn of_backups(status: &BackupStatus, interval_ms: u64, uptime_ms: u64, now_ms: i
         what: format!("a backup has failed: {reason}"),
         advice: "the earlier backups stay valid; `ouzel backup create` tries again at once".to_owned(),
     });
-    late.into_iter().chain(failed).collect()
+    let overtaken = overtaken_warning("the last backup", overtaken_count).map(|what| Finding {
+        what,
+        advice: "`ouzel backup verify` names them; make a backup while their clients delete nothing".to_owned(),
+    });
+    late.into_iter().chain(failed).chain(overtaken).collect()
 }
 
 fn of_partitions(state: &ShardState) -> Vec<Finding> {
@@ -113,13 +119,9 @@ fn of_partitions(state: &ShardState) -> Vec<Finding> {
     let unreadable = state.unreadable_chunks().into_iter().filter_map(|(id, error)| {
         let (topic, index, _) = image.locate(id)?;
         let topic = &topic.name;
-        let end = error.offsets.end;
         Some(Finding {
             what: format!("partition {index} of {topic} cannot be read from the bucket: {error}"),
-            advice: format!(
-                "put the object back, or give up its records and all earlier ones with \
-                 `ouzel topic delete-records {topic} --partition {index} --before {end}`"
-            ),
+            advice: lost_chunk::remedy(state, id, &error),
         })
     });
     let stuck = state.uploads.obstacles().into_iter().filter_map(|(id, obstacle)| {
@@ -135,17 +137,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_backup_is_late_after_three_intervals_and_a_restart_does_not_hide_that() {
+    fn a_backup_is_late_after_three_intervals_and_the_first_one_at_once() {
         let now_ms = 10_000;
-        for (newest_ms, interval_ms, uptime_ms, expected) in [
-            (Some(7_001), 1_000, 9_000, None),
-            (Some(7_000), 1_000, 0, Some("the last backup is 3s old")),
-            (Some(0), 0, 9_000, None),
-            (None, 1_000, 2_999, None),
-            (None, 1_000, 3_000, Some("no backup is known")),
+        for (newest_ms, interval_ms, expected) in [
+            (Some(7_001), 1_000, None),
+            (Some(7_000), 1_000, Some("the last backup is 3s old")),
+            (Some(0), 0, None),
+            (None, 0, None),
+            (None, 60_000, Some("no backup is known")),
         ] {
-            let found = of_backups(&BackupStatus { newest_ms, failure: None }, interval_ms, uptime_ms, now_ms);
-            assert_eq!(found.first().map(|finding| finding.what.as_str()), expected, "{newest_ms:?}, {uptime_ms}");
+            let found = of_backups(&BackupStatus { newest_ms, failure: None }, 0, interval_ms, now_ms);
+            assert_eq!(found.first().map(|finding| finding.what.as_str()), expected, "{newest_ms:?}, {interval_ms}");
         }
     }
 }

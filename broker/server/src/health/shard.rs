@@ -92,6 +92,7 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     }
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
+    faults.extend(state.unreadable_chunks().into_iter().map(|(id, _)| Fault::Damaged(id)));
     faults.extend(state.comparisons.differing(&state.store).into_keys().map(Fault::Differs));
     faults
 }

@@ -107,7 +107,11 @@ async fn ask(shard: &Shard, link: &Link, request: ReportRequest) -> Option<FullR
 fn with_view(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(&leaders.linked);
-    let node_warnings = reports.values().flat_map(|(_, warnings, _)| warnings).cloned().collect();
+
+    // Several shards may have met the same object of the bucket.
+    let mut seen = BTreeSet::new();
+    let warnings = reports.values().flat_map(|(_, warnings, _)| warnings);
+    let node_warnings = warnings.filter(|warning| seen.insert(warning.what.clone())).cloned().collect();
     let (reports, tables) =
         reports.into_iter().map(|(node, (report, _, tables))| ((node, report), (node, tables))).unzip();
     Reports {

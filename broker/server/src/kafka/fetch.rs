@@ -184,7 +184,7 @@ pub(crate) fn try_handle(
         }
     };
 
-    let fetch_limits = fetch_limits(&connection.state, &fetch, received);
+    let fetch_limits = fetch_limits(connection, &fetch, received);
     if let Some((session, permit)) = respond_gathered(connection, session, &fetch_limits, permit)? {
         queue(connection, PendingFetch::WithinSession(session, fetch_limits, permit));
     }
@@ -207,7 +207,7 @@ async fn handle(
     }
 
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
-    let fetch_limits = fetch_limits(&connection.state, &fetch, request.received);
+    let fetch_limits = fetch_limits(connection, &fetch, request.received);
     let taken = if fetch.session_epoch == 0 && request.frame.len() > limits::UNPACED_BYTES_MAX {
         Ok(Box::pin(connection.fetch_session.open(&connection.state, &fetch, topics_by)).await)
     } else {
@@ -225,14 +225,15 @@ async fn handle(
     }
 }
 
-fn fetch_limits(state: &ShardState, fetch: &FetchRequest<'_>, received: Instant) -> FetchLimits {
+fn fetch_limits(connection: &KafkaConnection, fetch: &FetchRequest<'_>, received: Instant) -> FetchLimits {
     let wait_ms = u64::try_from(fetch.max_wait_ms).unwrap_or(0).min(limits::FETCH_WAIT_MS_MAX.into());
     FetchLimits {
         bytes_min: usize::try_from(fetch.min_bytes).unwrap_or(0),
         bytes_max: u32::try_from(fetch.max_bytes).unwrap_or(0),
         deadline: received + Duration::from_millis(wait_ms),
         viewer: Viewer {
-            rack: ClientRack::named(state, fetch.rack_id),
+            client: connection.peer,
+            rack: ClientRack::named(&connection.state, fetch.rack_id),
             isolation: IsolationLevel::from_kafka(fetch.isolation_level),
         },
     }
@@ -300,7 +301,7 @@ fn gather_outside(
         reads.extend(read_requests(connection, &topic, topics_by));
     }
 
-    let fetch_limits = fetch_limits(&connection.state, fetch, request.received);
+    let fetch_limits = fetch_limits(connection, fetch, request.received);
     let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
     };

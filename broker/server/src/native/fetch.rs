@@ -162,7 +162,7 @@ fn fetch_limits(
         bytes_min: bytes_min as usize,
         bytes_max,
         deadline,
-        viewer: Viewer { rack: connection.rack.get(), isolation },
+        viewer: Viewer { client: connection.peer, rack: connection.rack.get(), isolation },
     }
 }
 

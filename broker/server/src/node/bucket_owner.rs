@@ -74,7 +74,7 @@ impl OwnerWatch {
         }
         let name = ObjectName::owner(state.cluster_id());
         let content = StoredOwner::encode(self.claimant.id);
-        if state.topics.image().bucket_owner().is_none() && !self.is_read_only {
+        if state.topics.image().bucket_owner().is_none() && !self.is_read_only && may_claim(state, bucket).await? {
             bucket.put_if_absent(name, content.clone()).await?;
         }
         let mut stored = StoredOwner::read(bucket, name.cluster).await?;
@@ -111,6 +111,17 @@ impl OwnerWatch {
             Err((_, reason)) => tracing::debug!(reason, "cannot note the owner of the bucket"),
         }
     }
+}
+
+/// Returns false if the cluster has inherited chunks, and none of its predecessors has used this bucket.
+async fn may_claim(state: &ShardState, bucket: &ShardBucket) -> Result<bool, BucketError> {
+    let image = state.topics.image();
+    for predecessor in image.predecessors() {
+        if StoredOwner::read(bucket, *predecessor).await? != StoredOwner::Missing {
+            return Ok(true);
+        }
+    }
+    Ok(image.predecessors().is_empty())
 }
 
 fn refusal(stored: StoredOwner) -> WriteAccess {

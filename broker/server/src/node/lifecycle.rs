@@ -44,12 +44,13 @@ use crate::peers::callers::PeerPort;
 use crate::requests::partition_requests::OwnerService;
 use crate::shard::calls;
 use crate::shard::calls::Call;
+use crate::shard::config_warnings;
 use crate::shard::controller::{Controller, OpenError};
 use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
 use crate::startup::data_dir;
 use crate::startup::error::StartError;
-use crate::tiers::{reporter, uploader};
+use crate::tiers::{audit, reporter, uploader};
 use crate::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
@@ -256,6 +257,7 @@ impl Lifecycle {
         let peer = self.peer.as_ref().map(|listener| PeerPort { shard, listener, security });
         let repair = MetadataRepair { shard, setup, member: peer.zip(node_state.state()) };
         let mut controller = repair.open().await?;
+        config_warnings::log_at_start(controller.image());
         // The empty metadata of a new disk would bring back the first password of admin.
         if controller.image().cluster_id().is_some() {
             secure::follow(security, controller.image())?;
@@ -413,7 +415,8 @@ impl Lifecycle {
         if state.index == ShardIndex(0) {
             self.spawn_vital(state, "reports of tiers", reporter::run(Rc::clone(state)));
         }
-        if state.index == ShardIndex(0) && state.bucket.is_some() {
+        if let Some(bucket) = state.bucket.as_ref().filter(|_| state.index == ShardIndex(0)) {
+            self.spawn_vital(state, "audits of tiers", audit::run(Rc::clone(state), Rc::clone(bucket)));
             self.spawn_vital(state, "backups", schedule::make_backups(Rc::clone(state)));
             self.spawn_vital(state, "deletion in the bucket", upkeep::delete_objects(Rc::clone(state)));
             self.tasks.push(self.shard.spawn(upkeep::take_over_chunks(Rc::clone(state))));

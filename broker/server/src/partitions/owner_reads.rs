@@ -4,6 +4,7 @@
 //! Each read checks the leader epoch that its client names. In any other epoch, this shard is not the leader (rule Q3).
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -31,6 +32,8 @@ use crate::shard::state::ShardState;
 /// The properties of a consumer that decide what it reads, and where.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Viewer {
+    /// The address of its connection.
+    pub(crate) client: SocketAddr,
     pub(crate) rack: ClientRack,
     pub(crate) isolation: IsolationLevel,
 }
@@ -120,7 +123,7 @@ fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) 
 /// returns `None`. The caller then discards `pieces`.
 pub(crate) fn try_read(
     state: &ShardState,
-    Viewer { rack, isolation }: Viewer,
+    Viewer { rack, isolation, .. }: Viewer,
     request: &ReadRequest,
     at_least_one: bool,
     pieces: &mut Vec<SharedSlice>,
@@ -230,7 +233,7 @@ fn has_later_epoch(request: &ReadRequest, pieces: &[impl AsRef<[u8]>]) -> bool {
 /// Reads this shard's copy of a partition.
 async fn read_in(
     state: &Rc<ShardState>,
-    (partition, Viewer { rack, isolation }): (Partition, Viewer),
+    (partition, Viewer { client, rack, isolation }): (Partition, Viewer),
     request: &ReadRequest,
     bytes_max: usize,
     at_least_one: bool,
@@ -250,7 +253,7 @@ async fn read_in(
     let mut read = LogRead { id, at: request.at, rack, from: request.offset, bytes_max, at_least_one };
     let mut skipped_count = 0;
     let found = loop {
-        let found = read.anywhere(state, end, &mut outcome).await?;
+        let found = read.anywhere(state, client, end, &mut outcome).await?;
 
         // Some clients do not advance after a response that has batches but no records.
         match end_of_placeholders(found.records()) {
@@ -304,6 +307,7 @@ impl LogRead {
     async fn anywhere(
         self,
         state: &Rc<ShardState>,
+        client: SocketAddr,
         end: Offset,
         outcome: &mut ReadOutcome,
     ) -> Result<Found, ErrorCode> {
@@ -318,7 +322,7 @@ impl LogRead {
             return Ok(local);
         }
 
-        match tiered::read(state, id, from..end, bytes_max, at_least_one) {
+        match tiered::read(state, client, id, from..end, bytes_max, at_least_one) {
             Ok(Some(records)) => return Ok(Found::Tiered(records)),
             Ok(None) => outcome.is_loading = true,
             Err(error) => outcome.error = error,
@@ -432,7 +436,7 @@ fn end_of_placeholders(pieces: &[Bytes]) -> Option<Offset> {
 /// deadline, or until the broker stops.
 pub(crate) async fn park(
     state: &ShardState,
-    Viewer { rack, isolation }: Viewer,
+    Viewer { client, rack, isolation }: Viewer,
     partitions: &[(PartitionRef, Awaited)],
     deadline: Instant,
 ) {
@@ -448,7 +452,7 @@ pub(crate) async fn park(
         let Ok(partition) = served(state, rack, *at) else { return };
         let id = partition.partition_id;
         waiting.push(match *awaited {
-            Awaited::Load(offset) => Box::pin(tiered::until_loaded(state, id, offset)),
+            Awaited::Load(offset) => Box::pin(tiered::until_loaded(state, client, id, offset)),
             Awaited::Beyond(offset) => Box::pin(state.store.wait_visible(id, offset, isolation)),
         });
     }

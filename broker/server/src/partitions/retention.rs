@@ -62,7 +62,10 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
                 state.shard.yield_now().await;
             }
             let id = partition.partition_id;
-            let keep = retention(topic.config.rules(), id, grace_ms);
+            let mut keep = retention(topic.config.rules(), id, grace_ms);
+            if !state.applies_retention {
+                keep = Retention { bytes_max: None, age_ms_max: None, ..keep };
+            }
             let is_due = match TieredRetention::of(state, &image, topic, partition, keep) {
                 Some(tiered) => tiered.is_due(),
                 None => state.store.has_expired(id, keep),

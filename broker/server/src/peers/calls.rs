@@ -37,6 +37,8 @@ pub(crate) type PeerResponse<T = Bytes> = Result<T, (ErrorCode, String)>;
 pub(crate) type FullReport = (NodeReport, Vec<Finding>, Vec<TableReport>);
 /// The replicas of a node, as two lists in the same order. A binary of level 6 reads only the first one.
 pub(crate) type SurvivingOffsets = (Vec<Extent>, Vec<SurvivingReplica>);
+/// The time of a backup, and the number of its overtaken partitions (rule K6).
+pub(crate) type MadeBackup = (i64, u32);
 
 /// A request to another node.
 pub(crate) trait PeerCall {
@@ -138,11 +140,12 @@ calls! {
     GetSurvivingOffsets(MoveRequest) -> SurvivingOffsets, field, Control, MOVE_REPORT_WAIT;
 
     // Backups, from feature level 10 on.
-    /// A request to the leader of the metadata, which says whether the backup is a full one. The response is its time.
-    CreateBackup(bool) -> i64, field, Control, Duration::from_secs(12 * 60 * 60);
+    /// A request to the leader of the metadata, which says whether the backup is a full one.
+    CreateBackup(bool) -> MadeBackup, field, Control, Duration::from_secs(12 * 60 * 60);
     CutPartitions(CutRequest) -> Vec<PartitionCut>, field, Control, Duration::from_secs(5);
     WritePack(PackRequest) -> Vec<PackOutcome>, field, Bulk, Duration::from_secs(5 * 60);
-    EndBackup(BackupStatus) -> (), empty, Control, Duration::from_secs(1);
+    /// The status, and the number of overtaken partitions in the newest backup.
+    EndBackup((BackupStatus, u32)) -> (), empty, Control, Duration::from_secs(1);
 
     // Health.
     GetReport(ReportRequest) -> NodeReport, NodeReport::decode, Control, Duration::from_millis(1_500);

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use ouzel_protocol::{Offset, PartitionId};
@@ -38,6 +39,8 @@ pub(crate) struct RemoteReads {
 
 /// A load that runs, or has failed.
 pub(crate) struct Load {
+    /// The connection whose fetch has begun the load.
+    pub(crate) client: Option<SocketAddr>,
     pub(crate) ended: Rc<Event>,
     pub(crate) failed_at: Option<Instant>,
     pub(crate) _place: FairPermit,
@@ -74,6 +77,13 @@ impl RemoteReads {
             lookups_paused_until: Cell::new(None),
             unreadable: RefCell::default(),
         }
+    }
+
+    /// Returns the end of one of a connection's loads, if the connection may begin no further one.
+    pub(crate) fn blocking_load(&self, client: SocketAddr) -> Option<Rc<Event>> {
+        let loads = self.loads.borrow();
+        let mut running = loads.values().filter(|load| load.client == Some(client) && load.failed_at.is_none());
+        running.nth(limits::FETCH_LOAD_COUNT_MAX - 1).map(|load| Rc::clone(&load.ended))
     }
 
     /// Returns the memory of the caches.

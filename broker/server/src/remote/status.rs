@@ -76,9 +76,10 @@ impl WriteAccess {
     pub fn problem(self) -> Option<(String, String)> {
         let (reason, remedy) = match self {
             Self::Unknown | Self::Granted => return None,
-            Self::ReadOnly => {
-                ("remote.storage.read.only is set", "unless this is a drill, start the node without that setting")
-            }
+            Self::ReadOnly => (
+                "remote.storage.read.only is set, which also suspends retention",
+                "unless this is a drill, start the node without that setting",
+            ),
             Self::LevelTooLow => {
                 ("a bucket needs feature level 10", "upgrade all nodes, and run `ouzel cluster upgrade`")
             }

@@ -22,6 +22,10 @@ pub(crate) struct Backups {
     pub(crate) takeover_failure: RefCell<Option<String>>,
     /// The reason why the last sweep of this node, as the leader, has ended early.
     pub(crate) deletion_failure: RefCell<Option<String>>,
+    /// The time until which commits may catch up after the last cut (rule K1).
+    pub(crate) next_cut_at: Cell<Option<Instant>>,
+    /// The number of overtaken partitions in the newest backup (rule K6).
+    pub(crate) overtaken_count: Cell<u32>,
     status: RefCell<BackupStatus>,
     pins: RefCell<Option<Pins>>,
     unpinned: Notify,
@@ -65,6 +69,8 @@ impl Backups {
             is_listed: Cell::new(false),
             takeover_failure: RefCell::default(),
             deletion_failure: RefCell::default(),
+            next_cut_at: Cell::default(),
+            overtaken_count: Cell::default(),
             status: RefCell::default(),
             pins: RefCell::default(),
             unpinned: Notify::new(),
@@ -77,7 +83,10 @@ impl Backups {
     }
 
     /// Takes a later status. The time of the newest backup never falls.
-    pub(crate) fn hear(&self, heard: BackupStatus) {
+    pub(crate) fn hear(&self, heard: BackupStatus, overtaken_count: u32) {
+        if heard.newest_ms >= self.status.borrow().newest_ms {
+            self.overtaken_count.set(overtaken_count);
+        }
         self.status.replace_with(|known| BackupStatus { newest_ms: known.newest_ms.max(heard.newest_ms), ..heard });
     }
 

@@ -1,13 +1,12 @@
-//! Logs the settings in the metadata that ouzel does not obey as written. Owns no state. Runs on shard 0 of every node,
-//! in the controller.
+//! Logs the settings in the metadata that ouzel does not obey as written. Owns no state. Runs on shard 0 of every node.
 
 use ouzel_broker_core::{MetadataImage, Record, Topic};
 
 /// Largest number of topics whose warnings a start logs.
 const TOPIC_COUNT_MAX: usize = 10;
 
-/// Logs the warnings for the stored settings.
-pub(super) fn log_at_start(image: &MetadataImage) {
+/// Logs the warnings for the stored settings. A recovery does not call it, because it lacks the node's configuration.
+pub(crate) fn log_at_start(image: &MetadataImage) {
     log_defaults(image);
     // The only member of a cluster is about to record its configuration again.
     if image.members().len() != 1 {

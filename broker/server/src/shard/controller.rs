@@ -152,7 +152,6 @@ impl Controller {
         let mut image = replay(&loaded)?;
         image.set_node_settings(node_settings);
         image.assert_invariants();
-        config_warnings::log_at_start(&image);
         Ok(Self { log, image })
     }
 

@@ -70,6 +70,8 @@ pub(crate) struct ShardState {
     pub(crate) store: Store,
     /// The bucket for tiers and backups, if the node has one.
     pub(crate) bucket: Option<Rc<ShardBucket>>,
+    /// False if the node only reads its bucket, so that a drill has the whole backup (rule K9).
+    pub(crate) applies_retention: bool,
     /// The metadata that this shard has applied.
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
@@ -172,6 +174,7 @@ impl ShardState {
             node,
             store,
             bucket: setup.remote.bucket.as_ref().map(|source| ShardBucket::new(shard, source, bucket_ledger, &image)),
+            applies_retention: setup.remote.bucket.is_none() || !setup.remote.is_read_only,
             replicas: RefCell::default(),
             replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),

@@ -14,6 +14,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 use ouzel_remote::{ChunkError, ChunkReader, ManifestWalk, Span};
 use ouzel_runtime::pace;
 
+use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 use crate::shard::uploads::Obstacle;
 
@@ -62,7 +63,7 @@ pub(super) async fn changes(state: &ShardState) -> Vec<TierChange> {
             }
             Err(error) if error.is_damage() => {
                 let problem = format!("cannot apply its retention to the bucket: {error}");
-                let remedy = format!("put the object back, or delete the records before offset {}", error.offsets.end);
+                let remedy = lost_chunk::remedy(state, id, &error);
                 obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
             }
             Err(_) => deadline.set(state.shard.now()),
@@ -101,7 +102,10 @@ async fn look(state: &ShardState) -> (Vec<TierChange>, Vec<Candidate>) {
         }
 
         let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
-        let keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
+        let mut keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
+        if !state.applies_retention {
+            keep = ChunkRetention { bytes_max: None, since_ms: None, ..keep };
+        }
         let still_stays = |(start, oldest): &&(Offset, ChunkEntry)| {
             (*start, oldest.id.generation()) == (tier.start, tier.generation)
                 && keep.start_after(&Span::of(*oldest), tier.start, tier.bytes).is_none()

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use ouzel_broker_core::{ChunkEntry, ChunkId, ClusterKey, MetadataImage, PendingChunks, Tier, TopicRules};
+use ouzel_broker_core::{ChunkEntry, ClusterKey, MetadataImage, PendingChunks, Tier, TopicRules};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, batches};
 use ouzel_remote::{Bucket, BucketError, CHUNK_BYTES_MAX, ChunkError, ChunkReader, ChunkWriter, Manifest, ObjectName};
@@ -18,6 +18,7 @@ use ouzel_storage::{RangeSize, StorageError};
 use crate::partitions::retention::cleanup_pause;
 use crate::remote::shard_bucket::ShardBucket;
 use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 use crate::shard::uploads::Obstacle;
 
@@ -32,7 +33,7 @@ const UPLOAD_COUNT_MAX: usize = 4;
 /// Chunks of one partition before the others get their turn.
 const TURN_CHUNK_COUNT: usize = 4;
 /// Bytes of one read of the log.
-const READ_BYTES: usize = 256 * 1024;
+pub(super) const READ_BYTES: usize = 256 * 1024;
 
 /// The plan for the next chunk of a partition.
 struct DueChunk {
@@ -205,10 +206,7 @@ impl Round<'_> {
     async fn upload(&self, id: PartitionId, due: &DueChunk) -> Result<ChunkEntry, UploadError> {
         let state = self.state;
         let cluster = state.cluster_id();
-        let earlier = match &due.tier.newest {
-            Some(newest) => ChunkReader::new(self.bucket, cluster, id).manifest(newest).await?.since(due.tier.start),
-            None => Manifest::default(),
-        };
+        let earlier = self.manifest(id, &due.tier).await?.since(due.tier.start);
 
         let mut writer = ChunkWriter::new(id, due.offsets.start, self.chunk_bytes_max);
         if due.is_deleted {
@@ -219,11 +217,22 @@ impl Round<'_> {
             state.shard.yield_now().await;
         }
 
-        let chunk_id = ChunkId::new(due.tier.generation, state.shard.random());
+        let chunk_id = earlier.next_id(due.tier.generation, state.shard.random() as u64);
         let chunk = writer.finish(chunk_id, state.shard.wall_ms(), earlier);
         let name = ObjectName::chunk(cluster, id, chunk.entry.base, chunk.entry.end, chunk_id.0);
         self.bucket.put(name, chunk.parts).await?;
         Ok(chunk.entry)
+    }
+
+    /// Returns the chunks of a tier. A lost chunk that is still pending is an error, so that it is uploaded again.
+    async fn manifest(&self, id: PartitionId, tier: &Tier) -> Result<Manifest, ChunkError> {
+        let Some(newest) = &tier.newest else { return Ok(Manifest::default()) };
+        let reader = ChunkReader::new(self.bucket, self.state.cluster_id(), id);
+        let is_committed = self.state.topics.tier(id).is_some_and(|committed| committed.newest == tier.newest);
+        match reader.manifest(newest).await {
+            Err(error) if is_committed => reader.salvage(newest, error).await,
+            result => result,
+        }
     }
 
     fn note_upload(&self, id: PartitionId, due: &DueChunk, entry: ChunkEntry) {
@@ -252,7 +261,7 @@ impl Round<'_> {
             UploadError::Manifest(error) if error.is_damage() => {
                 // If the chunk is still pending, another upload replaces it.
                 state.uploads.pending.borrow_mut().remove(&id);
-                format!("put the object back, or delete the records before offset {}", error.offsets.end)
+                lost_chunk::remedy(state, id, error)
             }
             // The shard's access to the bucket reports an outage.
             UploadError::Manifest(_) | UploadError::Bucket(_) => return self.is_bucket_down.set(true),

@@ -10,7 +10,7 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{CutId, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
-use ouzel_transactions::{Response, TransactionCoordinator, limits};
+use ouzel_transactions::{Response, TransactionCoordinator};
 
 use super::group_log::GroupLog;
 use crate::coordinators::{CoordinatorRef, Coordinators};
@@ -26,8 +26,6 @@ use crate::shard::state::ShardState;
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// Time after which an ongoing transaction asks its coordinator again.
 const ASK_PAUSE: Duration = Duration::from_secs(10);
-/// Longest wait of a hold for markers. The cut needs the rest of the hold's time.
-const HOLD_WAIT_MAX: Duration = Duration::from_millis(limits::HOLD_MS_MAX as u64 / 2);
 /// Time between two looks of a hold at the markers.
 const HOLD_PAUSE: Duration = Duration::from_millis(1);
 
@@ -147,8 +145,9 @@ async fn verify(coordinator: &CoordinatorRef<TransactionCoordinator>, request: V
 /// Begins a hold, and waits until every committed transaction has its markers (rule K1).
 async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) -> OwnerResult {
     let shard = &coordinator.state().shard;
-    let deadline = shard.now() + HOLD_WAIT_MAX;
-    coordinator.direct(|ids, now| ids.hold(now, cut))?;
+    let hold_ms = coordinator.direct(|ids, now| ids.hold(now, cut))?;
+    // The cut needs the other half.
+    let deadline = shard.now() + Duration::from_millis(hold_ms.into()) / 2;
     while coordinator.look(TransactionCoordinator::is_committing)? {
         if shard.now() >= deadline {
             return Err(ErrorCode::ConcurrentTransactions);

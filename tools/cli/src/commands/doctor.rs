@@ -54,7 +54,7 @@ const SPACE_SHARE: u64 = 4;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and
-checks the host for that broker. Exit code 0 if a broker can start here, 1 if a finding is blocking.
+checks the host for that broker. Exit code 1 if a broker cannot start here, or if its bucket fails.
 
 Examples:
   ouzel doctor --data-dir /var/lib/ouzel
@@ -76,7 +76,7 @@ struct DoctorResults {
     verdict: Verdict,
 }
 
-/// Runs all checks, prints the report, and fails if a broker could not start.
+/// Runs all checks, prints the report, and fails if a broker could not start or would not work as configured.
 pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     let effective = EffectiveSettings::load(&args.settings, std::env::vars_os())?;
     effective.remarks.log();
@@ -87,7 +87,10 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     progress.end();
     report::print(&examination, json)?;
     match examination.findings.iter().filter(|finding| finding.state == State::Blocking).count() {
-        0 => Ok(()),
+        0 => match examination.findings.iter().find(|finding| finding.state == State::Failing) {
+            Some(Finding { check, .. }) => bail!("a broker can start here, but its {check} fails: see the fix above"),
+            None => Ok(()),
+        },
         1 => bail!("a broker cannot start here: one of the findings is blocking, and the line above shows the fix"),
         count => {
             bail!(

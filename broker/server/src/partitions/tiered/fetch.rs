@@ -1,7 +1,7 @@
 //! Serves fetches from the blocks in memory. A read never waits for the bucket: it begins a *load*, which is a task of
 //! its own. So the other partitions of the fetch are served meanwhile, and a parked fetch holds no memory for records.
 
-use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -75,13 +75,14 @@ pub(crate) fn first_placeholder(
 /// Returns the first batches of `offsets`, as [`Block::read`] does; `None` while their block is loading.
 pub(crate) fn read(
     state: &Rc<ShardState>,
+    client: SocketAddr,
     id: PartitionId,
     offsets: Range<Offset>,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Result<Option<TieredRecords>, ErrorCode> {
     let from = offsets.start;
-    let Some((reader, block)) = loaded_block(state, id, from)? else { return Ok(None) };
+    let Some((reader, block)) = loaded_block(state, Some(client), id, from)? else { return Ok(None) };
     let (records, end) = TieredRecords::of(&block, offsets, bytes_max, at_least_one);
 
     // A fetch skips placeholder batches, and needs them again if the block after them is not loaded yet.
@@ -100,35 +101,41 @@ pub(crate) fn header_at(
     may_load: impl FnOnce() -> bool,
 ) -> Option<BatchHeader> {
     let block = match reader_at(state, id, offset)?.cached(offset) {
-        None if may_load() => loaded_block(state, id, offset).ok()??.1,
+        None if may_load() => loaded_block(state, None, id, offset).ok()??.1,
         cached => cached?,
     };
     block.find(offset, |_| true).map(|(header, _)| header)
 }
 
-/// Waits for the end of the load that a read at an offset has begun. Cancel-safe.
-pub(crate) async fn until_loaded(state: &ShardState, id: PartitionId, offset: Offset) {
+/// Waits for the end of the load that a read at an offset has begun, or until it can begin one. Cancel-safe.
+pub(crate) async fn until_loaded(state: &ShardState, client: SocketAddr, id: PartitionId, offset: Offset) {
+    if reader_at(state, id, offset).and_then(|reader| reader.cached(offset)?.find(offset, |_| true)).is_some() {
+        return;
+    }
+
     // The read may have skipped placeholder batches.
     let rest_of_log = (id, offset)..=(id, Offset::MAX);
     let is_awaited = |(key, load): &(&(PartitionId, Offset), &Load)| **key == (id, offset) || load.failed_at.is_none();
     let ended =
         state.remote_reads.loads.borrow().range(rest_of_log).find(is_awaited).map(|(_, load)| Rc::clone(&load.ended));
-    if let Some(ended) = ended {
-        ended.wait().await;
+    match ended.or_else(|| state.remote_reads.blocking_load(client)) {
+        Some(ended) => ended.wait().await,
+        None => drop(state.remote_reads.load_places.acquire(1).await),
     }
 }
 
-/// Returns the block with an offset, or begins its load. Reports each failed load once.
+/// Returns the block with an offset, or begins its load if the limits allow that. Reports each failed load once.
 fn loaded_block(
     state: &Rc<ShardState>,
+    client: Option<SocketAddr>,
     id: PartitionId,
     offset: Offset,
 ) -> Result<Option<(TierReader<'_>, Rc<Block>)>, ErrorCode> {
     let reader = reader_at(state, id, offset).ok_or(ErrorCode::StorageError)?;
-    let mut loads = state.remote_reads.loads.borrow_mut();
-    let has_failed = loads.get(&(id, offset)).is_some_and(|load| load.failed_at.is_some());
+    let reads = &state.remote_reads;
+    let has_failed = reads.loads.borrow().get(&(id, offset)).is_some_and(|load| load.failed_at.is_some());
     if has_failed {
-        loads.remove(&(id, offset));
+        reads.loads.borrow_mut().remove(&(id, offset));
     }
 
     if let Some(block) = reader.cached(offset) {
@@ -137,9 +144,14 @@ fn loaded_block(
     if has_failed {
         return Err(ErrorCode::StorageError);
     }
-    if let Entry::Vacant(vacant) = loads.entry((id, offset)) {
-        let place = state.remote_reads.load_places.try_acquire(1).ok_or(ErrorCode::StorageError)?;
-        vacant.insert(Load { ended: Rc::new(Event::new()), failed_at: None, _place: place });
+
+    let is_loading = reads.loads.borrow().contains_key(&(id, offset));
+    if !is_loading
+        && client.is_none_or(|client| reads.blocking_load(client).is_none())
+        && let Some(place) = reads.load_places.try_acquire(1)
+    {
+        let begun = Load { client, ended: Rc::new(Event::new()), failed_at: None, _place: place };
+        reads.loads.borrow_mut().insert((id, offset), begun);
         state.shard.spawn_for(Account::current(), load(Rc::clone(state), id, offset));
     }
     Ok(None)

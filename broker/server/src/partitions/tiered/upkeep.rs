@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join, select};
+use ouzel_protocol::{Offset, PartitionId};
 
 use super::fetch::reader_at;
 use super::reader::is_large;
@@ -18,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Runs until the broker stops.
 pub(crate) async fn run(state: Rc<ShardState>) {
-    select(pin!(join(trim(&state), retry_unreadable(&state))), pin!(state.stopping.wait())).await;
+    select(pin!(join(trim(&state), watch_unreadable(&state))), pin!(state.stopping.wait())).await;
 }
 
 async fn trim(state: &ShardState) {
@@ -39,18 +40,25 @@ async fn trim(state: &ShardState) {
     }
 }
 
-/// Finds out that an operator has put an object back, also if no consumer reads it again.
-async fn retry_unreadable(state: &ShardState) {
+/// Finds out that an operator has put an object back, also if no consumer reads it.
+async fn watch_unreadable(state: &ShardState) {
     let unreadable = &state.remote_reads.unreadable;
     loop {
         state.shard.sleep(RETRY_PAUSE).await;
         let oldest = unreadable.borrow().values().min_by_key(|chunk| chunk.tried_at).map(|chunk| chunk.at);
         if let Some(at) = oldest
-            && let Some(reader) = reader_at(state, at.partition, at.offset)
-            && let Ok(block) = reader.block_at(at.offset).await
+            && probe(state, at.partition, at.offset).await
         {
-            reader.spend(&block);
             unreadable.borrow_mut().retain(|_, chunk| chunk.at != at);
         }
     }
+}
+
+/// Returns whether the bucket serves an offset of a tier. The status names a chunk that is missing or damaged.
+pub(crate) async fn probe(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
+    let Some(reader) = reader_at(state, id, offset) else { return false };
+    if let Some(cached) = reader.cached(offset) {
+        state.remote_reads.blocks.trim(|block| std::ptr::eq(block, &*cached));
+    }
+    reader.block_at(offset).await.inspect(|block| reader.spend(block)).is_ok()
 }

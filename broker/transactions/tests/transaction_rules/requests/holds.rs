@@ -1,7 +1,7 @@
 //! Tests of the hold for the cut of a backup (rule K1).
 
 use ouzel_protocol::peer::CutId;
-use ouzel_transactions::limits::HOLD_MS_MAX;
+use ouzel_transactions::limits::HOLD_MS_MIN;
 
 use super::*;
 
@@ -37,11 +37,22 @@ fn a_commit_that_waits_for_earlier_markers_is_held_too() {
 }
 
 #[test]
+fn a_hold_may_be_long_only_after_a_slow_cut() {
+    let mut fixture = Fixture::at_epoch(0);
+    for (limit_ms, cut_ms) in [(2_000, 1_000), (4_000, 5_000), (8_000, 7_000), (8_000, 10), (2_000, 10)] {
+        assert_eq!(fixture.coordinator.hold(at(fixture.now_ms), CUT), limit_ms);
+        fixture.pass(cut_ms);
+        assert_eq!(fixture.coordinator.release(at(fixture.now_ms), CUT), cut_ms < u64::from(limit_ms));
+        fixture.pass(0);
+    }
+}
+
+#[test]
 fn a_hold_that_has_expired_or_was_lost_does_not_count() {
     let mut fixture = Fixture::open_at_epoch(0);
     fixture.coordinator.hold(at(0), CUT);
     assert_eq!(fixture.ask(end_4(producer(1, 0), Commit)), None);
-    fixture.pass(HOLD_MS_MAX.into());
+    fixture.pass(HOLD_MS_MIN.into());
     assert_eq!(fixture.response(), Some(Done(producer(1, 0))));
     assert!(!fixture.coordinator.release(at(fixture.now_ms), CUT));
 

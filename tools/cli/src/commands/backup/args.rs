@@ -57,7 +57,8 @@ pub(crate) struct SourceArgs {
     /// The bucket, as in remote.storage.url [default: that of the running cluster]
     #[arg(long, value_name = "URL")]
     pub(crate) from: Option<String>,
-    /// Only the backups of the cluster with this id [default: the running cluster; with --from, any]
+    /// Only the backups of the cluster with this id; with --from, `verify` needs it if several clusters have backups
+    /// [default without --from: the running cluster]
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true)]
     pub(crate) cluster: Option<ClusterId>,
     #[command(flatten)]

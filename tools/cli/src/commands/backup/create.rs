@@ -4,11 +4,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use ouzel_admin_api::{NewBackup, RequestedBackup};
+use ouzel_remote::overtaken_warning;
 use serde_json::json;
 
 use super::args::CreateArgs;
 use crate::connect::parse;
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, print_note};
 use crate::progress::Progress;
 use crate::units::rfc_3339;
 
@@ -30,8 +31,12 @@ pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
 
     let Some(time_ms) = backup.time_ms else { bail!("the backup has failed: {}", backup.error.unwrap_or_default()) };
     let time = rfc_3339(time_ms);
+    let overtaken = backup.overtaken_partitions;
     if json {
-        return print_json(&json!({ "time": time, "time_ms": time_ms }));
+        return print_json(&json!({ "time": time, "time_ms": time_ms, "overtaken_partitions": overtaken }));
+    }
+    if let Some(warning) = overtaken_warning("the backup", overtaken) {
+        print_note(&format!("warning: {warning}; `ouzel backup verify` names them"));
     }
     print_line(&format!("created backup {time}"))
 }

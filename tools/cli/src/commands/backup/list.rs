@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ouzel_remote::{BackupHeader, Bucket, BucketError, BucketFault, ListedBackup, list_backups};
+use ouzel_remote::{BackupHeader, Bucket, BucketError, BucketFault, ListedBackup, list_backups, overtaken_warning};
 use ouzel_toolkit::host::now_ms;
 use serde_json::{Value, json};
 
@@ -33,8 +33,13 @@ pub(super) async fn run(args: &SourceArgs, json: bool) -> Result<()> {
 
     print_line(&table(&COLUMNS, &[1, 3, 4, 5, 6], rows.iter().map(Row::cells)))?;
     for Row { listed, header } in &rows {
-        if let Err(error) = header {
-            print_note(&format!("warning: backup {}: {error}", rfc_3339(listed.time_ms)));
+        let name = format!("backup {}", rfc_3339(listed.time_ms));
+        let warning = match header {
+            Ok(header) => overtaken_warning(&name, header.overtaken_count),
+            Err(error) => Some(format!("{name}: {error}")),
+        };
+        if let Some(warning) = warning {
+            print_note(&format!("warning: {warning}"));
         }
     }
     Ok(())
@@ -49,10 +54,9 @@ async fn read_rows(Source { bucket, cluster, .. }: &Source) -> Result<Vec<Row>, 
 impl Row {
     /// Reads the header. Returns `None` if the backup has expired since it was listed.
     async fn read(bucket: &dyn Bucket, listed: ListedBackup) -> Result<Option<Self>, BucketError> {
-        let header = match bucket.get(listed.name, 0..BackupHeader::BYTES as u64).await {
-            Ok(bytes) => BackupHeader::decode(&bytes).map_err(|error| error.to_string()),
+        let header = match listed.header(bucket).await {
+            Ok(header) => header.map_err(|error| error.to_string()),
             Err(error) if error.fault == BucketFault::Missing => return Ok(None),
-            Err(error) if error.fault == BucketFault::Short => Err(error.to_string()),
             Err(error) => return Err(error),
         };
         Ok(Some(Self { listed, header }))
@@ -68,6 +72,7 @@ impl Row {
             "partitions": header.map(|header| header.partition_count),
             "packed_bytes": header.map(|header| header.packed_bytes),
             "tiered_bytes": header.map(|header| header.tiered_bytes),
+            "overtaken_partitions": header.map(|header| header.overtaken_count),
             "token": header.and_then(|header| header.token.as_ref()),
             "error": self.header.as_ref().err(),
         })

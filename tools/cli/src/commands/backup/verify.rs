@@ -2,7 +2,9 @@
 
 use anyhow::{Result, ensure};
 use ouzel_protocol::units::counted;
-use ouzel_remote::{BackupChoice, CatalogError, Depth, ListedBackup, Verification, choose_backup, verify_backup};
+use ouzel_remote::{
+    BackupChoice, CatalogError, Depth, ListedBackup, PartitionFault, Verification, choose_backup, verify_backup,
+};
 use serde_json::json;
 
 use super::args::VerifyArgs;
@@ -71,6 +73,7 @@ async fn check(source: &Source, listed: ListedBackup, args: &VerifyArgs, mut pro
     let read =
         verify_backup(&source.bucket, &backup, depth, &mut show).await.map_err(|error| source.failure(&error))?;
     let mut problems: Vec<_> = read.faults.iter().map(ToString::to_string).collect();
+    problems.extend(PartitionFault::overtaken(&backup).map(|fault| fault.to_string()));
 
     let unchecked_token = backup.header.token.clone().filter(|_| keyring.is_none());
     if unchecked_token.is_none() {

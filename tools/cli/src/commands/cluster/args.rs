@@ -125,7 +125,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "from")]
     pub(crate) backup: Option<i64>,
     /// The cluster that has made the backup; needed if the bucket has backups of several
-    #[arg(long, value_name = "ID", value_parser = parse_cluster_id, requires = "from")]
+    #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true, requires = "from")]
     pub(crate) cluster: Option<ClusterId>,
     /// Id of the restored node [default: 0]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u32).range(..1 << 31), requires = "from")]

@@ -26,6 +26,7 @@ use crate::connect::{admin_port, block_on, connect_to, parse};
 use crate::login::LoginArgs;
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::profile::Target;
+use crate::shell::shell_word;
 
 const TOPIC: &str = "demo";
 /// The files of a secure cluster: its token, and the settings and the CA for kcat.
@@ -247,9 +248,9 @@ impl LocalCluster<'_> {
         let data = if self.args.data_dir.is_some() { "keeps" } else { "deletes" };
         let (mut scheme, mut kcat, mut login, mut more) = ("http", String::new(), String::new(), String::new());
         if let Some(token) = &self.token_file {
-            let settings = quoted(&token.with_file_name(KCAT_FILE));
+            let settings = shell_word(&token.with_file_name(KCAT_FILE).to_string_lossy());
             (scheme, kcat) = ("https", format!(" -F {settings}"));
-            login = format!(" OUZEL_ADMIN={admin} OUZEL_TOKEN_FILE={}", quoted(token));
+            login = format!(" OUZEL_ADMIN={admin} OUZEL_TOKEN_FILE={}", shell_word(&token.to_string_lossy()));
             more = format!(
                 "
   ouzel security status --admin {admin}
@@ -311,13 +312,6 @@ impl Report {
         });
         format!("{}\n{}", self.summary, table(&["node", "pid", "state", "leads"], &[0, 1], rows))
     }
-}
-
-/// Returns a path as one word of a shell.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = text.chars().all(|char| char.is_alphanumeric() || "/._-".contains(char));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 async fn replication(port: &mut Http) -> Option<ClusterStatus> {

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{IFlags, ioctl_getflags};
 
-use super::finding::{Finding, shell_word};
+use super::finding::Finding;
 use super::mount::Mount;
+use crate::shell::shell_word;
 
 /// The profiles in which btrfs repairs data from a mirror or from parity. That needs the checksums which NOCOW removes.
 const REDUNDANT_PROFILES: &[&str] = &["dup", "raid1", "raid1c3", "raid1c4", "raid10", "raid5", "raid6"];

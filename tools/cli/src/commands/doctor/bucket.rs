@@ -35,8 +35,8 @@ pub(super) fn look(remote: &RemoteConfig) -> Option<Finding> {
     let began = Instant::now();
     Some(match block_on_thread(try_requests(&bucket, remote.is_read_only)) {
         Ok(done) => Finding::good(CHECK, format!("{url}: {done} in {} ms", began.elapsed().as_millis())),
-        Err(ProbeError::Failed(error)) => Finding::wanting(CHECK, format!("{url}: {error}"), error.fault.remedy()),
-        Err(error) => Finding::wanting(CHECK, format!("{url}: {error}"), "upgrade the store, or choose another one"),
+        Err(ProbeError::Failed(error)) => Finding::failing(CHECK, format!("{url}: {error}"), error.fault.remedy()),
+        Err(error) => Finding::failing(CHECK, format!("{url}: {error}"), "upgrade the store, or choose another one"),
     })
 }
 

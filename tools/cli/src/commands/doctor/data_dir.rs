@@ -8,7 +8,8 @@ use ouzel_broker::privacy;
 use ouzel_runtime::host::{DirectIoError, direct_io};
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 
-use super::finding::{Finding, shell_word};
+use super::finding::Finding;
+use crate::shell::shell_word;
 
 /// The data directory, and the directory that can be checked now.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The result of one check, and the quoting of names in its remedy. Pure.
+//! The result of one check. Pure.
 
 use serde::Serialize;
 
@@ -9,6 +9,8 @@ pub(super) enum State {
     Good,
     /// A broker starts, but with a disadvantage.
     Wanting,
+    /// A broker starts, but a configured feature does not work.
+    Failing,
     /// A broker cannot start.
     Blocking,
 }
@@ -18,6 +20,7 @@ impl State {
         match self {
             State::Good => "good",
             State::Wanting => "wanting",
+            State::Failing => "failing",
             State::Blocking => "blocking",
         }
     }
@@ -43,34 +46,11 @@ impl Finding {
         Self { check, state: State::Wanting, seen: seen.into(), remedy: Some(remedy.into()) }
     }
 
+    pub(super) fn failing(check: &'static str, seen: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { check, state: State::Failing, seen: seen.into(), remedy: Some(remedy.into()) }
+    }
+
     pub(super) fn blocking(check: &'static str, seen: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { check, state: State::Blocking, seen: seen.into(), remedy: Some(remedy.into()) }
-    }
-}
-
-/// Quotes a path or a name as one word of a shell command.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain = |char: char| char.is_alphanumeric() || "/._-+:@%,".contains(char);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', "'\\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn any_text_is_quoted_as_one_word_of_a_shell_command() {
-        for (text, word) in [
-            ("/var/lib/ouzel", "/var/lib/ouzel"),
-            ("/a b", "'/a b'"),
-            ("/it's", "'/it'\\''s'"),
-            ("", "''"),
-            ("$(x)", "'$(x)'"),
-        ] {
-            assert_eq!(shell_word(text), word);
-        }
     }
 }

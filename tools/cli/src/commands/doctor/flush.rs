@@ -8,8 +8,9 @@ use std::time::Duration;
 use ouzel_runtime::host::FlushTimes;
 
 use super::device::Device;
-use super::finding::{Finding, shell_word};
+use super::finding::Finding;
 use super::mount::Mount;
+use crate::shell::shell_word;
 
 /// A rotating disk must wait for the position of the write: one rotation takes 4 ms at 15,000 rotations a minute. If
 /// half of the commits take less than a quarter of that, the disk has not waited.

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::finding::{Finding, shell_word};
+use super::finding::Finding;
+use crate::shell::shell_word;
 
 /// File systems that lose everything when the power fails.
 const IN_MEMORY: &[&str] = &["tmpfs", "ramfs", "hugetlbfs"];

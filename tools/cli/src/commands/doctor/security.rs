@@ -8,9 +8,10 @@ use ouzel_broker::{BrokerConfig, SecurityConfig, TokenSource};
 use ouzel_security::server::certificate;
 use ouzel_security::{Keyring, SecurityError, pem};
 
-use super::finding::{Finding, shell_word};
+use super::finding::Finding;
 use crate::commands::inspect::stored_metadata;
 use crate::config::ExposedListeners;
+use crate::shell::shell_word;
 
 const CHECK: &str = "security";
 /// The bit of a mode that lets every user read.

@@ -1,0 +1,113 @@
+//! Finds the tiers that lack a chunk, and discards those whose records the leader can upload anew (rule B16). Lives on
+//! shard 0 of every node with a bucket, and calls the shards that lead the partitions.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::{ClusterKey, TierChange, TierStep};
+use ouzel_protocol::{Offset, PartitionId};
+use ouzel_remote::find_gaps;
+use ouzel_runtime::pace;
+
+use super::uploader::READ_BYTES;
+use crate::partitions::tiered::fetch::first_placeholder;
+use crate::partitions::tiered::upkeep::probe;
+use crate::remote::shard_bucket::ShardBucket;
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::metadata_changes::change_tiers;
+use crate::shard::state::ShardState;
+
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time before a failed listing is repeated.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// For each tier, an offset that the bucket may lack.
+type Gaps = BTreeMap<PartitionId, Offset>;
+
+/// Lists the chunks when the node begins to write, after a backup that lacks one, and once in each interval.
+pub(crate) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>) {
+    let mut gaps = Gaps::new();
+    let mut listed_at = None;
+    let mut pause_max = Duration::MAX;
+    let mut doubted_backup_ms = None;
+    while !state.stops_within(LOOK_PAUSE).await {
+        if !bucket.may_write() {
+            listed_at = None;
+            continue;
+        }
+
+        let backups = state.backups.status();
+        if backups.failure.is_some() && backups.newest_ms != doubted_backup_ms {
+            doubted_backup_ms = backups.newest_ms;
+            listed_at = None;
+        }
+        let pause = Duration::from_millis(state.topics.setting(ClusterKey::DeleteIntervalMs)).min(pause_max);
+        if listed_at.is_none_or(|at| state.shard.now() >= at + pause) {
+            // The bucket logs its own failures.
+            let found = find_gaps(&*bucket, &state.topics.image()).await;
+            pause_max = if found.is_ok() { Duration::MAX } else { RETRY_PAUSE_MAX };
+            gaps = found.unwrap_or(gaps);
+            listed_at = Some(state.shard.now());
+        }
+
+        for link in &*state.links {
+            if !gaps.is_empty() {
+                let work = async move |there: Rc<ShardState>| Box::pin(settle(&there, gaps)).await;
+                gaps = link.requests.call(state.topics.version(), work).await.unwrap_or_default();
+            }
+        }
+    }
+}
+
+/// Checks the gaps of the partitions that this shard leads. Returns the others, and those that need another attempt.
+async fn settle(state: &ShardState, gaps: Gaps) -> Gaps {
+    let mut open = Gaps::new();
+    for (id, offset) in gaps {
+        pace().await;
+        let leads = state.topics.image().locate(id).is_some_and(|(.., partition)| state.topics.leads(partition));
+        if !leads || state.stopping.is_set() {
+            open.insert(id, offset);
+        } else if !probe(state, id, offset).await
+            && let Some(change) = plan_discard(state, id, offset).await
+        {
+            // The change has no effect if an upload overtakes it.
+            open.insert(id, offset);
+            if change_tiers(state, &[change]).await.is_ok() {
+                tracing::warn!(partition = id.0, offset = offset.0, "a chunk is missing; its tier is uploaded anew");
+            }
+        }
+    }
+    open
+}
+
+/// Returns the change that discards a tier with the offset `lost`, after reading each of its records from the log.
+async fn plan_discard(state: &ShardState, id: PartitionId, lost: Offset) -> Option<TierChange> {
+    let first_epoch = state.topics.image().locate(id)?.2.leader_epoch;
+    let mut proven_end = Offset::ZERO;
+    while !state.stopping.is_set() {
+        let keeps_records = !state.topics.image().locate(id)?.0.config.rules().tiering.is_enabled;
+        let tier = state.topics.tier(id).filter(|tier| keeps_records && tier.contains(lost))?;
+        if state.store.log_start(id).ok()? > tier.start {
+            return None;
+        }
+        let from = proven_end.max(tier.start);
+        if from >= tier.end {
+            return Some(TierChange {
+                partition: id,
+                first_epoch,
+                step: TierStep::Discard { seen: tier.newest_id()? },
+            });
+        }
+
+        let _loan = LargeReadPermit::take(state, id, from).await;
+        let _turn = state.store.background_turn().await;
+        let read = state.store.read_proven(id, from..tier.end, READ_BYTES, true).await.ok()?;
+        if read.end <= from || first_placeholder(state, id, from, &[&read.batches]).is_some() {
+            return None;
+        }
+        proven_end = read.end;
+        state.shard.yield_now().await;
+    }
+    None
+}
