@@ -9,6 +9,7 @@ from harness import brokers, wire
 from harness.backups import Backups
 from harness.results import until
 from harness.runbook import Section
+from harness.tiered_topic import EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, TieredTopic, eventually
 from tests.runbooks.cluster import expect_text
 from tests.runbooks.prometheus import Prometheus
 
@@ -124,6 +125,34 @@ def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucke
         steps.run_rest(node)
     cluster.application.start()
     assert orders_of(cluster) == orders
+
+
+def test_a_restored_node_gives_up_its_bucket_and_keeps_a_copy_of_the_records(testbed, bucket):
+    topic = TieredTopic(testbed.ouzel(settings=bucket.settings | FAST), {})
+    topic.produce(1)
+    assert eventually(lambda: topic.offset(LATEST_TIERED) > 0)
+    records = topic.broker.run("consume", "t", "-e")
+
+    node = brokers.Ouzel(testbed.binary, testbed.mkdir("restored"), settings=bucket.settings | FAST)
+    bucket.run("cluster", "recover", "--from", bucket.url, *bucket.create(topic.broker), "--data-dir", node.data)
+    topic.broker = testbed.start(node)
+    with Section(TIERS, "Give up the bucket") as steps:
+        assert topic.offset(EARLIEST) < topic.offset(EARLIEST_LOCAL)
+        node.run("topic", "create", "copy", "--partitions", 1, "--config", "retention.ms=-1")
+        steps.execute(node, "ouzel consume t -e --format json | ouzel produce copy --format json")
+        expect_text("in bucket", lambda: node.run("topic", "describe", "copy"))
+
+        node.run("cluster", "config", f"{steps.quote('backup.interval.ms')}=0")
+        for name in "t", "copy":
+            node.run("topic", "alter", name, "--config", "remote.storage.enable=true")
+            Section(TIERS, "Switch it off").run(node, replaced={"orders": name})
+            assert "in bucket" not in node.run("topic", "describe", name)
+        del node.settings[steps.quote("remote.storage.url")]
+        node.restart()
+
+    assert node.run("consume", "copy", "-e") == records
+    assert topic.offset(EARLIEST) == topic.offset(EARLIEST_LOCAL)
+    assert "bucket" not in steps.execute(node, "ouzel cluster status --wait 30")
 
 
 def orders_of(broker):
