@@ -28,7 +28,8 @@ const MAGIC: u16 = u16::from_le_bytes(*b"OP");
 pub struct PeerHeader {
     /// Bytes behind the header.
     pub body_bytes: usize,
-    message_bytes: usize,
+    /// Bytes of the message, with which the body begins.
+    pub message_bytes: usize,
     checksum: u32,
 }
 
@@ -53,6 +54,27 @@ impl PeerHeader {
             checksum: reader.read("checksum")?,
         })
     }
+
+    /// Checks [`Self::body_bytes`], which no checksum covers, against the message at the start of a partial body.
+    ///
+    /// # Errors
+    /// The header or the message is damaged, or `start` lacks a part of the message.
+    pub fn check_length(&self, start: &[u8]) -> Result<(), DecodeError> {
+        let mut frame = Reader::new("frame of a peer", start);
+        let payload_bytes: usize = self.read_message(&mut frame)?.payloads().map(|payload| payload.length).sum();
+        if self.message_bytes + payload_bytes != self.body_bytes {
+            return Err(frame.unknown("body", "the length of the message and its payloads", self.body_bytes as u32));
+        }
+        Ok(())
+    }
+
+    fn read_message(&self, frame: &mut Reader<'_>) -> Result<Message, DecodeError> {
+        let bytes = take_checked(frame, "message", self.message_bytes, self.checksum)?;
+        let mut reader = Reader::new("message of a peer", bytes);
+        let message = reader.read("kind")?;
+        reader.finish()?;
+        Ok(message)
+    }
 }
 
 /// Appends the header and the message. The caller sends [`Message::payloads`] behind them.
@@ -74,23 +96,27 @@ pub fn encode_frame(message: &mut Message, out: &mut Vec<u8>) {
 /// The frame is malformed or damaged.
 pub fn decode_frame(header: &PeerHeader, body: &Bytes) -> Result<Message, DecodeError> {
     let mut frame = Reader::new("frame of a peer", body);
-    let mut checked = |what, length, checksum| {
-        let bytes = frame.take(what, length)?;
-        let got = crc32c(bytes);
-        if got == checksum || Mutation::NoPeerChecksum.is_active() {
-            Ok(bytes)
-        } else {
-            Err(frame.unknown(what, "the sender's checksum", got))
-        }
-    };
-    let mut reader = Reader::new("message of a peer", checked("message", header.message_bytes, header.checksum)?);
-    let mut message: Message = reader.read("kind")?;
-    reader.finish()?;
+    let mut message = header.read_message(&mut frame)?;
     for payload in message.payloads() {
-        payload.bytes = body.slice_ref(checked("payload", payload.length, payload.checksum)?);
+        payload.bytes = body.slice_ref(take_checked(&mut frame, "payload", payload.length, payload.checksum)?);
     }
     frame.finish()?;
     Ok(message)
+}
+
+fn take_checked<'a>(
+    frame: &mut Reader<'a>,
+    what: &'static str,
+    length: usize,
+    checksum: u32,
+) -> Result<&'a [u8], DecodeError> {
+    let bytes = frame.take(what, length)?;
+    let got = crc32c(bytes);
+    if got == checksum || Mutation::NoPeerChecksum.is_active() {
+        Ok(bytes)
+    } else {
+        Err(frame.unknown(what, "the sender's checksum", got))
+    }
 }
 
 impl Relay {
@@ -118,9 +144,12 @@ mod tests {
     use super::*;
     use crate::peer::{Call, Request};
 
+    /// Panics where a receiver would wait for bytes that were never sent.
     fn decode(frame: &[u8]) -> Option<Message> {
         let header = PeerHeader::parse(frame, 1024).ok()?;
-        decode_frame(&header, &Bytes::copy_from_slice(frame[PEER_HEADER_BYTES..].get(..header.body_bytes)?)).ok()
+        let body = &frame[PEER_HEADER_BYTES..];
+        header.check_length(&body[..header.message_bytes]).ok()?;
+        decode_frame(&header, &Bytes::copy_from_slice(&body[..header.body_bytes])).ok()
     }
 
     #[test]

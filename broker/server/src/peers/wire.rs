@@ -62,15 +62,25 @@ impl Wire {
         let header = PeerHeader::parse(&self.unread[..PEER_HEADER_BYTES], bytes_max).map_err(invalid)?;
         self.unread.advance(PEER_HEADER_BYTES);
         let mut body = self.begin_body(header.body_bytes);
-        loop {
-            self.is_heard.set(true);
-            if body.len() == header.body_bytes {
-                let body = self.buffers.lend(body.freeze());
-                return decode_frame(&header, &body).map_err(invalid);
-            }
-            let step = (header.body_bytes - body.len()).min(STEP_BYTES);
-            body = self.transport.recv_exact(body, step).await?;
+        self.is_heard.set(true);
+
+        // With a damaged length, later pings would look like the slow rest of this frame, for hours.
+        if body.len() < header.body_bytes {
+            body = self.fill(body, header.message_bytes).await?;
+            header.check_length(&body).map_err(invalid)?;
+            body = self.fill(body, header.body_bytes).await?;
         }
+        decode_frame(&header, &self.buffers.lend(body.freeze())).map_err(invalid)
+    }
+
+    /// Receives until `body` has at least `bytes` bytes.
+    async fn fill(&self, mut body: BytesMut, bytes: usize) -> io::Result<BytesMut> {
+        while body.len() < bytes {
+            let step = (bytes - body.len()).min(STEP_BYTES);
+            body = self.transport.recv_exact(body, step).await?;
+            self.is_heard.set(true);
+        }
+        Ok(body)
     }
 
     /// Returns a buffer for a body of `bytes` bytes, with the part that has arrived. A body that is about as large as
