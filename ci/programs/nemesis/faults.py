@@ -5,6 +5,7 @@ holds during the block. Afterwards the nodes that are down can be started. A fau
 import contextlib
 import functools
 import os
+import pathlib
 import signal
 import subprocess
 import time
@@ -157,9 +158,13 @@ def full(cluster, chance):
     filler = os.path.join(node.mount, "filler")
     # Beside another fault, a node may not know the moves.
     has_copies = not cluster.spared and any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
+    log_start = os.path.getsize(node.log)
     fill(filler)
     # A node that is empty, or is being emptied, writes nothing that could fail.
-    yield Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving())
+    yield (fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving()))
+    # A node can end the fault itself, by dropping the segments that the bucket has (rule B4).
+    if cluster.bucket and b"disk has space again" in pathlib.Path(node.log).read_bytes()[log_start:]:
+        fault.is_visible = False
     os.remove(filler)
 
 
