@@ -84,7 +84,7 @@ def judge_ten_readers(rounds):
     taken = [samples["ten-readers"] for samples in rounds]
     shared = median(taken, lambda s: s["ouzel"]["hit_share"])
     own, other = (comparison.number(median(taken, lambda s, at=at: s[at]["mb_per_s"])) for at in ("ouzel", "Kafka"))
-    return verdict(shared >= 0.5, f"{shared:.2f}; {own} MB/s, and Kafka {other}")
+    return verdict(shared >= 0.7, f"{shared:.2f}; {own} MB/s, and Kafka {other}")
 
 
 def sides_of(rounds, name):
@@ -163,7 +163,7 @@ BARS = [
     peer_bar("catch-up", "catch-up", "Kafka", 0.35),
     Bar("second-reader", "<= 0.05 device bytes per byte", ("second-reader-large",), judge_second_reader),
     peer_bar("second-reader-rate", "second-reader-large", "Kafka", 0.65),
-    Bar("ten-readers", ">= 0.5 of the reads share a copy", ("ten-readers",), judge_ten_readers),
+    Bar("ten-readers", ">= 0.7 of the reads hit the cache", ("ten-readers",), judge_ten_readers),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
