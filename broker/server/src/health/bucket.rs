@@ -105,7 +105,7 @@ fn of_backups(status: &BackupStatus, overtaken_count: u32, interval_ms: u64, now
     });
     let failed = status.failure.as_ref().map(|reason| Finding {
         what: format!("a backup has failed: {reason}"),
-        advice: "the earlier backups stay valid; `ouzel backup create` tries again at once".to_owned(),
+        advice: "the earlier backups are kept; `ouzel backup create` tries again at once".to_owned(),
     });
     let overtaken = overtaken_warning("the last backup", overtaken_count).map(|what| Finding {
         what,
