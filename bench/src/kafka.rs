@@ -9,6 +9,7 @@
 //! | `client` | Keeps a client connected to the leaders of its partitions. |
 //! | `producer`, `accumulator`, `schedule` | Send the records, decide on batches and retries, and time the records. |
 //! | `consumer` | Fetches and checks the records. |
+//! | `queue` | Finishes the records as jobs, with the workers of a share group. |
 //! | `tally`, `turn_result`, `results` | Count during a turn, derive its figures, and summarize the turns. |
 //! | `page`, `plot` | Write the HTML report. |
 
@@ -20,6 +21,7 @@ mod load;
 mod page;
 mod plot;
 mod producer;
+mod queue;
 mod results;
 mod rounds;
 mod schedule;

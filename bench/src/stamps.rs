@@ -148,7 +148,8 @@ impl StampGroup {
     }
 }
 
-fn parse_stamp(value: &[u8]) -> Option<(u64, u64)> {
+/// Returns the number and the time at the start of a value.
+pub(crate) fn parse_stamp(value: &[u8]) -> Option<(u64, u64)> {
     let (number, rest) = value.split_first_chunk()?;
     let (nanos, _) = rest.split_first_chunk()?;
     Some((u64::from_le_bytes(*number), u64::from_le_bytes(*nanos)))

@@ -30,6 +30,7 @@ ONCE = [
     on_release("transactions-long", 200, "ci/pytest ci/tests/transactions --long -k 'not growth'"),
     on_release("transactions-growth", 400, "ci/pytest ci/tests/transactions --long -k growth -s"),
     on_release("nemesis-transactions", 720, "ci/nemesis --transactions --minutes 10"),
+    on_release("nemesis-soak", 4000, "ci/nemesis --soak"),
     # These runs check the expectations of the suites.
     on_dev("kafka-clients", 200, "ci/pytest ci/tests/clients --broker kafka -k 'not kill'"),
     on_dev("kafka-groups", 1200, "ci/pytest ci/tests/groups --broker kafka -k 'not broker_kills'"),
@@ -56,6 +57,7 @@ def turn(number, data_dir):
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),
         simulator(f"sim-tiers-{number}", 150, f"cluster --tiers{' --transactions' * (number % 2)} --first {seed} --seconds 150"),
+        simulator(f"sim-queues-{number}", 100, f"cluster --transactions --queues{' --moves' * (number % 2)} --first {seed} --seconds 100"),
         simulator(f"sim-cluster-{number}", 150, f"cluster --first {seed} --seconds 150"),
     ]
 

@@ -19,6 +19,7 @@ STEPS = [
     simulator("sim-cluster", 500, "cluster --seeds 500"),
     simulator("sim-tiers", 80, "cluster --tiers --seeds 50"),
     simulator("sim-transactions", 150, "cluster --transactions --seeds 60"),
+    simulator("sim-queues", 70, "cluster --transactions --queues --seeds 20"),
     nextest("crates", 600, "--profile untimed"),
     cargo_test("crates-doc", 60, "--workspace --doc"),
     nextest("timed-crates", 60, "--profile timed", Load.TIMED),

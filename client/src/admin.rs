@@ -186,7 +186,7 @@ impl Admin {
         check_topic(name, result.error_code, result.error_message)
     }
 
-    /// Sends changes of the configs of a topic or of the brokers.
+    /// Sends changes of the configs of a topic, of a group or of the brokers.
     pub(crate) async fn ask_to_alter(
         &self,
         resource_type: i8,

@@ -11,6 +11,7 @@ use crate::error::ClientError;
 use crate::group_config::GroupConsumerConfig;
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
+use crate::queue::Queue;
 use crate::transaction::{CommitError, PreparedTransaction, TransactionalProducer, check_transactional_id};
 
 /// A connected client. Clones share connections and metadata.
@@ -88,6 +89,22 @@ impl Client {
     pub fn group_consumer(&self, config: GroupConsumerConfig) -> Result<GroupConsumer, ClientError> {
         config.check()?;
         Ok(GroupConsumer::start(Arc::clone(&self.cluster), config))
+    }
+
+    /// Joins the share group `group` as a worker on `topics`. Waits for its first partitions, at most for the operation
+    /// timeout. The first worker creates the group, which starts at the end of each topic unless its setting
+    /// `share.auto.offset.reset` says otherwise.
+    ///
+    /// # Errors
+    /// If a topic does not exist, a consumer group has that id, no ACL allows the group, or its coordinator did not
+    /// respond within the operation timeout.
+    pub async fn queue<T: Into<String>>(
+        &self,
+        group: &str,
+        topics: impl IntoIterator<Item = T>,
+    ) -> Result<Queue, ClientError> {
+        let topics = topics.into_iter().map(Into::into).collect();
+        Queue::join(Arc::clone(&self.cluster), group, topics).await
     }
 
     /// Returns the interface to administer topics, groups, transactions, users, ACLs and quotas.

@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     topics: Mutex<HashSet<String>>,
     /// Held during a refresh. Has the id of the cluster, once that is known to have several nodes.
     refreshing: tokio::sync::Mutex<Option<String>>,
-    /// Signals that a connection has ended. With `acks` 0, that is the only sign of a new leader.
+    /// Requests a refresh, as after the end of a connection. With `acks` 0, that end is the only sign of a new leader.
     recovering: Arc<tokio::sync::Notify>,
     /// The coordinators that were looked up, by the type of the key and the group or transactional id.
     pub(crate) coordinators: Mutex<HashMap<(i8, String), Address>>,
@@ -74,6 +74,16 @@ impl Cluster {
         Arc::clone(&self.image.borrow())
     }
 
+    /// Returns a receiver of each new routing table.
+    pub(crate) fn images(&self) -> watch::Receiver<Arc<MetadataImage>> {
+        self.image.subscribe()
+    }
+
+    /// Starts a refresh of the routing table in the background.
+    pub(crate) fn refresh_soon(&self) {
+        self.recovering.notify_one();
+    }
+
     /// Returns the shared connection to `address`, and connects if there is none. After a failed attempt, returns its
     /// error until the backoff has passed.
     pub(crate) async fn connection(&self, address: &Address) -> Result<Connection, ClientError> {
@@ -83,7 +93,7 @@ impl Cluster {
             return Ok(connection.clone());
         }
         if slot.connection.take().is_some() && self.image().has_several_nodes() {
-            self.recovering.notify_one();
+            self.refresh_soon();
         }
         if let Some((until, error)) = &slot.failed
             && Instant::now() < *until

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use ouzel_protocol::{BatchError, DecodeLimits, DecodedBatch, LeaderEpoch, Offset, PartitionIndex, Record};
+use ouzel_protocol::{BatchError, CodecError, DecodeLimits, DecodedBatch, LeaderEpoch, Offset, PartitionIndex, Record};
 use rkyv::util::AlignedVec;
 
 use crate::error::{Cause, ClientError};
@@ -198,6 +198,20 @@ pub(crate) fn read_batch(
         });
     }
     Ok(())
+}
+
+/// Returns the error for a batch that cannot be read from `offset` on.
+pub(crate) fn unreadable_batch(
+    topic: &str,
+    partition: PartitionIndex,
+    offset: Offset,
+    error: BatchError,
+) -> ClientError {
+    let topic = topic.to_owned();
+    match error {
+        BatchError::Codec(CodecError::Absent { codec }) => ClientError::CodecAbsent { topic, partition, offset, codec },
+        error => ClientError::Corrupt { topic, partition, offset, source: Cause::new(error) },
+    }
 }
 
 fn each_field(record: &Record<'_>, mut field: impl FnMut(&[u8])) {

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
-use ouzel_protocol::{BatchError, CodecError, Offset, OffsetSpec, PartitionIndex, TopicId};
+use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::cluster::Cluster;
 use crate::config::{ConsumerConfig, Partitions, StartAt};
-use crate::consumed::{ConsumedRecord, read_batch};
-use crate::error::{Cause, ClientError};
+use crate::consumed::{ConsumedRecord, read_batch, unreadable_batch};
+use crate::error::ClientError;
 use crate::fetch_state::{FetchState, Slot};
 use crate::fetcher::{self, Shared};
 use crate::metadata::Topic;
@@ -396,14 +396,7 @@ impl Consumer {
             read_batch(&chunk.batch, chunk.from, topic, partition, &mut self.decoded)
         };
         if let Err(source) = read {
-            let topic = topic.to_string();
-            let offset = chunk.from;
-            let error = match source {
-                BatchError::Codec(CodecError::Absent { codec }) => {
-                    ClientError::CodecAbsent { topic, partition, offset, codec }
-                }
-                source => ClientError::Corrupt { topic, partition, offset, source: Cause::new(source) },
-            };
+            let error = unreadable_batch(topic, partition, chunk.from, source);
             self.shared.state.lock().damaged(&chunk, error.clone());
             return if errors { self.read_chunk(true) } else { Err(error) };
         }

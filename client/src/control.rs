@@ -55,6 +55,13 @@ pub(crate) mod version {
     /// Members draw their own ids, and can subscribe to a pattern.
     pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 1;
     pub(crate) const CONSUMER_GROUP_DESCRIBE: i16 = 1;
+    pub(crate) const SHARE_GROUP_DESCRIBE: i16 = 1;
+    /// Returns the lag.
+    pub(crate) const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 1;
+    pub(crate) const ALTER_SHARE_GROUP_OFFSETS: i16 = 0;
+    pub(crate) const SHARE_GROUP_HEARTBEAT: i16 = 1;
+    /// Fetches an exact number of records, acknowledges, and renews locks.
+    pub(crate) const SHARE_SESSION: i16 = 2;
     /// The messages of the login follow in SaslAuthenticate requests.
     #[cfg(feature = "tls")]
     pub(crate) const SASL_HANDSHAKE: i16 = 1;
@@ -90,6 +97,11 @@ impl ControlResponse {
     /// Decodes the message. Its strings borrow from the response.
     pub(crate) fn decode<'a, M: Message<'a>>(&'a self) -> Result<M, ClientError> {
         decode_control_response(&self.body, self.version).map_err(|error| self.bad(error.to_string()))
+    }
+
+    /// Returns bytes of the decoded message, without a copy.
+    pub(crate) fn slice(&self, bytes: &[u8]) -> Bytes {
+        self.body.slice_ref(bytes)
     }
 
     /// Returns the result for the only topic, group or partition of the request.
@@ -199,6 +211,9 @@ mod tests {
             (ApiKey::DescribeCluster, version::DESCRIBE_CLUSTER),
             (ApiKey::ConsumerGroupHeartbeat, version::CONSUMER_GROUP_HEARTBEAT),
             (ApiKey::ConsumerGroupDescribe, version::CONSUMER_GROUP_DESCRIBE),
+            (ApiKey::ShareGroupHeartbeat, version::SHARE_GROUP_HEARTBEAT),
+            (ApiKey::ShareFetch, version::SHARE_SESSION),
+            (ApiKey::ShareAcknowledge, version::SHARE_SESSION),
             (ApiKey::SaslHandshake, version::SASL_HANDSHAKE),
             (ApiKey::SaslAuthenticate, version::SASL_AUTHENTICATE),
             (ApiKey::DescribeAcls, version::ACLS),

@@ -2,10 +2,11 @@
 //! node has said that it is not the one, so a single node is never asked for it.
 
 use ouzel_protocol::kafka::{
-    ApiKey, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse, DeleteGroupsResponse,
-    DescribeGroupsResponse, DescribeTransactionsResponse, EndTxnResponse, FindCoordinatorRequest,
-    FindCoordinatorResponse, InitProducerIdResponse, KafkaError, Message, OffsetCommitResponse, OffsetDeleteResponse,
-    OffsetFetchResponse, TxnOffsetCommitResponse, coordinator_type,
+    AlterShareGroupOffsetsResponse, ApiKey, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse,
+    DeleteGroupsResponse, DescribeGroupsResponse, DescribeShareGroupOffsetsResponse, DescribeTransactionsResponse,
+    EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdResponse, KafkaError, Message,
+    OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatResponse, TxnOffsetCommitResponse, coordinator_type,
 };
 
 use crate::address::Address;
@@ -64,9 +65,17 @@ impl Cluster {
 fn is_misdirected(api: ApiKey, response: &ControlResponse) -> Result<bool, ClientError> {
     let error = match api {
         ApiKey::ConsumerGroupHeartbeat => response.decode::<ConsumerGroupHeartbeatResponse<'_>>()?.error_code,
+        ApiKey::ShareGroupHeartbeat => response.decode::<ShareGroupHeartbeatResponse<'_>>()?.error_code,
         ApiKey::ConsumerGroupDescribe => {
             response.only(&response.decode::<ConsumerGroupDescribeResponse<'_>>()?.groups)?.error_code
         }
+        ApiKey::ShareGroupDescribe => {
+            response.only(&response.decode::<ShareGroupDescribeResponse<'_>>()?.groups)?.error_code
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            response.only(&response.decode::<DescribeShareGroupOffsetsResponse<'_>>()?.groups)?.error_code
+        }
+        ApiKey::AlterShareGroupOffsets => response.decode::<AlterShareGroupOffsetsResponse<'_>>()?.error_code,
         ApiKey::DescribeGroups => response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?.error_code,
         ApiKey::DeleteGroups => response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?.error_code,
         ApiKey::OffsetFetch => response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code,

@@ -110,6 +110,10 @@ pub enum ClientError {
     /// of the last attempt.
     #[error("topic {topic} partition {partition}: not delivered within {after:?}; last: {last}")]
     DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
+    /// The broker has not confirmed the outcome of a job: its lock has expired, or its connection or its leader has
+    /// changed. The outcome may or may not be stored. The worker can continue.
+    #[error("topic {topic} partition {partition} offset {offset}: the job may be delivered again: {code}")]
+    Unconfirmed { topic: String, partition: PartitionIndex, offset: Offset, code: ErrorCode },
     /// A group has no offset of a partition, and its configuration does not say where to start. Commit an offset, or
     /// choose a policy in the consumer's configuration.
     #[error("group {group} has no offset of topic {topic} partition {partition}; commit one, or set `offset_reset`")]
@@ -238,6 +242,7 @@ impl ClientError {
             | ClientError::Topic { code, .. }
             | ClientError::Group { code, .. }
             | ClientError::Transaction { code, .. }
+            | ClientError::Unconfirmed { code, .. }
             | ClientError::Partition { code, .. } => Some(*code),
             ClientError::UnknownTopic { .. } | ClientError::UnknownPartition { .. } => {
                 Some(ErrorCode::UnknownTopicOrPartition)

@@ -21,6 +21,7 @@ use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::{check_group, check_group_id};
 use crate::listing::{Listing, NodeList};
+use crate::queue_admin::SHARE_GROUP_KIND;
 use crate::topic_partition::TopicPartition;
 
 /// A group in a list.
@@ -28,7 +29,7 @@ use crate::topic_partition::TopicPartition;
 pub struct ListedGroup {
     /// Id of the group.
     pub group_id: String,
-    /// `Classic` or `Consumer`.
+    /// `Classic`, `Consumer` or `Share`.
     pub kind: String,
     /// Protocol type, such as `consumer`.
     pub protocol_type: String,
@@ -65,8 +66,8 @@ pub struct OffsetReset {
 }
 
 impl Admin {
-    /// Returns groups sorted by id. `states` and `kinds` (`Classic`, `Consumer`) filter them by Kafka's names, in upper
-    /// or lower case. An empty filter selects all groups. Cancel-safe.
+    /// Returns groups sorted by id. `states` and `kinds` (`Classic`, `Consumer`, `Share`) filter them by Kafka's names,
+    /// in upper or lower case. An empty filter selects all groups. Cancel-safe.
     ///
     /// # Errors
     /// If no broker responded within the operation timeout, or a part of the list was missing for that long.
@@ -102,6 +103,7 @@ impl Admin {
             kind: String::from(match group.group_type {
                 "classic" => "Classic",
                 "consumer" => "Consumer",
+                "share" => SHARE_GROUP_KIND,
                 other => other,
             }),
             protocol_type: group.protocol_type.to_owned(),
@@ -134,6 +136,11 @@ impl Admin {
         let result = response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?;
         let is_missing = result.error_code.is_none() && result.group_state == "Dead";
         let error_code = if is_missing { KafkaError::GROUP_ID_NOT_FOUND } else { result.error_code };
+        if error_code == KafkaError::GROUP_ID_NOT_FOUND
+            && let Some(queue) = self.find_queue(group).await?
+        {
+            return Ok(queue);
+        }
         check_group(group, error_code, result.error_message)?;
         Ok(of_classic(&result))
     }
@@ -226,6 +233,10 @@ impl Admin {
                 let group = group.to_owned();
                 return Err(ClientError::Group { group, code: ErrorCode::NonEmptyGroup, message });
             }
+            Ok(described) if described.kind == SHARE_GROUP_KIND => {
+                let positions = self.queue_positions(group).await?;
+                return Ok(positions.into_iter().map(|(at, position)| (at, position.start)).collect());
+            }
             Ok(_) => {}
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) && may_be_new => {}
             Err(error) => return Err(error),
@@ -262,8 +273,8 @@ impl Admin {
         Ok(starts.iter().zip(&ends).enumerate().map(|(index, bounds)| reset(index, bounds)).collect())
     }
 
-    /// Moves offsets of a group without members. Creates the group if it does not exist. The request is sent only once:
-    /// see [`Admin`].
+    /// Moves offsets of a group without members. Creates a consumer group if the group does not exist. A share group
+    /// delivers all records from the new offsets on, also finished ones. The request is sent only once: see [`Admin`].
     ///
     /// # Errors
     /// If the group has members, a topic or partition does not exist, or the broker cannot be reached.
@@ -271,6 +282,11 @@ impl Admin {
         check_group_id(group)?;
         let offsets: Vec<_> = resets.iter().map(|reset| (reset.at.clone(), reset.to)).collect();
         let committed = self.cluster().commit_offsets(group, None, &offsets, &HashMap::new(), None).await;
+        // Only a share group refuses such a commit with this code.
+        if committed.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound)) {
+            return self.reset_queue(group, &offsets).await;
+        }
+
         committed.map_err(|error| match error {
             // The broker returns this code if a caller that is not a member commits for a group with members.
             ClientError::Group { group, code: ErrorCode::UnknownMemberId, .. } => {

@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// Returns the assigned partitions with the names of their topics. Leaves out deleted topics.
-    async fn named(&self, topics: &Array<'_, MemberTopic<'_>>) -> Result<Assignment, ClientError> {
+    pub(crate) async fn named(&self, topics: &Array<'_, MemberTopic<'_>>) -> Result<Assignment, ClientError> {
         let mut names = self.image().names();
         let unknown = topics.iter().filter(|topic| !names.contains_key(&topic.topic_id));
         let unknown: Vec<_> =

@@ -126,7 +126,13 @@ impl MetadataImage {
 
     /// Returns whether a node that runs has this address.
     pub(crate) fn is_live(&self, address: &Address) -> bool {
-        self.nodes.values().any(|node| node.is_live && (node.public == *address || node.shards.contains(address)))
+        self.live_node_at(address).is_some()
+    }
+
+    /// Returns the node that runs and has this address.
+    pub(crate) fn live_node_at(&self, address: &Address) -> Option<NodeId> {
+        let has_address = |node: &NodeAddresses| node.public == *address || node.shards.contains(address);
+        self.nodes.iter().find(|(_, node)| node.is_live && has_address(node)).map(|(id, _)| *id)
     }
 
     /// Returns an image without nodes and topics, for another cluster at the same addresses.

@@ -226,6 +226,28 @@ groups:
         annotations:
           summary: The group {{ $labels.consumergroup }} falls behind
           description: It is {{ $value | humanize }} records behind, and the lag has grown for 15 minutes.
+      - alert: OuzelQueueJobIsOld
+        # Only share groups have the second metric.
+        expr: >-
+          max by (job, consumergroup) (ouzel_consumergroup_lag_seconds) > 15 * 60
+          and max by (job, consumergroup) (ouzel_queue_retried_jobs)
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: A job of the queue {{ $labels.consumergroup }} is unfinished after {{ $value | humanizeDuration }}
+          description: The workers are down, too few, or failing. See "Watch a queue" in docs/guides/queues.md.
+      - alert: OuzelQueueJobsDie
+        expr: max by (job, consumergroup) (increase(ouzel_queue_dead_jobs_total[10m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: Jobs of the queue {{ $labels.consumergroup }} were rejected or have used up their deliveries
+          description: Fix the cause. Then see "Replay dead letters" in docs/guides/queues.md.
+      - alert: OuzelQueueJobsExpire
+        expr: max by (job, consumergroup) (increase(ouzel_queue_expired_jobs_total[10m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: Retention deletes unfinished jobs of the queue {{ $labels.consumergroup }}
+          description: These jobs are lost. Add workers, or raise the retention of the topics.
       - alert: OuzelGroupsUnreadable
         expr: ouzel_consumergroup_logs_unread > 0
         for: 10m

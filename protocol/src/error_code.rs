@@ -94,7 +94,7 @@ codes! {
     InvalidPartitions = 37, false, "the partition count is not legal";
     InvalidReplicationFactor = 38, false, "the replication factor is not legal here";
     InvalidReplicaAssignment = 39, false, "a partition cannot have these replicas";
-    InvalidConfig = 40, false, "a topic configuration is not known or its value not legal";
+    InvalidConfig = 40, false, "a setting is not known or its value not legal";
     NotController = 41, true, "the metadata has no leader now: a majority of the nodes must run";
     InvalidRequest = 42, false, "the request is malformed";
     PolicyViolation = 44, false, "the request exceeds a limit of this cluster";
@@ -131,7 +131,12 @@ codes! {
     UnsupportedAssignor = 112, false, "the broker does not support the assignor";
     StaleMemberEpoch = 113, false, "the member's epoch is stale: the member must receive its assignment first";
     TransactionAbortable = 120, false, "the partition is not part of an open transaction: the producer must abort";
+    InvalidRecordState = 121, false, "the member does not hold the lock of the record";
+    ShareSessionNotFound = 122, true, "the broker has no such share session";
+    InvalidShareSessionEpoch = 123, true, "the share session epoch is invalid";
+    FencedStateEpoch = 124, false, "the state of the share partition was reset, or has a newer writer";
     InvalidRegularExpression = 128, false, "the pattern of names is invalid";
+    ShareSessionLimitReached = 133, true, "the broker has reached its limit of share sessions";
     Overloaded = 1000, true, "the broker has no capacity for the request now";
     DiskFull = 1001, true, "the broker's disk is full";
     ShardUnavailable = 1002, true, "the shard that owns the partition is not running";

@@ -62,6 +62,10 @@ ids! {
     /// Number of a set of formats and messages. A cluster uses those of its level, so that binaries of different
     /// versions can be its nodes.
     FeatureLevel(u16);
+    /// Number of a load of a share partition. Only the leader with the present ticket can store the state.
+    ShareTicket(u64);
+    /// Number of a stored state under its [`ShareTicket`].
+    ShareSequence(u64);
 }
 
 impl FeatureLevel {
@@ -77,8 +81,10 @@ impl FeatureLevel {
     pub const SPARSE_ENTRIES: FeatureLevel = FeatureLevel(9);
     /// Partitions have tiers in a bucket, and the cluster makes backups.
     pub const TIERS: FeatureLevel = FeatureLevel(10);
+    /// Groups have settings, and share groups exist.
+    pub const QUEUES: FeatureLevel = FeatureLevel(11);
     /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::TIERS;
+    pub const NEWEST: FeatureLevel = Self::QUEUES;
 }
 
 impl SetId {

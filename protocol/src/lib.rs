@@ -14,6 +14,7 @@
 //! | `codec` | Compresses and decompresses, within limits. |
 //! | `producer` | Describes idempotent producers and their sequences. |
 //! | `transaction` | Describes markers, isolation levels and aborted ranges. |
+//! | `share` | Describes the state of a share group in a partition. |
 //! | `kafka` | Encodes and decodes Kafka's messages, in every version. |
 //! | `native` | Encodes and decodes the frames and messages of the native protocol. |
 //! | `peer` | Encodes and decodes the messages between the nodes of a cluster. |
@@ -52,6 +53,7 @@ pub mod producer;
 pub mod records;
 #[cfg(feature = "security")]
 pub mod security;
+pub mod share;
 pub mod topic_name;
 pub mod transaction;
 pub mod units;

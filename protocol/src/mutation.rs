@@ -219,6 +219,24 @@ pub enum Mutation {
     GroupsCutLast,
     /// Compaction goes beyond the cut of the last backup, and the next backup does not notice.
     CompactionPassesCut,
+    /// An acknowledgement of a share group is confirmed before it is stored (rule S4).
+    ConfirmBeforeStore,
+    /// A coordinator stores a share partition under an old ticket (rule S3).
+    ShareTicketIgnored,
+    /// A coordinator replaces a share partition by a state with a lower sequence (rule S3).
+    ShareSequenceIgnored,
+    /// A leader without a lease locks records for a share group (rule S5).
+    AcquireWithoutLease,
+    /// A member acknowledges a record that another member has locked.
+    AcceptFromOtherMember,
+    /// The next record of a key is delivered before the end of the last one is stored.
+    KeyFreedBeforeStore,
+    /// A share group with `read_committed` gets the records of an aborted transaction.
+    AbortedBatchDelivered,
+    /// A record finishes before its dead letter is durable.
+    FinishBeforeDeadLetter,
+    /// A share partition keeps the offsets that its log has lost in an unclean election.
+    ShareStateNotCut,
 }
 
 thread_local! {

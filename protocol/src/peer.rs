@@ -13,6 +13,7 @@ mod owner_calls;
 mod repair;
 mod report;
 mod security;
+mod share_calls;
 
 pub use backups::{BackupStatus, CutId, CutRequest, PackId, PackOutcome, PackRange, PackRequest, PartitionCut, Piece};
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
@@ -33,3 +34,6 @@ pub use owner_calls::{
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
 pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};
+pub use share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
+
+pub(crate) use message::choices;

@@ -55,6 +55,9 @@ pub struct RunArgs {
     /// Setting of the topics on all targets, may be repeated; flush.messages=1 makes Apache Kafka sync
     #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
+    /// Process of a target's broker on this machine, whose CPU time queue reports; may be repeated
+    #[arg(long = "broker-pid", value_name = "TARGET=PID", value_parser = parse_broker_pid)]
+    pub(crate) broker_pids: Vec<(String, u32)>,
     /// Seconds to measure in each turn
     #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
     pub(crate) seconds: Option<f64>,
@@ -85,6 +88,14 @@ pub struct RunArgs {
     /// Times that each record is read; 0 runs only producers
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(..=16))]
     pub(crate) subscriptions: Option<u32>,
+    /// Workers of queue, each with a connection and one partition
+    #[arg(long, help_heading = LOAD, value_name = "N", default_value_t = 20)]
+    #[arg(value_parser = value_parser!(u32).range(1..=200))]
+    pub(crate) workers: u32,
+    /// Jobs that queue may lock in each partition: share.partition.max.record.locks
+    #[arg(long, help_heading = LOAD, value_name = "N", default_value_t = 2_000)]
+    #[arg(value_parser = value_parser!(u32).range(100..=4_000))]
+    pub(crate) locks: u32,
 }
 
 /// Highest rate in records a second.
@@ -106,6 +117,8 @@ pub enum Workload {
     MaxRate,
     /// Ten minutes at a fixed rate, with two subscriptions and a retention of one minute
     Steady,
+    /// A backlog of jobs, which the workers of a share group then finish
+    Queue,
 }
 
 impl Workload {
@@ -138,6 +151,11 @@ fn parse_target(text: &str) -> Result<TargetName, &'static str> {
         return Err("expected a name with hosts and ports, like kafka=a.lan:9092,b.lan:9092, or a profile");
     }
     Ok(TargetName { name: name.to_owned(), bootstrap: bootstrap.map(str::to_owned) })
+}
+
+fn parse_broker_pid(text: &str) -> Result<(String, u32), &'static str> {
+    let parsed = text.rsplit_once('=').and_then(|(name, pid)| Some((name.to_owned(), pid.parse().ok()?)));
+    parsed.ok_or("expected the name of a target and a process id, like kafka=4711")
 }
 
 #[cfg(test)]

@@ -36,8 +36,18 @@ pub(crate) struct Load {
     /// Consumers of each subscription.
     pub(crate) consumers: u32,
     pub(crate) subscriptions: u32,
+    /// The workers that start after the producers have ended.
+    pub(crate) workers: Option<Workers>,
     /// Settings of the topic.
     pub(crate) configs: BTreeMap<String, String>,
+}
+
+/// The members of a share group.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct Workers {
+    pub(crate) count: u32,
+    /// The limit of locked jobs in each partition.
+    pub(crate) locks: u32,
 }
 
 impl Load {
@@ -59,6 +69,7 @@ impl Load {
             producers: args.producers.unwrap_or(default.producers).min(partitions),
             consumers: args.consumers.unwrap_or(default.consumers).min(partitions),
             subscriptions: args.subscriptions.unwrap_or(default.subscriptions),
+            workers: (workload == Workload::Queue).then_some(Workers { count: args.workers, locks: args.locks }),
             configs: default.configs.into_iter().chain(args.configs.iter().cloned()).collect(),
         };
         match load.problem() {
@@ -90,9 +101,12 @@ impl Load {
             Some(rate) if workload == Workload::MaxRate => format!("{rate} records/s at first"),
             Some(rate) => format!("{rate} records/s"),
         };
-        let readers = match self.subscriptions {
-            0 => "no consumers".to_owned(),
-            count => format!("{} of {}", counted(count, "subscription"), counted(self.consumers, "consumer")),
+        let readers = match (self.workers, self.subscriptions) {
+            (Some(Workers { count, locks }), _) => {
+                format!("then {} with {} locks", counted(count, "worker"), grouped(locks.into()))
+            }
+            (None, 0) => "no consumers".to_owned(),
+            (None, count) => format!("{} of {}", counted(count, "subscription"), counted(self.consumers, "consumer")),
         };
         format!(
             "{pace}, records of {}, batches up to {}, linger {} ms, {}, {}, {readers}, \
@@ -122,6 +136,7 @@ impl Load {
             producers: 2,
             consumers: 2,
             subscriptions: 1,
+            workers: None,
             configs: BTreeMap::new(),
         };
         match workload {
@@ -130,6 +145,17 @@ impl Load {
             Workload::Partitions => Load { partitions: 1_000, ..common },
             Workload::Backlog => Load { rate: Some(50_000), seconds: 60.0, ..common },
             Workload::MaxRate => Load { seconds: 5.0, warmup_s: 2.0, ..common },
+            // Each batch has 100 jobs, so the default locks suffice for one batch at each worker.
+            Workload::Queue => Load {
+                rate: Some(100_000),
+                warmup_s: 0.0,
+                partitions: 1,
+                record_bytes: 100,
+                batch_bytes: 10_000,
+                linger_ms: LINGER_MS_MAX,
+                subscriptions: 0,
+                ..common
+            },
             Workload::Steady => {
                 // Retention deletes whole segments, so they must be small.
                 let configs = [("retention.ms", "60000"), ("segment.bytes", "16777216")];
@@ -150,6 +176,10 @@ impl Load {
             format!("--linger must be at most {LINGER_MS_MAX} ms")
         } else if self.pause_s.is_some() && self.subscriptions == 0 {
             "the workload backlog needs consumers; leave --subscriptions 0 out".to_owned()
+        } else if self.workers.is_some_and(|workers| workers.count < self.partitions) {
+            "the workload queue needs a worker for each partition; raise --workers".to_owned()
+        } else if self.workers.is_some() && self.subscriptions > 0 {
+            "the workload queue has only workers; leave --subscriptions out".to_owned()
         } else {
             return None;
         })

@@ -71,6 +71,9 @@ fn table(table: &Table) -> String {
 }
 
 fn plots(result: &WorkloadResult) -> Vec<Plot> {
+    if result.load.workers.is_some() {
+        return Vec::new();
+    }
     let mut plots = vec![
         percentiles(result, "Latency to the acknowledgement", |summary| &summary.ack_latencies),
         percentiles(result, "Latency end to end", |summary| &summary.end_to_end_latencies),

@@ -70,6 +70,8 @@ pub(crate) struct Summary {
     records_per_s: Option<Spread>,
     mb_per_s: Option<f64>,
     catch_up_mb_per_s: Option<Spread>,
+    jobs_per_s: Option<Spread>,
+    broker_cpu_us_per_job: Option<Spread>,
     ack: Option<Percentiles>,
     end_to_end: Option<Percentiles>,
     /// The p99 of single rounds: to the receipt, or to the acknowledgement if there are no consumers.
@@ -189,6 +191,10 @@ impl WorkloadResult {
         row(&rate, &|summary| Some(summary.records_per_s?.text(whole)));
         row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
         row("catch-up MB/s", &|summary| Some(summary.catch_up_mb_per_s?.text(|mb| format!("{mb:.1}"))));
+        row("jobs/s", &|summary| Some(summary.jobs_per_s?.text(whole)));
+        row("broker CPU for each job", &|summary| {
+            Some(summary.broker_cpu_us_per_job?.text(|us| format!("{us:.2} us")))
+        });
         let kinds: [(&str, PercentilesOf); 2] = [("ack", |of| of.ack), ("end-to-end", |of| of.end_to_end)];
         for (kind, of) in kinds {
             row(&format!("{kind} p50"), &|summary| Some(human_us(of(summary)?.p50_us)));
@@ -226,6 +232,7 @@ impl Summary {
         let deciding: Vec<&TurnResult> = pick(true).chain(pick(false)).collect();
         let rate = |turn: &&TurnResult| p99_ms_max.and(turn.rate).map_or(turn.records_per_s, |rate| rate as f64);
         let records_per_s = Spread::of(results.iter().map(rate).chain(std::iter::repeat(0.0)).take(rounds.len()));
+        let records_per_s = records_per_s.filter(|_| load.workers.is_none());
         let (mut ack_latencies, mut end_to_end_latencies) = (Latencies::new(), Latencies::new());
         for turn in &results {
             ack_latencies.add(&turn.ack_latencies);
@@ -234,8 +241,9 @@ impl Summary {
         let mut counts = Counts::default();
         turns.iter().for_each(|turn| counts.add(&turn.counts));
         let mut notes = notes_of_counts(&counts);
-        notes.extend(note_of_generator(&deciding));
+        notes.extend(note_of_generator(load, &deciding));
         notes.extend(match p99_ms_max {
+            None if load.workers.is_some() => None,
             None => note_of_pace(turns),
             Some(_) if results.len() < rounds.len() => Some("no rate has passed in a round; raise --p99".to_owned()),
             Some(_) => (pick(false).count() < rounds.len())
@@ -247,6 +255,8 @@ impl Summary {
             records_per_s,
             mb_per_s: records_per_s.map(|rate| rounded(load.megabytes(rate.median), 3)),
             catch_up_mb_per_s: Spread::of(results.iter().filter_map(|turn| turn.catch_up_mb_per_s)),
+            jobs_per_s: Spread::of(results.iter().filter_map(|turn| Some(turn.jobs?.jobs_per_s))),
+            broker_cpu_us_per_job: Spread::of(results.iter().filter_map(|turn| turn.jobs?.broker_cpu_us_per_job)),
             ack: Percentiles::of(&ack_latencies),
             end_to_end: Percentiles::of(&end_to_end_latencies),
             round_p99_us: Spread::of(results.iter().filter_map(|turn| turn.p99_us())),
@@ -275,9 +285,12 @@ fn notes_of_counts(counts: &Counts) -> Vec<String> {
     .collect()
 }
 
-fn note_of_generator(turns: &[&TurnResult]) -> Option<String> {
+fn note_of_generator(load: &Load, turns: &[&TurnResult]) -> Option<String> {
     let bound = || turns.iter().filter(|turn| turn.client_bound);
     let busy_share = Spread::of(bound().map(|turn| turn.generator_busy_share))?.max;
+    if load.workers.is_some() {
+        return Some(format!("the thread of the workers was up to {:.0} % busy; compare the CPU", busy_share * 100.0));
+    }
     let delay_us = Spread::of(bound().map(|turn| turn.generator_wake_delay_p99_us))?.max;
     Some(format!(
         "the generator was a bottleneck in {} of {}: a thread was up to {:.0} % busy, and woke up {} late at p99; give \

@@ -9,6 +9,7 @@ use super::results::{Comparison, TargetFacts, WorkloadResult};
 use super::search::Search;
 use super::turn::{self, Outcome, ReadyTarget};
 use super::turn_result::TurnResult;
+use crate::process::Usage;
 use crate::progress::Progress;
 
 /// Copies of each partition, if the target has that many nodes.
@@ -23,6 +24,7 @@ pub fn run(
     note: &mut dyn FnMut(&str),
 ) -> Result<Comparison, RunError> {
     let loads = args.workloads.iter().map(|workload| Load::new(*workload, args)).collect::<Result<Vec<_>, _>>()?;
+    check_broker_pids(args, targets)?;
     let (ready_targets, facts) = connect(args, targets)?;
     let mut comparison = Comparison::new(facts);
     let mut runner = Runner { args, ready_targets: &ready_targets, progress, note };
@@ -47,6 +49,20 @@ pub fn run(
     Ok(comparison)
 }
 
+fn check_broker_pids(args: &RunArgs, targets: &[Target]) -> Result<(), RunError> {
+    for (name, pid) in &args.broker_pids {
+        let problem = if targets.iter().all(|target| target.name != *name) {
+            format!("--broker-pid names no target: {name}; add --target {name}=HOST:PORT")
+        } else if let Err(error) = Usage::of(*pid) {
+            format!("cannot read process {pid}: {error}; --broker-pid needs a broker on this machine")
+        } else {
+            continue;
+        };
+        return Err(RunError::Flags { problem });
+    }
+    Ok(())
+}
+
 /// Connects to every target, so that a wrong address or login ends the run before its first turn.
 fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<ReadyTarget<'a>>, Vec<TargetFacts>), RunError> {
     let runtime = turn::runtime()?;
@@ -60,7 +76,9 @@ fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<ReadyTarget
         let nodes = i16::try_from(layout.nodes.len()).unwrap_or(i16::MAX);
         let replication_factor = args.replication_factor.unwrap_or(nodes.clamp(1, REPLICATION_FACTOR_DEFAULT));
         facts.push(TargetFacts::new(target, &layout, replication_factor));
-        ready_targets.push(ReadyTarget { target, cluster: cluster.sibling(), replication_factor });
+        let own_pids = args.broker_pids.iter().filter(|(name, _)| *name == target.name);
+        let broker_pids = own_pids.map(|(_, pid)| *pid).collect();
+        ready_targets.push(ReadyTarget { target, cluster: cluster.sibling(), replication_factor, broker_pids });
     }
     Ok((ready_targets, facts))
 }
@@ -116,8 +134,8 @@ impl Runner<'_> {
         }
         let target = ready_target.target;
         let outcome = turn::run(ready_target, load, self.progress).map_err(|error| of_target(target, error))?;
-        let Some(Outcome { tally, durability, left }) = outcome else { return Ok(None) };
-        let turn = TurnResult::new(&target.name, round + 1, load, tally, durability);
+        let Some(Outcome { tally, jobs, durability, left }) = outcome else { return Ok(None) };
+        let turn = TurnResult { jobs, ..TurnResult::new(&target.name, round + 1, load, tally, durability) };
         (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()));
         turns.push(turn);
         left.map_or(Ok(turns.last_mut()), |error| Err(of_target(target, error)))

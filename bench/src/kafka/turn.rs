@@ -16,6 +16,7 @@ use super::client::{Client, TICK, TurnState};
 use super::consumer::{Consumer, fetch_request};
 use super::load::Load;
 use super::producer::Producer;
+use super::queue::{self, JobFigures, ShareGroup};
 use super::tally::{Tally, Window};
 use crate::progress::{Phase, Progress};
 use crate::topic::temporary_name;
@@ -31,12 +32,15 @@ pub(crate) struct ReadyTarget<'a> {
     pub(crate) target: &'a Target,
     pub(crate) cluster: Cluster,
     pub(crate) replication_factor: i16,
+    /// The processes of its brokers, if they run on this machine.
+    pub(crate) broker_pids: Vec<u32>,
 }
 
 /// The measurements of a turn.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) tally: Tally,
+    pub(crate) jobs: Option<JobFigures>,
     /// The settings of the topic that decide the meaning of an acknowledgement, as the broker has listed them.
     pub(crate) durability: String,
     /// The failure to delete the topic.
@@ -73,13 +77,13 @@ pub(crate) fn run(
         Err(error @ RunError::Refused { .. }) if !error.is_retriable() => return Err(error),
         created => created.and_then(|durability| {
             let Some(layout) = runtime.block_on(await_leaders(&mut cluster, &stage))? else { return Ok(None) };
-            let tally = run_clients(&stage, &cluster, &layout)?;
+            let (tally, jobs) = run_load(&runtime, &stage, ready_target, &layout)?;
             if tally.counts.acknowledged + tally.counts.failed == 0
                 && let Some(reason) = &tally.counts.first_retry
             {
                 return Err(RunError::NothingSent { reason: reason.clone() });
             }
-            Ok((!progress.is_cancelled()).then_some(Outcome { tally, durability, left: None }))
+            Ok((!progress.is_cancelled()).then_some(Outcome { tally, jobs, durability, left: None }))
         }),
     };
     progress.enter(Phase::Starting);
@@ -138,6 +142,26 @@ async fn await_leaders(cluster: &mut Cluster, stage: &TurnState<'_>) -> Result<O
         Ok(Some(layout))
     })
     .await
+}
+
+/// Runs the clients, and then the workers if the load has any. Deletes their group whichever way they end.
+fn run_load(
+    runtime: &Runtime,
+    stage: &TurnState<'_>,
+    ReadyTarget { cluster, broker_pids, .. }: &ReadyTarget<'_>,
+    layout: &Layout,
+) -> Result<(Tally, Option<JobFigures>), RunError> {
+    let Some(workers) = stage.load.workers else { return Ok((run_clients(stage, cluster, layout)?, None)) };
+
+    let mut group = runtime.block_on(ShareGroup::configure(stage, cluster.sibling(), workers))?;
+    let measured = run_clients(stage, cluster, layout).and_then(|produced| {
+        // The pace and the latencies of the producers are no part of the result.
+        let mut tally = Tally { counts: produced.counts, ..Tally::new(&stage.window) };
+        let jobs = runtime.block_on(queue::work(stage, cluster, &mut group, broker_pids, &mut tally))?;
+        Ok((tally, jobs))
+    });
+    let deleted = runtime.block_on(group.delete());
+    measured.and_then(|measured| deleted.map(|()| measured))
 }
 
 /// The point at which all threads wait until every client is connected.

@@ -4,6 +4,7 @@ use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::load::Load;
+use super::queue::JobFigures;
 use super::tally::{Counts, Flow, Tally, Window};
 use crate::latencies::{Latencies, rounded};
 use crate::report::{human_us, is_client_bound};
@@ -19,7 +20,7 @@ pub(crate) struct TurnResult {
     pub(crate) target: String,
     /// From 1.
     pub(crate) round: u32,
-    /// Records offered each second. Null without a limit.
+    /// Records offered each second. Null without a limit, and for workers.
     pub(crate) rate: Option<u64>,
     /// Records acknowledged each second.
     pub(crate) records_per_s: f64,
@@ -32,6 +33,8 @@ pub(crate) struct TurnResult {
     pub(crate) end_to_end: Option<Percentiles>,
     /// The rate at which the consumers have read the backlog.
     pub(crate) catch_up_mb_per_s: Option<f64>,
+    #[serde(flatten)]
+    pub(crate) jobs: Option<JobFigures>,
     #[serde(flatten)]
     pub(crate) counts: Counts,
     pub(crate) durability: String,
@@ -82,7 +85,7 @@ impl TurnResult {
         TurnResult {
             target: target.to_owned(),
             round,
-            rate: load.rate,
+            rate: load.rate.filter(|_| load.workers.is_none()),
             records_per_s: rounded(tally.produced.records() as f64 / load.seconds, 1),
             mb_per_s: mb_per_s(&tally.produced),
             received_mb_per_s: mb_per_s(&tally.consumed),
@@ -90,6 +93,7 @@ impl TurnResult {
             end_to_end: Percentiles::of(&tally.consumed.latencies),
             catch_up_mb_per_s: catch_up
                 .map(|time| rounded(load.megabytes(tally.backlog_records as f64) / time.as_secs_f64().max(1e-6), 3)),
+            jobs: None,
             durability,
             generator_busy_share: rounded(tally.busy_share, 3),
             generator_wake_delay_p99_us: wake_delay_us,
@@ -119,9 +123,15 @@ impl TurnResult {
 
     /// Describes the turn in one line.
     pub(crate) fn line(&self) -> String {
-        let mut line = format!("{}: {} records/s", self.target, grouped(self.records_per_s.round() as u64));
-        line.extend(self.rate.map(|rate| format!(" of {}", grouped(rate))));
-        line += &format!(", {:.1} MB/s", self.mb_per_s);
+        let mut line = format!("{}: ", self.target);
+        if let Some(jobs) = self.jobs {
+            line += &format!("{} jobs/s", grouped(jobs.jobs_per_s.round() as u64));
+            line.extend(jobs.broker_cpu_us_per_job.map(|us| format!(", {us:.2} us of broker CPU for each")));
+        } else {
+            line += &format!("{} records/s", grouped(self.records_per_s.round() as u64));
+            line.extend(self.rate.map(|rate| format!(" of {}", grouped(rate))));
+            line += &format!(", {:.1} MB/s", self.mb_per_s);
+        }
         line.extend(self.ack.map(|ack| format!(", ack p99 {}", human_us(ack.p99_us))));
         line.extend(self.end_to_end.map(|all| format!(", end-to-end p99 {}", human_us(all.p99_us))));
         line.extend((self.counts.errors() > 0).then(|| format!(", {} errors", grouped(self.counts.errors()))));

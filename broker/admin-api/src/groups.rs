@@ -1,4 +1,4 @@
-//! Consumer groups, their lag, and resets of their offsets.
+//! Groups, their lag and their jobs, and resets of their offsets.
 
 use ouzel_protocol::{AssignedTopic, MemberDescription};
 use schemars::JsonSchema;
@@ -54,6 +54,25 @@ pub struct GroupSummary {
     /// Assigned partitions without a committed offset. The lag does not cover them.
     #[serde(default)]
     pub uncommitted_partitions: u64,
+    /// Null unless this is a share group.
+    pub jobs: Option<Jobs>,
+}
+
+/// The records of a share group. Its lag is the sum of `waiting` and `locked`. Null is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
+pub struct Jobs {
+    /// Unfinished jobs that no worker has.
+    pub waiting: Option<u64>,
+    /// Jobs that a worker has.
+    pub locked: Option<u64>,
+    /// Unfinished jobs with a failed delivery.
+    pub retried: Option<u64>,
+    /// Waiting jobs that an earlier job of their key holds back.
+    pub key_blocked: Option<u64>,
+    /// Jobs that were rejected or have used up their deliveries, since the last reset.
+    pub dead: Option<u64>,
+    /// Jobs that were deleted before they had finished, since the last reset.
+    pub expired: Option<u64>,
 }
 
 /// The last hour of a group's lag, the oldest sample first.
@@ -84,6 +103,8 @@ pub struct Group {
     pub members: Vec<GroupMember>,
     pub members_left_out: usize,
     pub offsets: Vec<GroupOffset>,
+    /// Null unless this is a share group.
+    pub jobs: Option<Jobs>,
     pub missing: Option<Missing>,
     pub left_out: usize,
 }
@@ -134,6 +155,7 @@ pub struct Assignment {
 pub struct GroupOffset {
     pub topic: String,
     pub partition: u32,
+    /// In a share group, the first unfinished offset.
     pub committed_offset: Option<u64>,
     pub end_offset: Option<u64>,
     pub lag: Option<u64>,

@@ -10,6 +10,7 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{NodeId, TopicId};
 
 use super::gate::HttpClient;
+use super::queues::ReportedQueues;
 use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
 use super::{Admin, missing};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -68,7 +69,11 @@ async fn list(admin: &Admin, client: &HttpClient, topic: Option<&str>) -> Handle
 
     let reads = |group: &GroupLag| topic.is_none_or(|id| group.topics.iter().any(|read| read.topic_id == id));
     let listed: Vec<_> = groups.values().filter(|group| client.sees_group(&group.group_id) && reads(group)).collect();
-    let groups = first_rows(listed.iter().take(ADMIN_ROW_COUNT_MAX).map(|group| summary(&view, client, group, topic)));
+    let kinds = Vec::from_iter(listed.iter().map(|group| &*group.kind));
+    let queues = ReportedQueues::gather(admin, &view, Scope::Cluster, &kinds).await;
+
+    let summaries = listed.iter().map(|group| summary(&view, client, group, &queues, topic));
+    let groups = first_rows(summaries.take(ADMIN_ROW_COUNT_MAX));
     let left_out = left_out.saturating_add(listed.len() - groups.len());
 
     let complete = left_out == 0 && absent.is_empty();
@@ -96,10 +101,17 @@ pub(super) fn visible_name<'v>(view: &'v View, client: &HttpClient, topic_id: To
     view.image.topic(topic_id).map(|topic| &*topic.name).filter(|name| client.authorizer.sees_topic(name))
 }
 
-fn summary(view: &View, client: &HttpClient, group: &GroupLag, only: Option<TopicId>) -> api::GroupSummary {
+fn summary(
+    view: &View,
+    client: &HttpClient,
+    group: &GroupLag,
+    queues: &ReportedQueues,
+    only: Option<TopicId>,
+) -> api::GroupSummary {
     let topics: BTreeSet<_> =
         group.topics.iter().filter_map(|topic| visible_name(view, client, topic.topic_id)).collect();
-    let lag = group.lag(|id| only.is_none_or(|only| only == id) && visible_name(view, client, id).is_some());
+    let counts = |id| only.is_none_or(|only| only == id) && visible_name(view, client, id).is_some();
+    let lag = group.lag(counts);
 
     api::GroupSummary {
         listed: api::ListedGroup {
@@ -116,5 +128,6 @@ fn summary(view: &View, client: &HttpClient, group: &GroupLag, only: Option<Topi
         unknown_partitions: lag.unknown_count,
         untimed_partitions: lag.untimed_count,
         uncommitted_partitions: lag.uncommitted_count,
+        jobs: queues.jobs(&group.group_id, &group.kind, counts),
     }
 }

@@ -8,14 +8,18 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::handle::{
-    CoordinatorError, GroupDetail, GroupsSnapshot, Lag, LogQuery, LogSource, PartitionCommit, View, partition_of,
+    CoordinatorError, GroupDetail, GroupsSnapshot, Lag, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress,
+    View, partition_of,
 };
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, Partition};
+use ouzel_client::{Client, ClientError, SHARE_GROUP_KIND, TopicPartition};
 use ouzel_groups::TopicName;
 use ouzel_protocol::{MemberDescription, Offset, PartitionIndex, ShardIndex};
 
 use super::gate::HttpClient;
+use super::group_summaries::visible_name;
+use super::queues::ReportedQueues;
 use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
 use super::{Admin, missing};
@@ -104,17 +108,29 @@ impl<'a> Sources<'a> {
         let subject = format!("group {group_id}");
         let described =
             self.remote.look(&subject, |client| async { client.admin().describe_group(group_id).await }).await?;
-        let offsets =
-            self.remote.look(&subject, |client| async { client.admin().committed_offsets(group_id).await }).await?;
-        let committed_count = offsets.len();
-        let committed = offsets.into_iter().take(ADMIN_ROW_COUNT_MAX);
-        let committed = committed.map(|(at, offset)| PartitionCommit {
-            topic: TopicName::from(&*at.topic),
-            partition: at.partition,
-            offset,
-        });
-        Ok(GroupDetail { describe: Box::new(|_, _| (described, 0)), committed: committed.collect(), committed_count })
+        let mut committed =
+            self.remote.look(&subject, |client| remote_commits(client, group_id, &described.kind)).await?;
+
+        let committed_count = committed.len();
+        committed.truncate(ADMIN_ROW_COUNT_MAX);
+        Ok(GroupDetail { describe: Box::new(|_, _| (described, 0)), committed, committed_count })
     }
+}
+
+async fn remote_commits(client: &Client, group_id: &str, kind: &str) -> Result<Vec<PartitionCommit>, ClientError> {
+    let commit = |at: TopicPartition, offset, lag: Option<u64>| PartitionCommit {
+        topic: TopicName::from(&*at.topic),
+        partition: at.partition,
+        offset,
+        share: lag.map(|lag| Box::new(ShareProgress::with_lag(offset, lag))),
+    };
+
+    if kind == SHARE_GROUP_KIND {
+        let positions = client.admin().queue_positions(group_id).await?;
+        return Ok(positions.into_iter().map(|(at, position)| commit(at, position.start, position.lag)).collect());
+    }
+    let offsets = client.admin().committed_offsets(group_id).await?;
+    Ok(offsets.into_iter().map(|(at, offset)| commit(at, offset, None)).collect())
 }
 
 pub(super) async fn describe(
@@ -131,9 +147,12 @@ pub(super) async fn describe(
     let queries: Vec<_> = rows.iter().map(|(at, row)| LogQuery::named(&view.image, *at, row.committed)).collect();
     let logs = admin.calls().logs(view, LogSource::Leader, queries.clone()).await?;
     let missing = missing::of_logs(view, &queries, &logs);
+    let queues = ReportedQueues::gather(&admin, view, Scope::Cluster, &[&described.kind]).await;
+    let jobs = queues.jobs(&group_id, &described.kind, |id| visible_name(view, &client, id).is_some());
 
+    let commits = BTreeMap::from_iter(committed.iter().map(|commit| (commit.at(), commit)));
     let offsets = rows.iter().zip(logs).map(|((&(topic, partition), &GroupPartition { committed, member }), log)| {
-        let lag = committed.map(|offset| Lag::of(offset, log.as_ref())).unwrap_or_default();
+        let lag = commits.get(&(topic, partition)).map(|commit| Lag::of(commit, log.as_ref())).unwrap_or_default();
         api::GroupOffset {
             topic: topic.to_owned(),
             partition: partition.0,
@@ -158,6 +177,7 @@ pub(super) async fn describe(
         members,
         left_out: left_out + rows.len() - offsets.len(),
         offsets,
+        jobs,
         missing,
     }))
 }
@@ -166,8 +186,7 @@ pub(super) async fn describe(
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct GroupPartition<'a> {
     committed: Option<Offset>,
-    /// The assigned member. If the leader of a classic group assigned the partition to several members, this is the
-    /// first.
+    /// The assigned member. If the partition has several members, this is the first.
     member: Option<&'a str>,
 }
 
@@ -203,7 +222,12 @@ mod tests {
     use super::*;
 
     fn committed(topic: &str, partition: u32) -> PartitionCommit {
-        PartitionCommit { topic: TopicName::from(topic), partition: PartitionIndex(partition), offset: Offset(7) }
+        PartitionCommit {
+            topic: TopicName::from(topic),
+            partition: PartitionIndex(partition),
+            offset: Offset(7),
+            share: None,
+        }
     }
 
     fn reader(member_id: &str, partitions: std::ops::Range<u32>) -> MemberDescription {

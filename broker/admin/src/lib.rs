@@ -35,6 +35,7 @@ mod open_connections;
 mod openapi;
 pub mod presets;
 mod process;
+mod queues;
 mod quotas;
 mod records;
 mod remote;

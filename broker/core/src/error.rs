@@ -4,6 +4,7 @@
 use ouzel_protocol::native::{DecodeError, Reader};
 use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, NodeId, TopicId};
 
+use crate::limits::GROUP_ID_BYTES_MAX;
 use crate::state_kind::StateKind;
 
 /// The reason why a command was refused or bytes could not be decoded.
@@ -54,14 +55,16 @@ pub enum MetadataError {
          cluster upgrade`"
     )]
     LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
-    /// There is no such topic setting. `known` has the settings that share a word with the requested name, or all
+    /// There is no such setting. `known` has the settings that share a word with the requested name, or all
     /// settings if none does.
-    #[error("unknown topic config {key:?}: known keys are {known}")]
-    UnknownConfig { key: String, known: String },
+    #[error("unknown {subject} config {key:?}: known keys are {known}")]
+    UnknownConfig { subject: &'static str, key: String, known: String },
     #[error("{key} cannot be set while the cluster runs: it is a node setting or an unknown key")]
     FixedSetting { key: String },
     #[error("illegal value {value:?} of config {key}: expected {expected}")]
     InvalidConfig { key: &'static str, value: String, expected: String },
+    #[error("a group id must have 1 to {GROUP_ID_BYTES_MAX} bytes, got {got}")]
+    InvalidGroupId { got: usize },
     /// The request would exceed a limit. `what` is a plural, such as `topics`.
     #[error("limit of {limit} {what} reached")]
     LimitReached { what: &'static str, limit: usize },

@@ -23,6 +23,7 @@
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
+//! | `group_settings` | Defines all settings of groups and the rules that follow from them. |
 //! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
 //! | `endpoint` | Describes the addresses of a node. |
 //! | `state_kind` | Names the kinds of state whose memory is limited. |
@@ -40,6 +41,7 @@ pub mod driver;
 mod endpoint;
 mod error;
 pub mod estimate;
+mod group_settings;
 pub mod health;
 pub mod history;
 pub mod limits;
@@ -58,6 +60,9 @@ pub mod unclean_election;
 pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
+pub use group_settings::{
+    ConfiguredGroup, DeadLetterRules, GroupRules, GroupSetting, GroupSettings, Heartbeats, ShareRules, ShareStart,
+};
 pub use metadata::{BatchLimits, LargestBatch};
 pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, ReplicaAssignment, ReplicaDisposition};
 pub use metadata::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};

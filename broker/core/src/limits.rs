@@ -12,6 +12,10 @@ pub const TOPIC_COUNT_MAX: usize = 65_536;
 pub const TOPIC_PARTITION_COUNT_MAX: u32 = 10_000;
 /// Number of partitions in a cluster from which only smaller holders get more.
 pub const PARTITION_COUNT_MAX: usize = 262_144;
+/// Number of groups with settings from which only smaller holders get more.
+pub const CONFIGURED_GROUP_COUNT_MAX: usize = 10_000;
+/// Longest group id, in bytes. Kafka's wire format allows far longer ones, which are no names any more.
+pub const GROUP_ID_BYTES_MAX: usize = 1_024;
 /// Ratio of a limit for topics to its reserve for smaller holders.
 pub const TOPIC_RESERVE_RATIO: usize = 16;
 /// Number of partitions of a new topic if neither the request nor the cluster's settings say one.

@@ -14,6 +14,7 @@ mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod command;
+mod configured_groups;
 mod counts;
 mod disposition;
 mod entry;
@@ -55,6 +56,7 @@ use self::node_traits::NodeRegistry;
 use self::settings::Sources;
 use self::shares::Shares;
 use crate::access::Access;
+use crate::group_settings::ConfiguredGroup;
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
 
@@ -92,6 +94,7 @@ pub struct MetadataImage {
     nodes: BTreeMap<NodeId, NodeState>,
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
+    groups: RedBlackTreeMapSync<Arc<str>, ConfiguredGroup>,
     index: Index,
     moves: Moves,
     tiers: RedBlackTreeMapSync<PartitionId, Tier>,
@@ -382,7 +385,8 @@ impl MetadataImage {
         assert!(self.tiers().all(|(id, tier)| ids.contains(&id) && tier.is_sound()), "tiers fit their partitions");
         let mut shares = Shares::default();
         self.topics.values().for_each(|topic| shares.add(&topic.holder, topic.share()));
-        assert_eq!(shares, self.shares, "topics are counted by holder");
+        self.groups.values().for_each(|group| shares.add(&group.holder, group.share()));
+        assert_eq!(shares, self.shares, "topics and groups are counted by holder");
         assert_eq!(shard_sizes, self.shard_sizes, "partitions are counted by shard");
         assert!(self.first_leader_epoch <= limits::FIRST_LEADER_EPOCH_MAX, "new partitions leave room for starts");
     }

@@ -8,7 +8,7 @@ pub enum StateKind {
     Groups,
     /// Members of groups, with their subscriptions and assignments.
     Members,
-    /// Topics with their settings and partitions.
+    /// Topics with their settings and partitions, and the settings of groups.
     Topics,
     /// Transactional ids, with the partitions of their transactions.
     Transactions,

@@ -37,6 +37,8 @@ pub enum Table {
     Topics,
     /// The partitions of the cluster.
     Partitions,
+    /// The groups that have settings.
+    GroupSettings,
     /// The users of the cluster.
     Users,
     /// The ACLs of the cluster.
@@ -100,6 +102,7 @@ impl Table {
             Self::QuotaAccounts => ("new client ids share one quota", "set quotas for users instead of client ids"),
             Self::Topics => ("new topics are refused", "delete unused topics"),
             Self::Partitions => ("new partitions are refused", "delete unused topics"),
+            Self::GroupSettings => ("further groups get no settings", "remove the settings of unused groups"),
             Self::Users => ("new users are refused", "delete unused users"),
             Self::Acls => ("new ACLs are refused", "delete unused ACLs, or join them by a prefix"),
             Self::Quotas => ("new quotas are refused", "delete unused quotas, or replace them with a default"),
@@ -120,13 +123,15 @@ impl From<StateKind> for Table {
 
 impl TableUsage {
     /// Returns the tables that belong to the whole cluster.
-    pub fn of_metadata(image: &MetadataImage) -> [Self; 5] {
+    pub fn of_metadata(image: &MetadataImage) -> [Self; 6] {
         let access = image.access();
         let topics = image.shares.holdings(|share| share.topic_count);
         let partitions = image.shares.holdings(|share| share.partition_count);
+        let groups = image.shares.holdings(|share| share.group_count);
         let tables = [
             (Table::Topics, topics.total(), limits::TOPIC_COUNT_MAX, topics.shown()),
             (Table::Partitions, partitions.total(), limits::PARTITION_COUNT_MAX, partitions.shown()),
+            (Table::GroupSettings, groups.total(), limits::CONFIGURED_GROUP_COUNT_MAX, groups.shown()),
             (Table::Users, access.users().len() as u64, limits::USER_COUNT_MAX, Vec::new()),
             (Table::Acls, access.acl_count() as u64, limits::ACL_COUNT_MAX, Vec::new()),
             (Table::Quotas, access.quotas().len() as u64, limits::QUOTA_COUNT_MAX, Vec::new()),

@@ -20,7 +20,7 @@ use crate::limits::{CONFIG_TEXT_BYTES_MAX, SEGMENT_BYTES_MIN};
 pub use settings::TopicSetting;
 pub use tiering::{LocalRetention, TieringRules};
 pub use value::ConfigKind;
-pub(crate) use value::Domain;
+pub(crate) use value::{Domain, Value};
 pub use warnings::ConfigWarning;
 
 use settings::SETTINGS;
@@ -69,6 +69,8 @@ pub struct TopicRules {
     pub retention_ms: Option<u64>,
     /// Whether a repair gives up records of which no replica has sound bytes (`ouzel.accept.loss`).
     pub accepts_loss: bool,
+    /// Whether share groups may append dead letters (`errors.deadletterqueue.group.enable`).
+    pub takes_dead_letters: bool,
     /// Whether old records are deleted (`cleanup.policy` has `delete`).
     pub is_deleting: bool,
     /// Rules for keeping only the latest record of each key (`cleanup.policy` has `compact`); `None` if all are kept.
@@ -167,6 +169,7 @@ static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
         retention_bytes: None,
         retention_ms: None,
         accepts_loss: false,
+        takes_dead_letters: false,
         is_deleting: false,
         compaction: None,
         tiering: TieringRules::default(),
@@ -269,7 +272,8 @@ impl TopicConfig {
     /// illegal value changes nothing.
     pub fn set(&mut self, key: &str, value: Option<&str>) -> Result<(), MetadataError> {
         let Some(position) = SETTINGS.iter().position(|setting| setting.name == key) else {
-            return if value.is_none() { Ok(()) } else { Err(unknown(key)) };
+            let names = SETTINGS.iter().map(|setting| setting.name);
+            return if value.is_none() { Ok(()) } else { Err(unknown_setting("topic", key, names)) };
         };
         let slot = self.overrides.binary_search_by_key(&position, |(position, _)| *position);
         let Some(text) = value else {
@@ -376,14 +380,17 @@ impl TopicConfig {
 }
 
 /// Builds the error for an unknown name. It lists the settings that share a word with the name, or all settings.
-fn unknown(key: &str) -> MetadataError {
+pub(crate) fn unknown_setting(
+    subject: &'static str,
+    key: &str,
+    names: impl Iterator<Item = &'static str> + Clone,
+) -> MetadataError {
     let shares_word = |name: &&str| key.split('.').any(|word| name.split('.').any(|other| other == word));
-    let names = || SETTINGS.iter().map(|setting| setting.name);
-    let mut known: Vec<&str> = names().filter(shares_word).collect();
+    let mut known: Vec<&str> = names.clone().filter(shares_word).collect();
     if known.is_empty() {
-        known = names().collect();
+        known = names.collect();
     }
-    MetadataError::UnknownConfig { key: key.to_owned(), known: known.join(", ") }
+    MetadataError::UnknownConfig { subject, key: key.to_owned(), known: known.join(", ") }
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ pub use describe::{ConsumerGroupDescription, ConsumerGroupPhase, ConsumerMemberD
 pub use heartbeat::HeartbeatOutcome;
 pub use member::HeartbeatCaller;
 use member::Member;
+pub(crate) use member::sorted;
 pub use reconcile::{CurrentAssignment, LEFT_EPOCH, MemberState};
 pub use record::{ClassicSubscription, ConsumerRecord, ResolvedPattern, StoredConsumerGroup, Subscription};
 

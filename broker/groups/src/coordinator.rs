@@ -14,6 +14,7 @@ mod ledgers;
 mod listing;
 mod loading;
 mod pending;
+mod share;
 mod snapshot;
 mod sweep;
 
@@ -36,6 +37,7 @@ use super::offsets::{GroupOffsets, RetentionStart};
 use super::record::GroupRecord;
 use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use super::room::{MemoryHeadroom, MemoryRequester};
+use super::share::ShareGroup;
 use super::topics::Topics;
 use ledgers::{GroupSize, Ledgers};
 pub use listing::{GroupDescription, GroupListing};
@@ -43,13 +45,15 @@ use pending::PendingOffsets;
 pub use snapshot::SnapshotCursor;
 use sweep::Sweep;
 
-/// The two kinds of groups. Each has its own rules for members. The rules for offsets are the same.
+/// The kinds of groups. Each has its own rules for members. The first two have the same rules for offsets.
 #[derive(Clone, Debug)]
 pub enum GroupKind {
     /// A classic group: a member assigns the partitions, or the group only stores offsets.
     Classic(Box<ClassicGroup>),
     /// A KIP-848 group: the broker assigns the partitions.
     Consumer(Box<ConsumerGroup>),
+    /// A share group: its members read partitions together, and commit no offsets.
+    Share(Box<ShareGroup>),
 }
 
 /// A group with its offsets.
@@ -95,6 +99,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.wake_at(),
             GroupKind::Consumer(group) => group.wake_at(),
+            GroupKind::Share(group) => group.wake_at(),
         }
     }
 
@@ -102,13 +107,21 @@ impl Group {
         match &mut self.kind {
             GroupKind::Classic(group) => group.tick(ctx, effects),
             GroupKind::Consumer(group) => group.tick(ctx.now, effects),
+            GroupKind::Share(group) => group.tick(ctx.now, effects),
         }
     }
 
-    fn start(&mut self, ctx: Context<'_>, effects: &mut Effects) {
+    fn start(&mut self, ctx: Context<'_>, topics: &dyn Topics, effects: &mut Effects) {
         match &mut self.kind {
             GroupKind::Classic(group) => group.start(ctx, effects),
-            GroupKind::Consumer(group) => group.start(ctx.now, &ctx.config.consumer, effects),
+            GroupKind::Consumer(group) => {
+                let own = topics.group_rules(group.group_id().as_str()).consumer;
+                group.start(ctx.now, &ctx.config.consumer.with(own), effects);
+            }
+            GroupKind::Share(group) => {
+                group.start(effects);
+                group.begin_sessions(ctx.now, ctx.config, topics);
+            }
         }
     }
 
@@ -117,6 +130,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.is_vacant(),
             GroupKind::Consumer(group) => group.is_vacant(),
+            GroupKind::Share(group) => group.is_vacant(),
         }
     }
 
@@ -125,6 +139,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.is_stored(),
             GroupKind::Consumer(group) => group.is_stored(),
+            GroupKind::Share(group) => group.is_stored(),
         }
     }
 
@@ -132,6 +147,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.is_subscribed_to(topic),
             GroupKind::Consumer(group) => group.is_subscribed_to(topic),
+            GroupKind::Share(_) => false,
         }
     }
 
@@ -139,6 +155,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.retention_start(),
             GroupKind::Consumer(group) => group.retention_start(),
+            GroupKind::Share(_) => RetentionStart::Commit,
         }
     }
 
@@ -146,6 +163,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(_) => effects.record(GroupRecord::ClassicGroupTombstone { group_id: group_id.clone() }),
             GroupKind::Consumer(group) => group.write_tombstones(effects),
+            GroupKind::Share(group) => group.write_tombstones(effects),
         }
     }
 }
@@ -224,8 +242,8 @@ impl GroupCoordinator {
     pub fn parked(&self) -> impl Iterator<Item = Waiter> {
         let classic = self.groups.values().filter_map(|group| match &group.kind {
             GroupKind::Classic(group) => Some(group),
-            // Members of KIP-848 groups never wait for others.
-            GroupKind::Consumer(_) => None,
+            // Their members never wait for others.
+            GroupKind::Consumer(_) | GroupKind::Share(_) => None,
         });
         classic.flat_map(|group| group.parked())
     }
@@ -259,6 +277,7 @@ impl GroupCoordinator {
             Ok(group) => match &mut group.kind {
                 GroupKind::Classic(group) => group.join(ctx, &self.room, waiter, request, &mut effects),
                 GroupKind::Consumer(group) => group.join_classic(members, waiter, request, &mut effects),
+                GroupKind::Share(_) => refuse_join(waiter, &request, GroupError::InconsistentProtocol, &mut effects),
             },
         }
         if may_pass {
@@ -275,7 +294,7 @@ impl GroupCoordinator {
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            None => effects.respond(waiter, Response::Sync(Err(unknown_to(group_id)))),
+            None | Some(GroupKind::Share(_)) => effects.respond(waiter, Response::Sync(Err(unknown_to(group_id)))),
             Some(GroupKind::Classic(group)) => group.sync(ctx, &self.room, waiter, request, &mut effects),
             Some(GroupKind::Consumer(group)) => {
                 let outcome = group.sync_classic(now, &*self.topics, &request);
@@ -297,7 +316,7 @@ impl GroupCoordinator {
     /// Renews the session of a member. Allocates nothing, unless a member of a KIP-848 group must rejoin.
     pub fn heartbeat(&mut self, now: Now, group_id: &str, caller: Caller<'_>) -> Result<(), GroupError> {
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            None => Err(unknown_to(group_id)),
+            None | Some(GroupKind::Share(_)) => Err(unknown_to(group_id)),
             Some(GroupKind::Classic(group)) => group.heartbeat(now, caller),
             Some(GroupKind::Consumer(group)) => {
                 let heard = group.heartbeat_classic(now, caller);
@@ -313,7 +332,9 @@ impl GroupCoordinator {
         let mut effects = Effects::new();
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            None => effects.respond(waiter, Response::Leave(nobody_left(group_id, leaving))),
+            None | Some(GroupKind::Share(_)) => {
+                effects.respond(waiter, Response::Leave(nobody_left(group_id, leaving)))
+            }
             Some(GroupKind::Classic(group)) => group.leave(ctx, waiter, leaving, &mut effects),
             Some(GroupKind::Consumer(group)) => {
                 let results = group.leave_classic(now, leaving, &mut effects);
@@ -362,7 +383,11 @@ impl GroupCoordinator {
         for group_id in group_ids {
             match &mut self.groups.get_mut(&group_id).expect("it was listed").kind {
                 GroupKind::Classic(group) => group.begin_sessions(now.monotonic),
-                GroupKind::Consumer(group) => group.begin_sessions(now.monotonic, &self.config.consumer),
+                GroupKind::Consumer(group) => {
+                    let own = self.topics.group_rules(group_id.as_str()).consumer;
+                    group.begin_sessions(now.monotonic, &self.config.consumer.with(own));
+                }
+                GroupKind::Share(group) => group.begin_sessions(now, &self.config, &*self.topics),
             }
             self.settle(group_id.as_str());
         }
@@ -417,6 +442,7 @@ impl GroupCoordinator {
                     assert_eq!(group.group_id(), group_id, "a group stands under its own id");
                     group.assert_invariants();
                 }
+                GroupKind::Share(group) => group.assert_invariants(),
             }
             assert!(group.scheduled <= group.wake_at(), "group {group_id} is woken in time");
             if group.scheduled != MonotonicMs::NEVER {

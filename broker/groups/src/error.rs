@@ -14,6 +14,9 @@ pub enum GroupError {
     /// The group does not exist, or it is of another kind.
     #[error("no such group")]
     UnknownGroup,
+    /// A share group never becomes another kind of group, and no other group becomes a share group.
+    #[error("the group is not a {expected} group: use another group id, or delete the group")]
+    OtherKind { expected: &'static str },
     /// The caller is not a member of the group, or not any more. It must forget its member id and join as a new member.
     #[error("the group has no such member")]
     UnknownMember,

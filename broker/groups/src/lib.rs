@@ -1,7 +1,7 @@
 //! The groups of one partition of `__consumer_offsets`: their members, assignments and committed offsets.
 //!
-//! Owns the rules of both group protocols and of committed offsets. In a classic group a member assigns the partitions.
-//! In a KIP-848 group (`group.protocol=consumer`) the broker assigns them.
+//! Owns the rules of all group protocols and of committed offsets. In a classic group a member assigns the partitions.
+//! In a KIP-848 group (`group.protocol=consumer`) the broker assigns them. A share group reads them as a queue.
 //!
 //! An event and its time go in, and [`Effects`] come out: records that the shard appends, and responses that it sends
 //! once the records are durable. The state changes at once. If an append fails, the shard drops the groups of that
@@ -21,9 +21,11 @@ mod ids;
 pub mod limits;
 mod offsets;
 mod partition_set;
+pub mod queue;
 mod record;
 mod request;
 mod room;
+mod share;
 mod subscription_pattern;
 mod topics;
 
@@ -52,5 +54,9 @@ pub use request::{
     OffsetCommitRequest, SyncRequest,
 };
 pub use room::{Footprint, MemoryHeadroom};
+pub use share::{
+    ShareCaller, ShareGroup, ShareGroupDescription, ShareMemberDescription, ShareRecord, ShareStarts,
+    ShareSubscription, TicketError,
+};
 pub use subscription_pattern::{PatternMatcher, PatternMatches, SubscriptionPattern};
 pub use topics::{TopicView, Topics};

@@ -1,9 +1,10 @@
 //! The limits of groups, and the relations between them. Owns constants only.
 
+use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 
-/// Longest group id, in bytes. Kafka's wire format allows far longer ones, which are no names any more.
-pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+pub use ouzel_broker_core::limits::GROUP_ID_BYTES_MAX;
+
 /// Longest member id, instance id, client id, protocol type or protocol name, in bytes.
 pub const NAME_BYTES_MAX: usize = 4_096;
 /// Largest number of members in one group that an operator may allow.
@@ -87,10 +88,19 @@ pub const INLINE_SEARCH_STEP_COUNT_MAX: usize = 262_144;
 pub const SEARCH_STEP_COUNT_MAX: usize = 268_435_456;
 /// Memory of the decoded subscriptions and assignments of a classic group that becomes a KIP-848 group, in bytes.
 pub const UPGRADE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Largest number of partitions in which one share group has a state.
+pub const SHARE_PARTITION_COUNT_MAX: usize = 10_000;
+/// Largest sum, over the members of a share group, of the topics that they subscribe to.
+pub const SHARE_SUBSCRIBED_COUNT_MAX: usize = 8_192;
+/// Number of partitions whose starts one heartbeat of a share group looks up.
+pub const SHARE_LOOKUP_COUNT_MAX: usize = 512;
 
 // The record of a group has the metadata of all members for one protocol, and their assignments. It must fit one batch.
 const _: () = assert!(GROUP_METADATA_BYTES_MAX + GROUP_ASSIGNMENT_BYTES_MAX < BATCH_BYTES_MAX);
 const _: () = assert!(MEMBER_METADATA_BYTES_MAX <= GROUP_METADATA_BYTES_MAX);
 const _: () = assert!(MEMBER_COUNT_DEFAULT <= MEMBER_COUNT_MAX);
+// A share group can read any one topic, and is always assigned within an event.
+const _: () = assert!(TOPIC_PARTITION_COUNT_MAX as usize <= SHARE_PARTITION_COUNT_MAX);
+const _: () = assert!(SHARE_PARTITION_COUNT_MAX <= INLINE_PARTITION_COUNT_MAX);
 const _: () = assert!(SESSION_TIMEOUT_MS_MIN < SESSION_TIMEOUT_MS_MAX);
 const _: () = assert!(CONSUMER_HEARTBEAT_INTERVAL_MS_DEFAULT < CONSUMER_SESSION_TIMEOUT_MS_DEFAULT);

@@ -8,6 +8,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 
 use super::consumer::ConsumerRecord;
 use super::ids::{Generation, GroupId, InstanceId, MemberId, TopicName};
+use super::share::ShareRecord;
 
 /// One record. The last record of a key counts, and a tombstone removes the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub enum GroupRecord {
     ClassicGroupTombstone { group_id: GroupId },
     /// A KIP-848 group has changed.
     Consumer { group_id: GroupId, record: ConsumerRecord },
+    /// A share group has changed.
+    Share { group_id: GroupId, record: ShareRecord },
 }
 
 impl GroupRecord {
@@ -34,7 +37,8 @@ impl GroupRecord {
             | GroupRecord::OffsetTombstone { group_id, .. }
             | GroupRecord::ClassicGroup { group_id, .. }
             | GroupRecord::ClassicGroupTombstone { group_id }
-            | GroupRecord::Consumer { group_id, .. } => group_id,
+            | GroupRecord::Consumer { group_id, .. }
+            | GroupRecord::Share { group_id, .. } => group_id,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ouzel_protocol::{MetadataVersion, TopicId};
 
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::{GroupRules, GroupSettings, MetadataImage};
 
 /// A topic as a group sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub struct TopicView {
     pub partition_count: u32,
 }
 
-/// The existing topics at one version of the metadata.
+/// The existing topics, and the settings of groups, at one version of the metadata.
 pub trait Topics: fmt::Debug {
     /// Returns the version of the metadata. A group checks its topics again when the version changes.
     fn version(&self) -> MetadataVersion;
@@ -28,6 +28,11 @@ pub trait Topics: fmt::Debug {
 
     /// Calls `each` with the name of every topic that a pattern may match: all except internal topics.
     fn each(&self, each: &mut dyn FnMut(&str));
+
+    /// Returns the rules that follow from the settings of a group.
+    fn group_rules(&self, _group_id: &str) -> &GroupRules {
+        GroupSettings::unset().rules()
+    }
 }
 
 impl Topics for MetadataImage {
@@ -46,5 +51,9 @@ impl Topics for MetadataImage {
 
     fn each(&self, each: &mut dyn FnMut(&str)) {
         self.topics().filter(|topic| !topic.is_internal()).for_each(|topic| each(&topic.name));
+    }
+
+    fn group_rules(&self, group_id: &str) -> &GroupRules {
+        MetadataImage::group_rules(self, group_id)
     }
 }

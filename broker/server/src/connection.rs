@@ -16,7 +16,7 @@ pub(crate) mod gate;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
-mod throttle;
+pub(crate) mod throttle;
 mod transactional_ids;
 pub(crate) mod watch;
 pub(crate) mod work_queue;

@@ -1,4 +1,4 @@
-//! Consumer groups on a shard: each partition of `__consumer_offsets` has a coordinator, on the shard that owns the
+//! The groups on a shard: each partition of `__consumer_offsets` has a coordinator, on the shard that owns the
 //! partition. `ouzel_groups` decides what a group does, and `coordinators` runs that. Lives on every shard.
 
 mod describe;
@@ -6,6 +6,7 @@ pub(crate) mod errors;
 mod list;
 mod machine;
 mod records;
+pub(crate) mod share_calls;
 
 use std::sync::Arc;
 

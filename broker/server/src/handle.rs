@@ -4,6 +4,7 @@
 pub(crate) mod queries;
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
+mod share_progress;
 pub(crate) mod snapshots;
 pub(crate) mod verifications;
 pub(crate) mod view;
@@ -14,12 +15,13 @@ use std::sync::{Arc, OnceLock};
 pub use crate::transactions::TransactionStats;
 pub use queries::logs::LogSource;
 pub use queries::reports::{
-    ClientTraffic, ClientsReport, GroupLag, GroupsReport, Lag, LogQuery, PartitionLog, Report, RequestsReport,
-    TopicLag, TopicPart, TopicsReport,
+    ClientTraffic, ClientsReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery, PartitionLog,
+    QueuesReport, Report, RequestsReport, TopicLag, TopicPart, TopicsReport,
 };
 pub use queries::{Responses, Scope};
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
+pub use share_progress::ShareProgress;
 pub use snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,

@@ -10,4 +10,4 @@ mod set_aside;
 pub(crate) mod shard;
 pub(crate) mod survey;
 pub(crate) mod tables;
-mod waits;
+pub(crate) mod waits;

@@ -2,7 +2,8 @@
 //! `handlers.rs`. Owns the differences from the native protocol: both use the same partition owners and queues.
 //!
 //! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
-//! of its connection are finished (rule Q2). Responses leave in the order of the requests.
+//! of its connection are finished (rule Q2). Only Produce may begin beside a ShareFetch. Responses leave in the order
+//! of the requests.
 
 mod acls;
 mod alter_configs;
@@ -46,6 +47,8 @@ pub(crate) mod request;
 mod response_order;
 mod row_response;
 mod sasl;
+mod share_fetch;
+mod share_session;
 mod topic_partitions;
 mod transactions;
 mod users;
@@ -134,6 +137,11 @@ pub(crate) async fn read_requests(
         }
 
         connection.response_order.turn_of(request.slot).await;
+        if header.api == ApiKey::ShareFetch {
+            spawn_share_fetch(connection, request, permit);
+            continue;
+        }
+
         connection.is_handling.set(true);
         handlers::handle(connection, &request, permit).await?;
         connection.is_handling.set(false);
@@ -146,6 +154,18 @@ pub(crate) async fn read_requests(
             return Ok(());
         }
     }
+}
+
+/// Handles a ShareFetch in a task of its own. The reader then notices if the client leaves during the long poll, and no
+/// record is locked for a dead worker.
+fn spawn_share_fetch(connection: &Rc<KafkaConnection>, request: KafkaRequest, permit: ResponsePermit) {
+    let connection = Rc::clone(connection);
+    connection.state.shard.clone().spawn_for(connection.gate.account(), async move {
+        connection.state.shard.name_turn("ShareFetch");
+        if let Err(error) = handlers::handle(&connection, &request, permit).await {
+            connection.fail(&error);
+        }
+    });
 }
 
 /// Handles or dispatches a request if that takes no waiting. Otherwise returns the request, and nothing has happened.

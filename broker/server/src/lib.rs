@@ -13,7 +13,8 @@
 //! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
 //! | `kafka` | Handles the requests of Kafka's protocol. |
 //! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches ongoing transactions. |
-//! | `groups` | Makes consumer groups a kind of coordinator; lists and describes them. |
+//! | `groups` | Makes groups a kind of coordinator; lists and describes them; stores the state of share groups. |
+//! | `share_partitions` | Locks, delivers and finishes the records of share groups, at their leaders. |
 //! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
 //! | `tiers` | Uploads records to the bucket, and applies retention there. |
 //! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
@@ -57,6 +58,7 @@ mod replication;
 mod requests;
 mod security;
 mod shard;
+mod share_partitions;
 mod startup;
 mod tiers;
 mod transactions;

@@ -51,6 +51,10 @@ pub(crate) const WORK_BYTES_MAX: usize = 384 * 1024 * 1024;
 pub(crate) const WORK_CHECK_PAUSE: Duration = Duration::from_millis(250);
 /// Work memory of one partition of a fetch, in bytes: its plan, its long poll and its result.
 pub(crate) const FETCH_PARTITION_BYTES: usize = 512;
+/// Memory of one partition in a share session or in its request, in bytes: its row, its long poll and its result.
+pub(crate) const SHARE_PARTITION_BYTES: usize = 1_024;
+/// Partitions of one share session, and of one of its requests. A response is encoded in one turn.
+pub(crate) const SHARE_ROW_COUNT_MAX: usize = 16_384;
 /// Work memory of one batch of a produce request, in bytes, without its records.
 pub(crate) const PRODUCE_PARTITION_BYTES: usize = 1024;
 /// Further work memory of a transactional batch, in bytes: the task in which it is parked.
@@ -185,6 +189,8 @@ pub(crate) const PRODUCE_QUEUE_COUNT_MAX: usize = 256;
 pub(crate) const REQUEST_CREDIT_COUNT: usize = 256;
 /// Calls about transactions from one shard to one other without a result yet, in each of their two queues.
 pub(crate) const OWNER_CREDIT_COUNT: usize = 1_024;
+/// Lookups of offsets that one shard has under way for share groups. One request may have half of them.
+pub(crate) const OFFSET_LOOKUP_COUNT_MAX: usize = 32;
 /// Parked long polls of one shard at one other.
 pub(crate) const PARKED_CREDIT_COUNT: usize = 16_384;
 /// Versions of the metadata in the mailbox of one shard.

@@ -27,6 +27,7 @@ pub(crate) mod refusals;
 pub(crate) mod remains;
 pub(crate) mod set_aside;
 mod shard_transfers;
+pub(crate) mod share_partitions;
 pub(crate) mod short_logs;
 pub(crate) mod spare_bodies;
 pub(crate) mod state;

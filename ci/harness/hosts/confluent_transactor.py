@@ -1,16 +1,17 @@
 """The transactor of librdkafka, which uses protocol 1. transactors.py defines the modes."""
 import itertools
+import json
 import signal
 import sys
 import time
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, ShareConsumer, TopicPartition
 
 from harness import logins
 
 REQUEST_TIMEOUT_MS, CONNECT_TIMEOUT_MS, COMMAND_S_MAX = 3000, 10_000, 60
 COPY_TIMEOUT_MS, COPY_TURN_S, COPY_ABORTS_EVERY = 10_000, 0.5, 5
-LAG_S = 3
+LAG_S, POLL_S, COMMIT_S_MAX = 3, 1, 10
 
 
 def main():
@@ -18,7 +19,7 @@ def main():
     settings = {"bootstrap.servers": bootstrap, "socket.timeout.ms": REQUEST_TIMEOUT_MS, "reconnect.backoff.max.ms": 500,
                 "socket.connection.setup.timeout.ms": CONNECT_TIMEOUT_MS, **logins.librdkafka()}
     try:
-        {"drive": drive, "read": read, "lag": lag, "copy": copy}[mode](settings, *words)
+        {"drive": drive, "read": read, "lag": lag, "copy": copy, "work": work}[mode](settings, *words)
     except KafkaException as error:
         print(response("error", error), flush=True)
         return 1
@@ -106,6 +107,26 @@ def show(message):
         print(message.error(), file=sys.stderr)
     else:
         print(message.topic(), message.partition(), message.offset(), message.value().decode(), flush=True)
+
+
+def work(settings, group, topic):
+    consumer, held = ShareConsumer({**settings, "group.id": group, "share.acknowledgement.mode": "explicit"}), []
+    consumer.subscribe([topic])
+    for verb, *types in map(str.split, sys.stdin):
+        try:
+            if verb == "poll":
+                held = list(consumer.poll(POLL_S))
+                result = [(one.partition(), one.offset(), one.key().decode(), one.value().decode()) for one in held]
+            else:
+                for message, number in zip(held, types):
+                    consumer.acknowledge(message, int(number))
+                result = [place.partition for place, error in consumer.commit_sync(COMMIT_S_MAX).items() if not error]
+        except KafkaException as error:
+            if error.args[0].fatal():
+                raise
+            print("the worker reports", error, file=sys.stderr, flush=True)
+            result = []
+        print(json.dumps(result), flush=True)
 
 
 def copy(settings, transactional_id, group, source, target):

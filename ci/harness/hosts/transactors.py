@@ -9,6 +9,9 @@
                                    the native client, `ouzel consume` does this.
   BOOTSTRAP lag TOPIC...           Prints the same lines. The consumer has the default settings of its library, and
                                    takes its records only every three seconds. The native client lacks this mode.
+  BOOTSTRAP work GROUP TOPIC       Joins a share group, and prints a list in JSON for each command of stdin. `poll`
+                                   prints partition, offset, key and value of each job. `acknowledge TYPE...` prints
+                                   the partitions that have confirmed. Only librdkafka has this mode.
 """
 import os
 import queue
@@ -30,8 +33,12 @@ def stock(installed):
     """Installs the transactors of the stock clients. Returns name -> command."""
     class_path = installed.compiled("java-transactor", os.path.join(install.HOSTS, "JavaTransactor.java"), "java-transactor-jars", JARS)
     return {JAVA: [*JVM, "-cp", class_path, "JavaTransactor"],
-            LIBRDKAFKA: [installed.python(), "-m", "programs", "harness.hosts.confluent_transactor"],
+            LIBRDKAFKA: librdkafka(installed),
             FRANZ: [installed.go("franz_transactor")]}
+
+
+def librdkafka(installed):
+    return [installed.python(), "-m", "programs", "harness.hosts.confluent_transactor"]
 
 
 class Transactor(Child):

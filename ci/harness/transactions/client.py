@@ -64,8 +64,11 @@ class Client:
 
     def at(self, address):
         if address not in self.connections:
-            self.connections[address] = Kafka(address, within_s=WITHIN_S)
+            self.connections[address] = self.connect(address)
         return self.connections[address]
+
+    def connect(self, address):
+        return Kafka(address, within_s=WITHIN_S)
 
     def ask(self, route, api, version, **fields):
         """Sends a request to the address that `route()` returns. Returns the response."""

@@ -1,5 +1,5 @@
 """Runs real nodes with unequal sizes, each with a network, a disk and a clock of its own, under the load of stock clients:
-producers, consumers, groups, and a compacted topic. One seed draws the faults:
+producers, consumers, groups, queues, and a compacted topic. One seed draws the faults:
 
   kill, restart, kill-all   SIGKILL of a minority; SIGTERM, and another number of shards; SIGKILL of all nodes
   pause, hiccups            SIGSTOP for ten seconds; for about a second, five times
@@ -15,9 +15,12 @@ producers, consumers, groups, and a compacted topic. One seed draws the faults:
 Most topics keep their older records only in a bucket. In the end, two backups are restored beside the cluster.
 By default, faults overlap each other and the actions of an operator, on 3 to 5 nodes. The load has the clients of
 --transactions, producers that abort after errors, and slow consumers with default settings.
-With --aged, short-lived clients first fill the tables of producers, transactional ids, groups and fetch sessions.
+With --aged, short-lived clients first fill the tables of producers, transactional ids, groups, their settings and
+fetch sessions.
 With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs. The
 native client is left out.
+With --soak, five secure nodes run for an hour, and two of them never restart. The report plots memory, descriptors, disk
+use, the p99 of requests, and each gauge that grows.
 With --mistakes, each round has a mistake of an operator in place of a wiped or damaged disk:
 
   snapshot, outage          a disk is rolled back; the same while the nodes with the last records are down
@@ -63,7 +66,7 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket soak keep")
 
 
 def arguments():
@@ -77,6 +80,7 @@ def arguments():
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
+    parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --report target/soak.html")
     parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups; --upgrade implies it")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
@@ -87,6 +91,8 @@ def arguments():
     parser.add_argument("--serial", action="store_const", dest="scenario", const="serial", help="the same as --scenario serial")
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
+    if parser.parse_args().soak:
+        parser.set_defaults(secure=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
@@ -97,6 +103,10 @@ def arguments():
     # Without a majority, a serial run has no progress to judge.
     asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
     asked.faults += MISTAKES if asked.mistakes else []
+    if asked.soak:
+        if asked.scenario != "overlaps" or not asked.has_bucket or MISTAKES.keys() & asked.faults or asked.nodes not in (None, [5]):
+            parser.error("--soak needs the scenario overlaps, five nodes and a bucket, and has no mistakes")
+        asked.nodes, asked.faults = [5], [kind for kind in asked.faults if kind != "kill-all"]
     if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
         parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
     if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
@@ -128,7 +138,7 @@ def main():
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.keep)
+                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:
@@ -141,6 +151,7 @@ def main():
         if len(jobs) > 1:
             print(f"\n{table(page.summary(outcomes))}\n")
         if asked.report:
+            os.makedirs(os.path.dirname(asked.report), exist_ok=True)
             page.write(asked.report, outcomes)
             print(f"report: {asked.report}")
     return results.end()

@@ -1,4 +1,4 @@
-"""The bucket of a run: a directory in memory that all nodes share, and its faults (see faults.py)."""
+"""The bucket of a run: a directory that all nodes share, and its faults (see faults.py)."""
 import contextlib
 import pathlib
 
@@ -13,10 +13,10 @@ DAMAGED_SHARE = 0.3
 
 
 class Bucket:
-    def __init__(self, memory):
-        self.home = self.directory = pathlib.Path(memory, "bucket")
+    def __init__(self, parent, settings=()):
+        self.home = self.directory = pathlib.Path(parent, "bucket")
         self.url = f"file://{self.home}"
-        self.settings = {"remote.storage.url": self.url, **SETTINGS}
+        self.settings = {"remote.storage.url": self.url, **SETTINGS, **dict(settings)}
         # Faults of one kind may overlap.
         self.outages, self.damaged = 0, set()
 

@@ -110,7 +110,7 @@ def cut(cluster, chance):
             firewall.block(node, ips(cluster.leaving))
         for node in () if has_clients else victims:
             firewall.block(node, [network.CLIENTS_IP])
-        yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims))
+        yield Fault(f"from the other nodes{'' if has_clients else ' and the clients'}{', with resets' * resets}", ids(victims), has_resets=resets)
 
 
 @contextlib.contextmanager

@@ -31,7 +31,7 @@ CHECKS = {
     "healing": "the cluster is whole after each fault, and its moves end, without help",
 }
 # The checks that a host without spare CPU can fail by itself. All others judge safety.
-TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "saturated", "elections", "lag")
+TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "queues", "saturated", "elections", "lag")
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])
 # A request to a node, with the number that it has read or written. `ended` is infinite if the outcome is unknown.
@@ -50,6 +50,8 @@ class Fault:
     is_visible: bool = True
     # Whether a node lacks records afterwards.
     needs_copy: bool = False
+    # Whether a firewall resets connections, so that a running node seems dead.
+    has_resets: bool = False
     kind: str = ""
     # The fault is being made from `began` on, and holds from `held` to `ended`. At `healed` the cluster is whole again.
     began: float = 0

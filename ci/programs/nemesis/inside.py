@@ -13,6 +13,7 @@ from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
 from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.soak import run as soak
 from programs.nemesis.transactions import run as transactions
 
 # The disks are sparse. They take only the memory of their files.
@@ -27,9 +28,11 @@ def main():
     if job.secure:
         logins.secure(job.binary, directory)
     memory = machines.isolate(directory)
+    # The bucket of a soak takes the records of an hour, so it is on a real disk. The nodes' disks must not grow.
+    objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS) if job.soak else bucket.Bucket(memory)
     cluster = machines.Cluster(job.older or job.binary, directory, job.nodes,
-                               memory=memory, bucket=job.has_bucket and bucket.Bucket(memory), chance=random.Random(job.seed),
-                               disk_bytes=DISK_BYTES + int(job.minutes * DISK_BYTES_PER_MINUTE),
+                               memory=memory, bucket=job.has_bucket and objects, chance=random.Random(job.seed),
+                               disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
                                sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
                                has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
                                # Without moves, the checks rely on the first replicas of each partition.
@@ -57,10 +60,12 @@ def play(job, cluster, directory):
         return silent_leader.play(cluster, install.Installed(), directory)
     parts = cluster, install.Installed(), directory, job.seed
     if job.scenario == "overlaps":
-        kind = mistakes.Run if kinds.MISTAKES.keys() & job.faults else overlaps.Run
+        kind = soak.Run if job.soak else mistakes.Run if kinds.MISTAKES.keys() & job.faults else overlaps.Run
         one = kind(*parts, job.transactor, job.stream, job.aged)
     else:
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
+    if job.scenario in WITH_FAULTS and not job.older:
+        one.add_queues()
     if job.has_bucket:
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     # The nodes that join have the new binary at once.

@@ -70,7 +70,7 @@ def maintain(cluster, chance):
 @contextlib.contextmanager
 def remove(cluster, chance):
     """Removes a node. The fault hits only the others, because this node may end at any time."""
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.others(*cluster.veterans))
 
     def lack():
         if cluster.strangers():

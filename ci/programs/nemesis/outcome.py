@@ -26,6 +26,8 @@ class Outcome:
     transactions: list = field(default_factory=list)
     # The mean number of tasks that wanted each core of the host.
     host_load: float = 0
+    # The `Trends` of a soak.
+    trends: object = None
 
     @classmethod
     def of(cls, history, checks, began, ended, streams=(), acked=0):

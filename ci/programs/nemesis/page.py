@@ -3,10 +3,11 @@ from html import escape
 
 from harness.results import table
 from programs.nemesis.history import PAUSE_S, STALL_S_MAX, TIMED_CHECKS
+from programs.nemesis.soak import plots
 
 # The sizes of a timeline, in pixels.
 WIDTH, LABELS, ROW = 1280, 230, 26
-TICKS_MAX = 15
+TICKS_MAX, NAMED_FAULTS_MAX = 15, 60
 VIOLATIONS_SHOWN = 20
 STYLE = """
 :root { color-scheme: light dark; --line: #8884; --fault: #4c78c8; --pause: #e0a030; --bad: #d6403a; --good: #2e9a58 }
@@ -17,6 +18,7 @@ td:not(:last-child) { white-space: nowrap } .ok { color: var(--good) } .failed {
 svg { width: 100% } text { fill: currentColor; font-size: 12px }
 line { stroke: var(--line) } .fault { fill: var(--fault) } .healing { fill: var(--fault); opacity: .3 } .band { fill: #8882 }
 .pause { fill: var(--pause) } .bad { fill: var(--bad) } .well { fill: var(--good) } .unwell { fill: #888 }
+.plots { display: grid; grid-template-columns: 1fr 1fr } polyline { fill: none; stroke-linecap: round; stroke-linejoin: round }
 """
 LEGEND = """Dark blue: a fault. Light blue: the time until the cluster is whole. Amber: a pause of a second or more in one
 partition or group. Dots: the status of a node, green if it says that all is well. Red: a violation. Point at a mark for details."""
@@ -29,6 +31,8 @@ def judge(title, outcome, results):
         print(f"\n{table(outcome.figures or fault_rows(outcome))}\n")
         if outcome.transactions:
             print(f"{table(outcome.transactions)}\n")
+        if outcome.trends:
+            print(f"{table(outcome.trends.table())}\n")
         for check, fact in outcome.checks.items():
             results.check(not outcome.texts(check), f"{check}: {outcome.verdict(check) or fact}")
         if violated := [check for check in outcome.checks if outcome.texts(check)]:
@@ -78,7 +82,8 @@ def section(name, outcome):
         checks += f"<tr><td>{escape(check)}{result}<td>{escape(fact)}{shown and f'<ul>{shown}</ul>'}"
     details = ["details", *(fault.text for fault in outcome.faults)]
     rows = outcome.figures or [[*row, text] for row, text in zip(fault_rows(outcome), details)]
-    return f"<h2>{escape(name)}</h2>{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}{html_table(outcome.transactions)}"
+    trends = plots.html(outcome.trends, outcome.seconds) + html_table(outcome.trends.table()) if outcome.trends else ""
+    return f"<h2>{escape(name)}</h2>{trends}{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}{html_table(outcome.transactions)}"
 
 
 def html_table(rows):
@@ -118,7 +123,8 @@ class Timeline:
         for number, fault in enumerate(self.outcome.faults):
             left, top = self.x(fault.began), 12 + 18 * (number % 2)
             yield f'<rect class="band" x="{left}" y="{top + 4}" width="{max(self.x(fault.ended) - left, 3):.1f}" height="{height - top - 4}"/>'
-            yield f'<text x="{left}" y="{top}">{fault.kind}</text>'
+            if len(self.outcome.faults) <= NAMED_FAULTS_MAX:
+                yield f'<text x="{left}" y="{top}">{fault.kind}</text>'
             for node in fault.nodes:
                 yield self.bar(f"node {node}", fault.ended, fault.healed, "healing", f"whole after {fault.healed - fault.ended:.1f} s")
                 yield self.bar(f"node {node}", fault.began, fault.ended, "fault", f"{fault.kind}: {fault.text}")

@@ -11,6 +11,8 @@ from programs.nemesis.backups import planted as backups
 from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
 from programs.nemesis.mistakes import planted as planted_mistakes
 from programs.nemesis.overlaps import planted as overlaps
+from programs.nemesis.queues import planted as queues
+from programs.nemesis.soak import trends
 from programs.nemesis.transactions import planted as transactions
 
 # The check, the planted fault, and words of the violation that it must cause.
@@ -134,7 +136,7 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
-    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts(), *backups.verdicts()]:
+    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts(), *backups.verdicts(), *queues.verdicts(), *trends.verdicts()]:
         checks[check] = fact
         if reason:
             missed.append(Violation(check, reason))

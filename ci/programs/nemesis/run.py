@@ -11,6 +11,8 @@ from harness.results import until
 from programs.nemesis import bucket, faults, load, moves, probes, records
 from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Call, Fault, History
 from programs.nemesis.outcome import Outcome
+from programs.nemesis.queues import load as queues
+from programs.nemesis.queues.checker import CHECKS as QUEUE_CHECKS
 
 # A fault lasts long enough for a stall to exceed its limit, also that of a topic that is created during the fault.
 NEW_TOPIC_AFTER_S = 3
@@ -37,8 +39,10 @@ class Run:
     # Whether the clients keep their own timeouts and back-offs.
     has_defaults = False
     checks = CHECKS
-    # The `Drill` of a run with a bucket.
-    drill = None
+    # The `Drill` of a run with a bucket, and the `Queues` of a run whose nodes all know share groups.
+    drill = queues = None
+    # One of so many faults meets a burst of records. The pause between two backups.
+    burst_every, backup_turn_s = 1, 4
 
     def __init__(self, cluster, installed, directory, seed):
         self.cluster, self.installed, self.directory, self.seed = cluster, installed, directory, seed
@@ -58,6 +62,11 @@ class Run:
         client.settings["log_level"] = 0
         return client
 
+    def add_queues(self):
+        self.queues, self.checks = queues.Queues(self), self.checks | QUEUE_CHECKS
+        self.topics += queues.TOPICS
+        self.reassigned = [*self.reassigned, *queues.TOPICS]
+
     def play(self, kinds, seconds, has_moves):
         """Returns the outcome of a run with faults of these kinds."""
         play_round = self.moving_round if has_moves else self.round
@@ -68,6 +77,8 @@ class Run:
                 if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
         self.judge_records()
+        if self.queues:
+            self.queues.judge()
         if self.drill:
             self.judge_bucket()
         self.judge_files()
@@ -99,7 +110,9 @@ class Run:
             stack.callback(self.groups.host.kill)
             for stream in self.streams:
                 stream.wait_for("read", 0)
-            with self.more_load(), self.records, self.probes, self.drill.under_load() if self.drill else contextlib.nullcontext():
+            with self.more_load(), self.records, self.probes, contextlib.ExitStack() as parts:
+                for part in filter(None, (self.queues, self.drill)):
+                    parts.enter_context(part.under_load())
                 self.began = time.monotonic()
                 yield
                 self.ended = time.monotonic()
@@ -116,6 +129,8 @@ class Run:
             for topic, settings in load.TOPICS.items():
                 client.create_topics([topic], load.PARTITIONS, self.with_tiering(topic, settings).items(), self.factor_of(topic))
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
+        if self.queues:
+            self.queues.create()
         self.cluster.wait_until_whole()
 
     def with_tiering(self, topic, settings):
@@ -193,7 +208,8 @@ class Run:
             fault.kind, fault.began, fault.held, fault.has_moves, fault.overlaps = kind, began, time.monotonic(), has_moves, overlaps
             self.history.faults.append(fault)
             print(f"{began - self.began:4.0f} s  {'+ ' * overlaps}{kind} of {fault.nodes}: {fault.text}")
-            self.records.wants_burst.set()
+            if len(self.history.faults) % self.burst_every == 0:
+                self.records.wants_burst.set()
             yield fault
             fault.ended = time.monotonic()
 
@@ -208,6 +224,8 @@ class Run:
             fault.healed = time.monotonic()
         if is_whole and any(fault.needs_copy for fault in ended):
             self.note(records.bulk_faults(self.reader, self.records.ledgers[load.BULK]), ended[-1].ended)
+        if is_whole and self.queues:
+            self.queues.expect_progress()
         return is_whole
 
     def hold(self, fault, hold_s, topic, chance):

@@ -38,6 +38,7 @@ debug = false
 # The examples in the order of their runs, each with a part of its output.
 EXAMPLES = {
     "produce": "last: partition", "consume": "1000 records", "group": "1000 records, lag 0", "concurrent": "done: ",
+    "queue": "1000 jobs accepted",
     "pipe": "100 records copied", "replay": " ms", "json": "2 x tea", "archive": "2 x tea", "admin": "partition 2",
     "transform": "1102 records", "test_broker": "the record came back",
 }

@@ -1,7 +1,8 @@
 """The requests and boundary values of each area, and the requests that read its state."""
 import struct
 
-from harness import schemas, wire
+from harness import queues, schemas, wire
+from harness.queues import ACCEPT, GAP, REJECT, RELEASE, RENEW
 from tests.differential.compare import MEMBER_ID_REQUIRED
 from tests.differential.sequence import Sequence, nested
 
@@ -224,6 +225,118 @@ class ConsumerGroups(Sequence):
         self.send("OffsetFetch", 8, Topics=None)
 
 
+class GroupSettings(Sequence):
+    VALUES = {queues.START: ["earliest", "none", "by_duration:PT1H", "by_duration:P1DT1.5S", "by_duration:1h", "by_duration:-PT1H", "by_duration"],
+              queues.LOCK_MS: [0, 1000, 15_000, 60_000, 60_001, "x"], queues.ATTEMPTS: [0, 2, 10, 100], queues.LOCKS: [99, 100, 4000, 4001],
+              queues.ISOLATION: ["read_committed", "other"], "share.renew.acknowledge.enable": ["false", "1"],
+              "share.heartbeat.interval.ms": [0, 15_000], "unknown": [1]}
+    GROUP = {"ResourceType": queues.GROUP_RESOURCE, "ResourceName": "$"}
+    boundaries = {"IncrementalAlterConfigs": {
+        "Value": [None, *({"Name": name, "Value": str(value)} for name, values in VALUES.items() for value in values)],
+        "ConfigOperation": [1, 2], "ValidateOnly": [True], "Twice": ["Configs"], "Configs": [[]]}}
+
+    def begin(self):
+        """Needs no topic."""
+
+    def usual(self):
+        return {"IncrementalAlterConfigs": {**self.GROUP, "Name": queues.LOCK_MS, "Value": str(self.chance.randrange(15_000, 60_000))}}
+
+    def read_state(self):
+        self.send("DescribeConfigs", 4, ConfigurationKeys=list(self.VALUES), **self.GROUP)
+
+
+class ShareGroups(Sequence):
+    """A group has at most one member. It begins with start offsets, which Kafka would set in the background."""
+
+    boundaries = {
+        "ShareGroupHeartbeat": {
+            "MemberId": ["", {"MemberId": "stranger", "MemberEpoch": 1}], "MemberEpoch": [-2, 99], "RackId": [""],
+            "GroupId": [{"GroupId": "$-absent", "MemberEpoch": 1}], "SubscribedTopicNames": [None, {"SubscribedTopicNames": [], "MemberEpoch": 0}]},
+        "ShareGroupDescribe": {"GroupIds": [[], ["$-absent"]], "IncludeAuthorizedOperations": [True]},
+        "DescribeShareGroupOffsets": {"GroupId": ["$-absent"], "TopicName": ["$-absent"], "Topics": [None, []]},
+        "AlterShareGroupOffsets": {"StartOffset": [0, 2], "TopicName": ["$-absent"], "PartitionIndex": [2]},
+        "DeleteShareGroupOffsets": {"GroupId": ["$-absent"], "TopicName": ["$-absent"]},
+        "ListGroups": {"StatesFilter": [["Stable"], ["Empty"]], "TypesFilter": [["Share"], ["consumer"]]},
+    }
+    scripts = [["ShareGroupHeartbeat", "AlterShareGroupOffsets", "DeleteShareGroupOffsets", "DeleteGroups", "OffsetCommit", "DescribeGroups",
+                "ConsumerGroupDescribe", ("ShareGroupHeartbeat", "MemberEpoch", -1), "DeleteShareGroupOffsets", "DeleteGroups"]]
+
+    def begin(self):
+        super().begin()
+        self.common.update(TopicName="$", MemberId="member", MemberEpoch=0)
+        self.send("Produce", 12, Acks=-1, Records=batch)
+        self.send("AlterShareGroupOffsets", 0, Partitions=[{"PartitionIndex": 0}, {"PartitionIndex": 1}])
+
+    def advance(self):
+        self.step(self.chance.choice(["ShareGroupHeartbeat", "AlterShareGroupOffsets", "ListGroups"]))
+
+    def usual(self):
+        return {"ShareGroupHeartbeat": {"SubscribedTopicNames": ["$"]}, "ShareGroupDescribe": {"GroupIds": ["$"]}, "ListGroups": {},
+                "DescribeShareGroupOffsets": {"Partitions": [0]}, "AlterShareGroupOffsets": {"StartOffset": 1}, "DeleteShareGroupOffsets": {},
+                "DeleteGroups": {"GroupsNames": ["$"]}, "OffsetCommit": COMMIT, "DescribeGroups": {"Groups": ["$"]},
+                "ConsumerGroupDescribe": {"GroupIds": ["$"]}}
+
+    def learn(self, api, version, fields, response):
+        if api == "ShareGroupHeartbeat" and not response["ErrorCode"]:
+            self.common["MemberEpoch"] = max(response["MemberEpoch"], 0)
+
+    def read_state(self):
+        self.send("ShareGroupDescribe", 1, GroupIds=["$"])
+        self.send("DescribeShareGroupOffsets", 1, Topics=None)
+
+
+class ShareSessions(Sequence):
+    """One session. A new batch precedes each fetch. `Ranges` has acknowledgements, whose offsets count from the
+    last acquired batch.
+    """
+
+    RANGES = [[(0, 1, kind)] for kind in (-1, GAP, REJECT, RENEW, 5)] + [
+        [(0, 1)], [(1, 0, ACCEPT)], [(0, 0, ACCEPT, ACCEPT)], [(0, 1, ACCEPT, REJECT)], [(1, 1, ACCEPT), (0, 0, ACCEPT)], [(0, 0, ACCEPT), (9, 9, ACCEPT)]]
+    SESSION = {"ShareSessionEpoch": [0, 99], "MemberId": ["stranger"], "GroupId": ["$-absent"]}
+    boundaries = {"ShareFetch": {**SESSION, "Ranges": RANGES},
+                  "ShareAcknowledge": {**SESSION, "Ranges": [*RANGES, [(0, 1, RELEASE)], [(0, 1, ACCEPT, RELEASE)]], "TopicId": [UNKNOWN_ID],
+                                       "PartitionIndex": [-1, 2], "IsRenewAck": [{"IsRenewAck": True, "Ranges": [(0, 1, RENEW)]}]}}
+    scripts = [[("ShareAcknowledge", "Ranges", [(offset, offset, ACCEPT)]) for offset in (1, 1, 0, 0)],
+               [("ShareAcknowledge", "ShareSessionEpoch", -1)]]
+
+    def begin(self):
+        super().begin()
+        self.common.update(TopicName="$", MemberId="member", ShareSessionEpoch=0)
+        self.base_offset = 0
+        self.send("AlterShareGroupOffsets", 0)
+        self.advance()
+
+    def advance(self):
+        self.step("ShareFetch", "Ranges", [])
+
+    def usual(self):
+        accepted = {"Ranges": [(0, 1, ACCEPT)]}
+        return {"ShareAcknowledge": accepted,
+                "ShareFetch": {**accepted, "MaxWaitMs": 20_000, "MinBytes": 1, "MaxRecords": 500, "BatchSize": 500, "ForgottenTopicsData": []}}
+
+    def send(self, api, version, label="", **fields):
+        if api == "ShareFetch":
+            super().send("Produce", 12, Acks=-1, Records=batch)
+        rows = [{"FirstOffset": self.base_offset + first, "LastOffset": self.base_offset + last, "AcknowledgeTypes": types}
+                for first, last, *types in fields.get("Ranges", [])]
+        return super().send(api, version, label, AcknowledgementBatches=rows, **fields)
+
+    def own_rows(self, response):
+        """Reduces a fetch to its errors and jobs. A broker is free to cut the ranges, and to send further records."""
+        if not schemas.values(response, "AcquiredRecords"):
+            return response
+        return response | {"Responses": schemas.errors(response), "Jobs": queues.jobs_of(response)}
+
+    def learn(self, api, version, fields, response):
+        if api in self.boundaries and not response["ErrorCode"]:
+            self.common["ShareSessionEpoch"] += 1
+        if response.get("Jobs"):
+            self.base_offset = max(response["Jobs"]).offset - 1
+
+    def read_state(self):
+        """The next fetch shows the state. Kafka's stored start offset lags behind it."""
+
+
 class Transactions(Sequence):
     """The protocol of KIP-890, in which each transaction has a new epoch."""
 
@@ -362,4 +475,4 @@ class Quotas(Sequence):
             side.request("AlterClientQuotas", 1, nested("AlterClientQuotas", 1, {"Entries": entries, "Remove": True}))
 
 
-AREAS = [Topics, Settings, Offsets, ClassicGroups, ConsumerGroups, Transactions, OlderTransactions, Acls, Quotas]
+AREAS = [Topics, Settings, Offsets, ClassicGroups, ConsumerGroups, GroupSettings, ShareGroups, ShareSessions, Transactions, OlderTransactions, Acls, Quotas]

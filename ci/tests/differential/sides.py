@@ -12,6 +12,7 @@ KAFKA_SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
     "transaction.state.log.num.partitions": 1,
+    "share.coordinator.state.topic.num.partitions": 1,
     "controller.quorum.append.linger.ms": 0,
     "group.coordinator.append.linger.ms": 0,
     "group.initial.rebalance.delay.ms": 0,
@@ -21,6 +22,8 @@ KAFKA_SETTINGS = {
     "group.consumer.max.session.timeout.ms": 600_000,
     "group.consumer.assignment.interval.ms": 0,
     "group.consumer.assignor.offload.enable": "false",
+    "group.share.assignment.interval.ms": 0,
+    "group.share.assignor.offload.enable": "false",
     "offsets.retention.check.interval.ms": 3_600_000,
     "log.initial.task.delay.ms": 3_600_000,
 }

@@ -8,10 +8,12 @@ import pytest
 
 from harness import logins, wire
 from harness.program import execute
+from harness.queues import REJECT, Queue
 from harness.results import until
 from harness.runbook import Section
 from harness.security.ca import CA
 from harness.security.deployment import Deployment, basic
+from harness.transactions.client import Client
 from tests.runbooks import faults
 from tests.runbooks.cluster import expect_text
 from tests.runbooks.prometheus import SCRAPE_S, Prometheus, program
@@ -20,6 +22,13 @@ pytestmark = pytest.mark.full
 
 STUCK = "guides/stuck-operations.md"
 TROUBLESHOOTING = "guides/troubleshooting.md"
+
+
+class AuthenticatedClient(Client):
+    def connect(self, address):
+        connection = super().connect(address)
+        connection.secure(address.rpartition(":")[0], logins.current())
+        return connection
 
 
 # On a busy host, the alert for slow flushes is right to fire.
@@ -101,6 +110,21 @@ def test_consumers_that_fall_behind_or_wait_fire(testbed, cluster):
         steps.run(coordinator)
     expect_text("CompleteAbort", lambda: cluster.run("transaction", "describe", "billing-0"))
     assert set(client.read_as("billing", "orders")[0]) == {(None, b"tea")}
+    prometheus.expect_resolved()
+
+
+def test_a_queue_fires_for_old_dead_and_expired_jobs(testbed, cluster):
+    client = testbed.enter_context(contextlib.closing(AuthenticatedClient(cluster.bootstrap)))
+    queue = testbed.enter_context(contextlib.closing(Queue(client, client.create()))).start()
+    prometheus = Prometheus(testbed, cluster)
+
+    with prometheus.fires("OuzelQueueJobIsOld", "OuzelQueueJobsDie", "OuzelQueueJobsExpire"):
+        queue.add("dead", "expired", "old")
+        session = queue.session()
+        session.settle(session.take(), REJECT)
+        client.delete_records(queue.topic, 2)
+
+    session.settle(session.take())
     prometheus.expect_resolved()
 
 

@@ -1,4 +1,6 @@
-"""The attacks of a user with the presets `producer` and `consumer`. Each one is a step that a thread repeats."""
+"""The attacks of a user with the presets `producer` and `consumer`, who may also configure its groups. Each one is a
+step that a thread repeats.
+"""
 import contextlib
 import itertools
 import multiprocessing
@@ -6,7 +8,7 @@ import random
 import threading
 import time
 
-from harness import connections, schemas, wire
+from harness import connections, queues, schemas, wire
 from harness.connections import Refused, fetch_fields, produce_fields
 from tests.security import costly
 
@@ -14,6 +16,8 @@ USER, PREFIX = "hostile", "own-"
 VICTIM = "shop"
 # The client id that has a quota. A quota of the whole user would slow the other attacks down.
 THROTTLED = "throttled"
+# The share groups that exist before the tables are full.
+HOARDING_GROUPS = [f"{PREFIX}hoard-{number}" for number in range(4)]
 WITHIN_S = 20
 PAUSE_S = 0.2
 # Time for which an attack keeps the connections that it has opened.
@@ -138,6 +142,26 @@ def fill_members(target):
         target.send(20, "JoinGroup", 5, lambda member=member: {"GroupId": target.new_name(), **member})
 
 
+def fill_queues(target):
+    target.send(5, "ShareGroupHeartbeat", 1, lambda: {"GroupId": target.new_name(), "MemberId": "member", "SubscribedTopicNames": [PREFIX + "wide"]})
+
+
+def fill_group_settings(target):
+    def fields():
+        return {"Resources": [queues.settings_fields(target.new_name(), queues.SETTINGS)["Resources"][0] for _ in range(50)]}
+    target.send(1, "IncrementalAlterConfigs", 1, fields)
+
+
+def hoard_jobs(target):
+    partitions = dict.fromkeys(range(target.scope.partition_count), [])
+    groups = iter(HOARDING_GROUPS)
+
+    def begin(connection):
+        fields = queues.share_fields(next(groups), "member", queues.OPENING, target.scope.topic_ids["wide"], partitions)
+        connection.post("ShareFetch", 2, **fields | {"MaxWaitMs": 600_000, "MaxRecords": 2**31 - 1})
+    target.hold(len(HOARDING_GROUPS), begin)
+
+
 def fill_transactional_ids(target):
     for length in (costly.STRING_BYTES_MAX, 0):
         target.send(40, "InitProducerId", 4, lambda length=length: {"TransactionalId": target.new_name().ljust(length), "TransactionTimeoutMs": 60_000})
@@ -195,4 +219,5 @@ def guess_password(target):
 
 
 ALL = [send_costly_request, recompress, fill_groups, fill_members, fill_transactional_ids, fill_producers, fill_topics, fill_connections,
-       exceed_quota, leave_request_unfinished, read_no_response, fill_audit_log, flood_before_login, guess_password]
+       exceed_quota, leave_request_unfinished, read_no_response, fill_audit_log, flood_before_login, guess_password, fill_queues,
+       fill_group_settings, hoard_jobs]

@@ -2,7 +2,7 @@
 import collections
 import itertools
 
-from harness import schemas, wire
+from harness import queues, schemas, wire
 from harness.connections import acl, fetch_fields, produce_fields
 from harness.results import until
 
@@ -57,7 +57,7 @@ class Resources:
 
     def rows(self, **partition):
         """Returns partition 0 of the guarded topic and of the public one, with the field names of all requests."""
-        return [{"Name": name, "Topic": name, "TopicId": topic_id, "Partitions": [partition], "PartitionIndexes": [0]}
+        return [{"Name": name, "Topic": name, "TopicName": name, "TopicId": topic_id, "Partitions": [partition], "PartitionIndexes": [0]}
                 for name, topic_id in [(TOPIC, self.topic_id), (PUBLIC, self.public_id)]]
 
     def committed(self, group):
@@ -85,16 +85,22 @@ class Resources:
     def joining(self, **subscription):
         return {"GroupId": self.fresh(), "MemberId": "member", "RebalanceTimeoutMs": 60_000, "TopicPartitions": [], **subscription}
 
-    def assigned(self):
+    def assigned(self, api="ConsumerGroupHeartbeat"):
         """Returns a new group whose member has the guarded topic."""
         fields = self.joining(SubscribedTopicNames=[TOPIC])
 
         def has_partitions():
-            response = self.admin.expect("ConsumerGroupHeartbeat", 1, **fields)
+            response = self.admin.expect(api, 1, **fields)
             fields["MemberEpoch"] = response["MemberEpoch"]
             return bool(schemas.values(response, "Partitions"))
         until(True, has_partitions, every_s=0.02)
         return fields["GroupId"]
+
+    def queue(self):
+        """Returns a new share group without members, which is at the start of both topics."""
+        group = self.fresh()
+        self.settle(lambda: self.admin.request("AlterShareGroupOffsets", 0, GroupId=group, Topics=self.rows()))
+        return group
 
 
 def transactional_produce(resources):
@@ -115,6 +121,10 @@ def abort_marker(resources):
 
 def offsets(topics):
     return {"GroupId": GROUP, "Topics": topics, "Groups": [{"GroupId": GROUP, "Topics": topics}]}
+
+
+def share_request(resources, epoch):
+    return queues.share_fields(resources.queue(), "member", epoch, resources.topic_id, {0: []}) | {"MaxWaitMs": 20_000}
 
 
 def settings(kind, name, key, value):
@@ -233,6 +243,17 @@ CASES = [
     Case("DescribeGroups", "", "Describe Group", lambda _: {"Groups": [GROUP], "IncludeAuthorizedOperations": True}, RIGHTS),
     Case("ConsumerGroupDescribe", "", "Describe Group, Describe Topic", lambda s: {"GroupIds": [s.assigned()], "IncludeAuthorizedOperations": True},
          RIGHTS),
+    Case("ShareGroupHeartbeat", "", "Read Group, Describe Topic", lambda s: s.joining(SubscribedTopicNames=[TOPIC])),
+    Case("ShareGroupDescribe", "", "Describe Group, Describe Topic",
+         lambda s: {"GroupIds": [s.assigned("ShareGroupHeartbeat")], "IncludeAuthorizedOperations": True}, RIGHTS),
+    Case("ShareFetch", "", "Read Group, Read Topic", lambda s: share_request(s, queues.OPENING)),
+    # Only a request in a session reaches the check of its topics. ci/tests/queues has that case.
+    Case("ShareAcknowledge", "", "Read Group", lambda s: share_request(s, 1)),
+    *(Case("DescribeShareGroupOffsets", about, "Describe Group, Describe Topic",
+           lambda s, topics=topics: {"Groups": [{"GroupId": s.queue(), "Topics": topics}]}, "StartOffset")
+      for about, topics in [("", [{"TopicName": name, "Partitions": [0]} for name in (TOPIC, PUBLIC)]), ("all topics", None)]),
+    Case("AlterShareGroupOffsets", "", "Read Group, Read Topic", lambda s: {"GroupId": s.queue(), "Topics": s.rows()}),
+    Case("DeleteShareGroupOffsets", "", "Delete Group, Read Topic", lambda s: {"GroupId": s.queue(), "Topics": s.rows()}),
     Case("ListGroups", "", "Describe Group", lambda _: {}),
     Case("ListGroups", "by the cluster", "Describe Cluster", lambda _: {}),
     Case("DeleteGroups", "", "Delete Group", lambda s: {"GroupsNames": [s.committed(s.fresh())]}),

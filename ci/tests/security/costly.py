@@ -12,7 +12,7 @@ import random
 import re
 import struct
 
-from harness import command, connections, schemas, wire
+from harness import command, connections, queues, schemas, wire
 from harness.connections import fetch_fields, native_frame, native_id, native_text, produce_fields
 
 from . import costly_batches
@@ -40,7 +40,8 @@ VERSIONS = {
     "OffsetDelete": 0, "DeleteGroups": 3, "DescribeQuorum": 2, "UpdateFeatures": 2, "DescribeCluster": 2, "DescribeProducers": 0,
     "UnregisterBroker": 0, "DescribeTransactions": 0, "ListTransactions": 2, "ConsumerGroupHeartbeat": 1, "ConsumerGroupDescribe": 1,
     "ListConfigResources": 1, "DescribeTopicPartitions": 0, "AlterClientQuotas": 1, "DescribeClientQuotas": 1, "AlterUserScramCredentials": 0,
-    "DescribeUserScramCredentials": 0, "CreateAcls": 3, "DescribeAcls": 3, "DeleteAcls": 3,
+    "DescribeUserScramCredentials": 0, "CreateAcls": 3, "DescribeAcls": 3, "DeleteAcls": 3, "ShareGroupHeartbeat": 1, "ShareGroupDescribe": 1,
+    "ShareFetch": 2, "ShareAcknowledge": 2, "AlterShareGroupOffsets": 0, "DescribeShareGroupOffsets": 1, "DeleteShareGroupOffsets": 0,
 }
 # Values that pass the first checks of a handler, by a pattern for `Api.Field`. The first match counts.
 VALUES = {
@@ -50,10 +51,12 @@ VALUES = {
     r".*\.Principal.*": "User:nobody", r".*\.Host.*": "*", r".*ProtocolType": "consumer", r".*EntityType": "user", r".*Quotas\.Key": "producer_byte_rate",
     r".*Quotas\.Value": 1e6, r".*Credentials\.Mechanism": 1, r".*Iterations": 4096, r".*\.Salt.*": bytes(32), r".*\.BrokerId": 99,
     r".*\.Records": wire.batch(b"x"), r"Produce\.TransactionalId": None, r"InitProducerId\.Producer.*": -1, r".*States?Filters?": "Empty",
-    r"(ConsumerGroupHeartbeat|LeaveGroup|SyncGroup)\.MemberId|JoinGroup\.GroupInstanceId": "member", r"ApiVersions\.Client.*": "suites",
+    r"(ConsumerGroupHeartbeat|Share.*|LeaveGroup|SyncGroup)\.MemberId|JoinGroup\.GroupInstanceId": "member", r"ApiVersions\.Client.*": "suites",
+    r"ShareFetch\.MaxRecords": 2**31 - 1,
 }
 # Arrays that stay empty unless they are the long one, because a row would end the request early.
-OPTIONAL = r"Create.*\.Assignments|.*\.(Configs|ConfigurationKeys|ForgottenTopicsData|Deletions|Upsertions)|ConsumerGroupHeartbeat\.TopicPartitions"
+OPTIONAL = (r"Create.*\.Assignments|.*\.(Configs|ConfigurationKeys|ForgottenTopicsData|Deletions|Upsertions)|ConsumerGroupHeartbeat\.TopicPartitions"
+            r"|ShareFetch\.AcknowledgementBatches")
 # The fields in which distinct rows differ.
 NUMBERED = r"Index|Partitions?|PartitionIndex(es)?|BrokerIds|Replicas|ProducerIdFilters"
 TEXT_MARK, NUMBER_MARK = "#######", 0x7A7B7C7D
@@ -205,6 +208,7 @@ class Filled(schemas.Layout):
         of_scope = {r".*ProducerId": self.scope.producer[0], r".*ProducerEpoch": self.scope.producer[1],
                     r"(DeleteTopics\.TopicNames|CreateTopics\.Name|InitProducerId\.TransactionalId)": prefix + "other",
                     r"(Join|Sync|Leave)Group\.GroupId|Heartbeat\.GroupId": prefix + "classic", r"ConsumerGroup.*\.GroupIds?": prefix + "consumer",
+                    r"Share.*\.GroupIds?": prefix + "share", r".*ShareGroupOffsets\.GroupId": prefix + "idle-share",
                     r".*\.(GroupIds?|Groups|GroupsNames|CoordinatorKeys)": prefix + "group", r".*TransactionalIds?": prefix + "id",
                     r".*(\.Topic|Names?|NameFilter)": prefix + "wide", r".*TopicId": self.scope.topic_ids["wide"]}
         matches = (value for pattern, value in (VALUES | of_scope).items() if re.fullmatch(pattern, f"{self.api}.{field['name']}"))
@@ -288,6 +292,46 @@ def consumer_heartbeat(scope):
                   SubscribedTopicRegex=re.escape(scope.prefix) + PATTERN.replace("2000", "200"), TopicPartitions=[])
 
 
+def share_heartbeat(scope):
+    members = [written("ShareGroupHeartbeat", "", GroupId=scope.prefix + "crowd", MemberId=str(number), SubscribedTopicNames=[scope.prefix + "wide"])
+               for number in range(200)]
+    yield in_turn("ShareGroupHeartbeat: many members", members)
+
+
+def share_fetch(scope):
+    for topic, order in itertools.product(("plain", "native"), ("none", "key")):
+        group = f"{scope.prefix}{topic}-{order}"
+        yield from new_queue(scope, group, topic, {queues.ORDER: order})
+        fetches = [in_session("ShareFetch", scope, group, topic, epoch, {0: []}) for epoch in range(3)]
+        yield in_turn(f"ShareFetch: parts of {topic} batches with the order {order}", fetches)
+
+
+def share_acknowledge(scope):
+    group = scope.prefix + "acknowledged"
+    yield from new_queue(scope, group, "plain", {})
+    count = min(scope.row_count_max // 4, elements_max("ShareAcknowledge"))
+    cases = {"alternating types": {0: [(0, 3999, *[queues.ACCEPT, queues.RELEASE] * 2000)]}, "the longest range": {0: [(0, 2**63 - 2, queues.ACCEPT)]},
+             "many ranges": {0: [(offset, offset, queues.RELEASE) for offset in range(count)]},
+             "many partitions": dict.fromkeys(range(count // 2), [(0, 0, queues.ACCEPT)])}
+    for name, partitions in cases.items():
+        yield in_turn(f"ShareAcknowledge: {name}", [in_session("ShareFetch", scope, group, "plain", 0, {0: []}),
+                                                    in_session("ShareAcknowledge", scope, group, "plain", 1, partitions)])
+
+
+def new_queue(scope, group, topic, settings):
+    yield written("IncrementalAlterConfigs", "the settings of a queue", **queues.settings_fields(group, {queues.LOCKS: 4000, **settings}))
+    yield written("AlterShareGroupOffsets", "the start of a queue", GroupId=group, Topics=[{"TopicName": scope.prefix + topic, "Partitions": [{}]}])
+
+
+def in_session(api, scope, group, topic, epoch, partitions):
+    fields = queues.share_fields(group, "member", epoch, scope.topic_ids[topic], partitions)
+    return written(api, "", **fields | {"MaxWaitMs": 1000, "MaxBytes": 1 << 30, "MaxRecords": 4000})
+
+
+def in_turn(name, requests):
+    return Costly(name, b"".join(request.frame for request in requests), count=len(requests))
+
+
 def delete_topics(scope):
     yield written("CreateTopics", "the most partitions", Topics=[{"Name": scope.prefix + "widest", "NumPartitions": 10_000, "ReplicationFactor": -1}])
     yield written("Metadata", "all topics", Topics=None)
@@ -295,7 +339,8 @@ def delete_topics(scope):
 
 
 BY_HAND = {"Produce": produce, "Fetch": fetch, "ListOffsets": list_offsets, "ApiVersions": api_versions, "JoinGroup": join_group,
-           "ListTransactions": list_transactions, "ConsumerGroupHeartbeat": consumer_heartbeat, "DeleteTopics": delete_topics}
+           "ListTransactions": list_transactions, "ConsumerGroupHeartbeat": consumer_heartbeat, "DeleteTopics": delete_topics,
+           "ShareGroupHeartbeat": share_heartbeat, "ShareFetch": share_fetch, "ShareAcknowledge": share_acknowledge}
 
 
 def native_rows(scope, rest):

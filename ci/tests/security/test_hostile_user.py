@@ -1,13 +1,15 @@
 """One user runs all known attacks at once against three nodes, and another user's exactly-once pipeline goes on."""
 import concurrent.futures
+import contextlib
 import itertools
 import re
 import time
 
 import pytest
 
-from harness import connections
+from harness import connections, queues
 from harness.results import until
+from harness.transactions.client import OF_GROUP, Client
 from tests.security import attacks, costly
 from tests.security.attacks import PREFIX, USER, VICTIM
 from tests.security.pipeline import Pipeline
@@ -37,6 +39,8 @@ def start_cluster(deployment, name):
         deployment.create_user(cluster, user)
         cluster.run("acl", "add", "--user", user, "--preset", "producer", "--topic-prefix", prefix, "--transactional-id-prefix", prefix)
         cluster.run("acl", "add", "--user", user, "--preset", "consumer", "--topic-prefix", prefix, "--group-prefix", prefix)
+        with connections.log_in(cluster.nodes[0]) as admin:
+            admin.grant(connections.acl(user, "AlterConfigs", "Group", prefix, connections.PREFIXED))
     cluster.run("quota", "set", "--user", USER, "--client-id", attacks.THROTTLED, "--produce", "50KiB")
     return cluster
 
@@ -53,6 +57,11 @@ def scope(cluster):
         with connections.log_in(node, USER) as connection:
             return scope.init_producer(connection)
     assert until(True, lambda: any(map(has_producer, cluster.nodes)), WITHIN_S)
+
+    with client_of(cluster, USER) as client:
+        topics = [{"TopicName": PREFIX + "wide", "Partitions": [{"PartitionIndex": index} for index in range(scope.partition_count)]}]
+        for group in attacks.HOARDING_GROUPS:
+            client.must(client.coordinator(group, OF_GROUP), "AlterShareGroupOffsets", 0, GroupId=group, Topics=topics)
 
     cluster.wait_until_whole()
     cluster.wait_for_preferred_leaders()
@@ -72,6 +81,7 @@ def test_a_hostile_user_does_not_hurt_the_pipeline_of_another(testbed, deploymen
         newcomers = pool.submit(start_pipelines, settings, seconds)
         attacked = run_pipeline(f"{VICTIM}-attacked", settings, seconds)
     print(f"{newcomers.result()} new pipelines; steps of the attacks: {attacker.step_counts()}")
+    run_queue(cluster, f"{VICTIM}-queue")
 
     assert all(attacker.step_counts().values())
     assert "connections" in refusing_tables(cluster)
@@ -120,6 +130,20 @@ def start_pipelines(settings, seconds):
         run_pipeline(f"{VICTIM}-{count}", settings, 0)
         if time.monotonic() + NEWCOMER_PAUSE_S > end:
             return count
+
+
+def run_queue(cluster, name):
+    """Finishes a job of a new queue, which needs new entries in the full tables."""
+    with client_of(cluster, VICTIM) as client, contextlib.closing(queues.Queue(client, client.create(name=name), name)) as queue:
+        queue.start().add("job")
+        session = queue.session()
+        assert session.settle(session.take()) == [(0, 1, "job")]
+
+
+def client_of(cluster, user):
+    client, nodes = Client(cluster.bootstrap), {node.bootstrap: node for node in cluster.nodes}
+    client.connect = lambda address: connections.log_in(nodes[address], user)
+    return contextlib.closing(client)
 
 
 def report_honest_load(deployment, bytes_per_s, attacked):

@@ -22,8 +22,6 @@ REVOKED_WITHIN_S = 1
 NATIVE_SETTINGS = "Describe Topic, DescribeConfigs Topic"
 # The deliberate differences from Kafka: the denial up to which a case is equal, and ouzel's outcome after that check.
 DIFFERENCES = {
-    # A group has no settings of its own.
-    **{(api, "group"): (GROUP_DENIED, {"errors": [42]}) for api in ("DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs")},
     # The first response has the new topic. Kafka's client must ask again.
     ("Metadata", "creation"): (TOPIC_DENIED, {"errors": []}),
 }
@@ -86,6 +84,9 @@ offsets.topic.num.partitions=1
 transaction.state.log.num.partitions=1
 group.consumer.assignment.interval.ms=0
 group.consumer.assignor.offload.enable=false
+group.share.assignment.interval.ms=0
+group.share.assignor.offload.enable=false
+share.coordinator.state.topic.num.partitions=1
 """)
     broker.start()
     admin = Kafka(broker.bootstrap)

@@ -4,8 +4,8 @@ from harness import wire
 from harness.results import until
 from harness.transactions import errors, records
 from harness.transactions.client import EARLIEST, UNCOMMITTED, eventually, fresh
+from harness.transactions.compaction import COMPACTED, compact, table
 
-from .compaction import COMPACTED, compact, table
 from .marks import both_protocols, ouzel_only, shares_the_broker
 
 pytestmark = shares_the_broker

@@ -6,11 +6,11 @@ from harness.nodes import nodes_of
 from harness.results import until
 from harness.transactions import errors
 from harness.transactions.client import OF_GROUP, WITHIN_S, error_of, fresh, only
+from harness.transactions.compaction import COMPACTED, compact, table
 from harness.transactions.errors import NONE
 from harness.transactions.launch import start
 from harness.transactions.producer import PROTOCOLS
 
-from .compaction import COMPACTED, compact, table
 from .marks import cluster_only, ouzel_only, own_broker
 from .timeouts import racing_the_timeout
 

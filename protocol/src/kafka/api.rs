@@ -129,6 +129,13 @@ apis! {
     ConsumerGroupDescribe       = 69, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
     ListConfigResources         = 74, 0..=1,   Some(0..=1),   0,       ADMIN_ELEMENTS_MAX;
     DescribeTopicPartitions     = 75, 0..=0,   Some(0..=0),   0,       ADMIN_ELEMENTS_MAX;
+    ShareGroupHeartbeat         = 76, 1..=1,   Some(1..=1),   0,       DATA_ELEMENTS_MAX;
+    ShareGroupDescribe          = 77, 1..=1,   Some(1..=1),   0,       DATA_ELEMENTS_MAX;
+    ShareFetch                  = 78, 1..=2,   Some(1..=2),   0,       DATA_ELEMENTS_MAX;
+    ShareAcknowledge            = 79, 1..=2,   Some(1..=2),   0,       DATA_ELEMENTS_MAX;
+    DescribeShareGroupOffsets   = 90, 0..=1,   Some(0..=1),   0,       DATA_ELEMENTS_MAX;
+    AlterShareGroupOffsets      = 91, 0..=0,   Some(0..=0),   0,       DATA_ELEMENTS_MAX;
+    DeleteShareGroupOffsets     = 92, 0..=0,   Some(0..=0),   0,       ADMIN_ELEMENTS_MAX;
 }
 
 impl ApiKey {
@@ -211,7 +218,7 @@ mod tests {
         ("several log directories", &[34]),
         ("KRaft's voters and controllers", &[80, 81, 94]),
         ("client telemetry", &[71, 72]),
-        ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),
+        ("the state of share groups between Kafka's brokers", &[83, 84, 85, 86, 87]),
         ("Streams groups", &[88, 89, 93]),
     ];
 

@@ -42,6 +42,8 @@ pub mod config_source {
     pub const DEFAULT: i8 = 5;
     /// Set for the log levels of this broker.
     pub const BROKER_LOGGER: i8 = 6;
+    /// Set for this group.
+    pub const GROUP: i8 = 8;
 }
 
 /// Types of configured values (`DescribeConfigsResponse.ConfigType`).

@@ -138,8 +138,13 @@ numbers! {
     UNSUPPORTED_ENDPOINT_TYPE = 115, false, "there is no endpoint of this kind";
     UNKNOWN_CONTROLLER_ID = 116, false, "there is no such controller";
     TRANSACTION_ABORTABLE = 120, false, "the producer must abort its transaction";
+    INVALID_RECORD_STATE = 121, false, "the member does not hold the lock of the record";
+    SHARE_SESSION_NOT_FOUND = 122, true, "the broker has no such share session";
+    INVALID_SHARE_SESSION_EPOCH = 123, true, "the share session epoch is invalid";
+    FENCED_STATE_EPOCH = 124, false, "the state of the share partition was reset, or has a newer writer";
     INVALID_REGULAR_EXPRESSION = 128, false, "the regular expression is invalid";
     REBOOTSTRAP_REQUIRED = 129, false, "the client has reached another cluster or node than it expected";
+    SHARE_SESSION_LIMIT_REACHED = 133, true, "the broker has reached its limit of share sessions";
     UNKNOWN_SERVER_ERROR = -1, false, "an unexpected error occurred on the broker";
 }
 

@@ -4,18 +4,20 @@
 //!
 //! A key is two bytes of kind and the key's fields. A value is two bytes of version and the value's fields. A record
 //! without a value is a tombstone. Keys are never flexible. Kinds 0 and 1 have the same fields: both are read, and 1 is
-//! written. An unknown kind belongs to other features (share groups, streams groups) and is skipped, as Kafka skips
+//! written. An unknown kind belongs to Kafka's share groups or streams groups, and is skipped, as Kafka skips
 //! kinds that are newer than itself. Layouts: `group-coordinator/src/main/resources/common/message` of Apache Kafka.
 
 mod classic;
 mod consumer;
 mod offset;
+mod share;
 #[cfg(test)]
 mod tests;
 
 pub use classic::*;
 pub use consumer::*;
 pub use offset::*;
+pub use share::*;
 
 use super::field::{Field, write_prefixed};
 use super::limits::DATA_ELEMENTS_MAX;
@@ -140,6 +142,14 @@ records! {
     CurrentMemberAssignment: 8, ConsumerGroupMemberKey<'a> => CurrentMemberAssignmentValue<'a>;
     /// The topics whose names match a regular expression.
     RegularExpression: 16, RegularExpressionKey<'a> => RegularExpressionValue<'a>;
+    /// A share group. Kafka does not have the kinds from 1000 on.
+    ShareGroupMetadata: 1000, ConsumerGroupKey<'a> => ShareGroupMetadataValue;
+    /// The whole state of a share group in one partition (rule S1).
+    SharePartition: 1001, SharePartitionKey<'a> => SharePartitionValue<'a>;
+    /// A member of a share group, with its subscription.
+    ShareMember: 1002, ConsumerGroupMemberKey<'a> => ShareMemberValue<'a>;
+    /// A topic that a share group reads.
+    ShareTopic: 1003, ShareTopicKey<'a> => ShareTopicValue;
 }
 
 fn read_key<'a, K: Field<'a>>(mut reader: Reader<'a>, name: &'static str) -> Result<K, DecodeError> {

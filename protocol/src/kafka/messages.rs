@@ -152,4 +152,11 @@ messages! {
     ConsumerGroupDescribe: ConsumerGroupDescribeRequest<'a>, ConsumerGroupDescribeResponse<'a>;
     ListConfigResources: ListConfigResourcesRequest<'a>, ListConfigResourcesResponse<'a>;
     DescribeTopicPartitions: DescribeTopicPartitionsRequest<'a>, DescribeTopicPartitionsResponse<'a>;
+    ShareGroupHeartbeat: ShareGroupHeartbeatRequest<'a>, ShareGroupHeartbeatResponse<'a>;
+    ShareGroupDescribe: ShareGroupDescribeRequest<'a>, ShareGroupDescribeResponse<'a>;
+    ShareFetch: ShareFetchRequest<'a>, ShareFetchResponse<'a>;
+    ShareAcknowledge: ShareAcknowledgeRequest<'a>, ShareAcknowledgeResponse<'a>;
+    DescribeShareGroupOffsets: DescribeShareGroupOffsetsRequest<'a>, DescribeShareGroupOffsetsResponse<'a>;
+    AlterShareGroupOffsets: AlterShareGroupOffsetsRequest<'a>, AlterShareGroupOffsetsResponse<'a>;
+    DeleteShareGroupOffsets: DeleteShareGroupOffsetsRequest<'a>, DeleteShareGroupOffsetsResponse<'a>;
 }

@@ -11,7 +11,7 @@ use crate::durability::Durability;
 use crate::error_code::ErrorCode;
 use crate::ids::{
     DirectoryId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, PartitionIndex,
-    ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, TopicId,
+    ProducerEpoch, ProducerId, ReplicaId, SetId, ShardIndex, ShareSequence, ShareTicket, TopicId,
 };
 use crate::kafka::DecodeError;
 use crate::transaction::{AbortedRange, Marker, Outcome, ProducerIdentity, TransactionNumber};
@@ -89,6 +89,8 @@ ids! {
     ReplicaId(u64),
     SetId(u32),
     ShardIndex(u16),
+    ShareSequence(u64),
+    ShareTicket(u64),
     TopicId(u128),
     TransactionNumber(u32),
 }

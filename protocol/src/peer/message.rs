@@ -39,7 +39,7 @@ macro_rules! choices {
     )*};
 }
 
-pub(super) use choices;
+pub(crate) use choices;
 
 choices! {
     /// The content of a frame.

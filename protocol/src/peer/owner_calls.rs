@@ -1,12 +1,13 @@
-//! The calls from any shard to the owner of a partition, on any node. Transactions use them.
+//! The calls from any shard to the owner of a partition, on any node. Transactions and share groups use them.
 
 use super::backups::CutId;
 use super::message::choices;
+use super::share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
 use crate::ids::{PartitionId, ProducerId};
 use crate::native::table::structures;
 use crate::native::{DecodeError, Field, Reader};
 use crate::transaction::{Marker, ProducerIdentity, TransactionNumber};
-use crate::{LeaderEpoch, ProducerEpoch};
+use crate::{LeaderEpoch, OffsetSpec, ProducerEpoch};
 
 choices! {
     /// The request of an [`OwnerCall`].
@@ -25,6 +26,14 @@ choices! {
         6: Hold(cut: CutId);
         /// Ends a hold. [`OwnerResponse::Held`] says that it has lasted until now.
         7: Release(cut: CutId);
+        /// Goes to the coordinator of a share group. The response is [`OwnerResponse::ShareLoaded`].
+        8: LoadShare(load: LoadShareRequest);
+        /// Goes to the coordinator of a share group. [`OwnerResponse::Done`] says that the state is durable.
+        9: StoreShare(store: StoreShareRequest);
+        /// Goes to the leader of any partition. The response is [`OwnerResponse::OffsetFound`].
+        10: FindOffset(position: OffsetSpec);
+        /// Goes to the leader of a partition for dead letters. [`OwnerResponse::Done`] says that they are durable.
+        11: AppendDeadLetters(batch: DeadLetterBatch);
     }
 
     /// The response to an [`OwnerCall`].
@@ -37,6 +46,10 @@ choices! {
         4: Named(transactional_id: String);
         5: Aborted;
         6: Held;
+        /// Has `None` if the group has no state in the partition (rule S6).
+        7: ShareLoaded(loaded: Option<LoadedShare>);
+        8: OffsetFound(found: FoundOffset);
+        9: Done;
     }
 }
 

@@ -198,7 +198,10 @@ impl Workspace {
     }
 
     /// Lets other work run if that is due. Call it before each record is handled.
-    pub(crate) async fn admit(&mut self, record: &Record<'_>) -> Result<(), BatchError> {
+    ///
+    /// # Errors
+    /// This workspace is too small. The job then begins again in a larger one.
+    pub async fn admit(&mut self, record: &Record<'_>) -> Result<(), BatchError> {
         if record.headers.len() > SHARD_HEADER_COUNT_MAX {
             self.need_worker()?;
         }
@@ -279,7 +282,11 @@ impl Drop for Workspace {
 }
 
 impl UnpackedBatch {
-    pub(crate) fn decode(&self) -> Result<DecodedBatch<'_>, BatchError> {
+    /// Prepares the records for reading.
+    ///
+    /// # Errors
+    /// The batch is malformed.
+    pub fn decode(&self) -> Result<DecodedBatch<'_>, BatchError> {
         DecodedBatch::decode_checked(self.header, &self.bytes, &DecodeLimits::default())
     }
 }

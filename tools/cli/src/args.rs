@@ -102,7 +102,7 @@ pub(crate) enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  ouzel topic list")]
     Topic(BrokerCommand<TopicCommand>),
-    /// List, describe, reset and delete consumer groups
+    /// List, describe, alter, reset and delete consumer groups and share groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(BrokerCommand<GroupCommand>),
     /// List, describe and abort transactions

@@ -105,6 +105,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Balance(args)) => cluster::moves::balance(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Usage(args)) => cluster::usage::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Lag(args)) => cluster::lag::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Queues(args)) => cluster::lag::queues(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Moves(args)) => cluster::moves::list(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Rescue(args)) => cluster::rescue::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(&args, cli.global.json),

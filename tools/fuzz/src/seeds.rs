@@ -13,6 +13,7 @@ mod messages;
 mod metadata;
 mod peers;
 mod request_memory;
+mod shares;
 mod store;
 mod transactions;
 

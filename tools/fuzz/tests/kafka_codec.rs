@@ -110,7 +110,7 @@ fn parse(rest: &mut &str) -> Tree {
         loop {
             let (name, after) = rest.split_once(": ").expect("a field");
             *rest = after;
-            let value = parse(rest);
+            let value = if name == "acknowledge_types" { unsigned(parse(rest)) } else { parse(rest) };
             if name != "unknown_tagged_fields" {
                 // `match` is a keyword, so the two sides have other names for that field of DescribeClientQuotas.
                 fields.push((if name == "_match" { "name" } else { name }.to_owned(), value));
@@ -164,7 +164,7 @@ fn forget_newer(tree: &mut Tree) {
 }
 
 /// Returns the fields that the other side names differently, with their names here. A field without a name here belongs
-/// to a version that only Kafka's brokers send.
+/// to a version that only Kafka's brokers send, or that Kafka has removed.
 fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
     match key {
         ApiKey::AddPartitionsToTxn => &[
@@ -190,7 +190,27 @@ fn other_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
             ("transaction_start_time_ms", Some("start_time_ms")),
             ("topic", Some("name")),
         ],
+        ApiKey::ShareFetch => &[("partition_max_bytes", None)],
         _ => &[],
+    }
+}
+
+/// Returns the fields of versions that the other side does not know, in the form of [`other_names`].
+fn newer_names(key: ApiKey) -> &'static [(&'static str, Option<&'static str>)] {
+    match key {
+        ApiKey::ShareFetch => &[("share_acquire_mode", None), ("is_renew_ack", None)],
+        ApiKey::ShareAcknowledge => &[("is_renew_ack", None), ("acquisition_lock_timeout_ms", None)],
+        ApiKey::DescribeShareGroupOffsets => &[("lag", None)],
+        _ => &[],
+    }
+}
+
+/// Turns a list of `i8` into a list of the same bytes.
+fn unsigned(list: Tree) -> Tree {
+    match list {
+        Tree::List(numbers) => Tree::List(numbers.into_iter().map(unsigned).collect()),
+        Tree::Atom(text) => Tree::Atom(text.parse().map_or(text, |number: i8| number.cast_unsigned().to_string())),
+        fields @ Tree::Fields(_) => fields,
     }
 }
 
@@ -237,6 +257,7 @@ fn check<Ours: Debug + PartialEq, Theirs: Debug>(side: &Side<Ours, Theirs>) {
                     let mut seen = tree(&value);
                     let mut expected = tree(&their_value);
                     rename(&mut expected, other_names(key));
+                    rename(&mut seen, newer_names(key));
                     forget_newer(&mut seen);
                     forget_newer(&mut expected);
                     assert_eq!(seen, expected, "{}", context());

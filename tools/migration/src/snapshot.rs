@@ -74,7 +74,7 @@ impl Snapshot {
                 add(Kind::Activity, "has members at Kafka");
             }
             if group.listing.is_share_group {
-                add(Kind::Position, "is a share group, and ouzel has none");
+                add(Kind::Position, "is a share group, whose state no mirror copies; let its workers finish first");
             }
             for (cluster, positions) in [("Kafka", &group.kafka), ("ouzel", &group.ouzel)] {
                 if let Err(reason) = positions {

@@ -83,6 +83,9 @@ pub(crate) struct Options {
     /// fault in such seeds, instead of its scenario or its test.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy"])]
     transactions: bool,
+    /// Let the workers of a share group take the records of the transactions as jobs.
+    #[arg(long, requires = "transactions")]
+    queues: bool,
     /// End each seed with a mistake of an operator, and search the files for the records.
     #[arg(long, conflicts_with_all = ["catch_up", "deadlines", "busy", "moves", "transactions"])]
     mistakes: bool,
@@ -190,13 +193,14 @@ fn play_checked(seed: u64, options: &Options) -> Option<Counts> {
 
 /// Returns the hash of the trace and the counts of events; `None` after a panic.
 fn play(seed: u64, fault: Option<Mutation>, options: &Options) -> Option<(u64, Counts)> {
-    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, .. } = *options;
+    let Options { catch_up, deadlines, busy, moves, transactions, mistakes, direct_writes, tiers, queues, .. } =
+        *options;
     let scenario = move |seed| match busy {
         Some(partitions) => busy::play(seed, partitions),
         None if catch_up => catch_up::play(seed),
         None if deadlines => deadlines::play(seed),
         None if direct_writes => direct_writes::play(seed),
-        None if transactions => transactions::play(seed, moves, tiers),
+        None if transactions => transactions::play(seed, moves, tiers, queues),
         None if moves => moves::play(seed, tiers),
         None => round::play(seed, mistakes, tiers),
     };

@@ -126,6 +126,15 @@ impl Simulator {
             | Mutation::CutWithoutHold
             | Mutation::GroupsCutLast
             | Mutation::CompactionPassesCut
+            | Mutation::ConfirmBeforeStore
+            | Mutation::KeyFreedBeforeStore
+            | Mutation::ShareTicketIgnored
+            | Mutation::ShareSequenceIgnored
+            | Mutation::AcquireWithoutLease
+            | Mutation::AcceptFromOtherMember
+            | Mutation::AbortedBatchDelivered
+            | Mutation::FinishBeforeDeadLetter
+            | Mutation::ShareStateNotCut
             | Mutation::StableFromStagedEnd => Self::Cluster,
             Mutation::StrangerOnFastPath
             | Mutation::MarkerIgnoresNumber

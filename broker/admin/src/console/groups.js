@@ -1,7 +1,7 @@
-// Consumer groups of all nodes and their lag: all groups, the groups of one topic, and one group.
+// The groups of all nodes, with their lag and their jobs: all groups, the groups of one topic, and one group.
 
 import { EVERY_MS, get, optional } from "./api.js";
-import { atLeast, badge, command, el, empty, facts, fill, link, notice, partialSum, pending } from "./dom.js";
+import { atLeast, badge, command, el, empty, facts, fill, known, link, notice, partialSum, pending } from "./dom.js";
 import { count, seconds } from "./format.js";
 import { deletion } from "./forms.js";
 import { missingPart } from "./health.js";
@@ -16,6 +16,9 @@ export const LAG_COLUMNS = [
   measure("Lag", "lag", (value, { uncommitted_partitions }) => `${uncommitted_partitions > 0 ? "at least " : ""}${count(value)}`),
   measure("Behind by", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
 ];
+
+const JOB_COUNTS = [["Waiting", "waiting"], ["Locked", "locked"], ["Retried", "retried"], ["Blocked by key", "key_blocked"],
+  ["Dead", "dead"], ["Expired", "expired"]];
 
 /** Returns the plots of the lag in records and in time. */
 export function lagPlots() {
@@ -46,17 +49,17 @@ export function readers(topic) {
 function filteredList(path, none, example) {
   const banner = el("div");
   const list = pending("the groups");
-  let known = null;
+  let listed = null;
 
   // A group whose lag is unknown may lag.
   const isShown = ({ group: name, state, topics, lag }) => filter.matches(name, state, ...topics) && !(lagging.checked && lag === 0);
-  const draw = () => known && fill(list, listOf(known, known.groups.filter(isShown), none, example));
+  const draw = () => listed && fill(list, listOf(listed, listed.groups.filter(isShown), none, example));
   const filter = textFilter("group, topic or state", draw);
   const lagging = el("input", { type: "checkbox", id: "lagging", onchange: draw });
 
   const refresh = async () => {
-    known = await get(...path);
-    fill(banner, missingPart(known.missing) || (!known.complete && notice("", "Some groups may be missing.", "`ouzel group list` shows all.")));
+    listed = await get(...path);
+    fill(banner, missingPart(listed.missing) || (!listed.complete && notice("", "Some groups may be missing.", "`ouzel group list` shows all.")));
     draw();
   };
   return { node: el("div", {}, banner, el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, lagging, " Only groups with lag")), list), refresh };
@@ -70,14 +73,20 @@ function listOf({ groups: all, complete }, rows, none, example) {
   if (all.length === 0) return complete && empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));
   if (rows.length === 0) return empty("No group matches the filter.", `There are ${count(all.length)}.`);
 
-  return table("Groups", [
+  return [table("Groups", [
     GROUP_COLUMN,
     { name: "State", of: ({ state }) => stateBadge(state) },
     { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
-    { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && protocol_type !== "consumer" ? `${kind}, ${protocol_type}` : kind) },
+    { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && !["consumer", "share"].includes(protocol_type) ? `${kind}, ${protocol_type}` : kind) },
     measure("Members", "members"),
     ...LAG_COLUMNS,
-  ], rows);
+  ], rows), queuesOf(rows)];
+}
+
+function queuesOf(rows) {
+  const queues = rows.filter(({ jobs }) => jobs).map((row) => ({ ...row, ...row.jobs }));
+  const columns = [GROUP_COLUMN, ...JOB_COUNTS.map(([name, key]) => measure(name, key)), { ...LAG_COLUMNS[1], name: "Oldest" }];
+  return queues.length > 0 && [el("h2", {}, "Queues"), table("Queues", columns, queues)];
 }
 
 export function group(name) {
@@ -100,7 +109,7 @@ export function group(name) {
   return { title: name, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
-function summaryOf({ state, kind, assignor, epoch, members, offsets, left_out }) {
+function summaryOf({ state, kind, assignor, epoch, members, offsets, jobs, left_out }) {
   const lags = offsets.filter(({ committed_offset }) => committed_offset !== null).map(({ lag }) => lag);
   const isPartial = offsets.some(({ end_offset }) => end_offset === null);
   return [
@@ -113,10 +122,11 @@ function summaryOf({ state, kind, assignor, epoch, members, offsets, left_out })
       ["Assignor", assignor || "–"],
       ["Epoch", String(epoch ?? "–")],
     ]),
+    jobs && facts(JOB_COUNTS.map(([name, key]) => [name, known(jobs[key], count)])),
   ];
 }
 
-function tablesOf({ members, offsets }) {
+function tablesOf({ members, offsets, jobs }) {
   const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
   return [
     el("h2", {}, "Partitions"),
@@ -124,10 +134,10 @@ function tablesOf({ members, offsets }) {
       : table("Lag", [
         TOPIC_COLUMN,
         { name: "Partition", kind: "number", of: ({ partition }) => String(partition) },
-        { name: "Committed", kind: "number", of: ({ committed_offset }) => (committed_offset === null ? "–" : count(committed_offset)) },
+        { name: jobs ? "First unfinished" : "Committed", kind: "number", of: ({ committed_offset }) => (committed_offset === null ? "–" : count(committed_offset)) },
         measure("End", "end_offset"),
         ...LAG_COLUMNS,
-        { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
+        !jobs && { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
       ], offsets),
     el("h2", {}, "Members"),
     members.length === 0 ? empty("The group has no members.", "Offsets are kept; a new member resumes from them.")

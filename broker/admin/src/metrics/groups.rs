@@ -1,6 +1,7 @@
-//! Metrics of each group: its state, its members, and its lag in each partition.
+//! Metrics of each group: its state, its members, its lag in each partition, and the jobs of a share group.
 
 use futures_util::future::join;
+use ouzel_admin_api::Jobs;
 use ouzel_broker::handle::{GroupSnapshot, Lag, LogQuery, LogSource, PartitionLog, Scope, View};
 
 use super::table;
@@ -9,6 +10,7 @@ use crate::Admin;
 use crate::gate::HttpClient;
 use crate::group_summaries::{ReportedGroups, visible_name};
 use crate::limits::{METRIC_GROUP_COUNT_MAX, METRIC_GROUP_PARTITION_COUNT_MAX};
+use crate::queues::ReportedQueues;
 
 type Value = fn(&Lag) -> Option<f64>;
 
@@ -20,6 +22,17 @@ static SUMS: &[(&table::Metric, Value)] = &[
     (&table::GROUP_UNCOMMITTED, |lag| Some(lag.uncommitted_count as f64)),
 ];
 
+type JobCount = fn(&Jobs) -> Option<u64>;
+
+static JOBS: &[(&table::Metric, JobCount)] = &[
+    (&table::QUEUE_WAITING, |jobs| jobs.waiting),
+    (&table::QUEUE_LOCKED, |jobs| jobs.locked),
+    (&table::QUEUE_RETRIED, |jobs| jobs.retried),
+    (&table::QUEUE_KEY_BLOCKED, |jobs| jobs.key_blocked),
+    (&table::QUEUE_DEAD, |jobs| jobs.dead),
+    (&table::QUEUE_EXPIRED, |jobs| jobs.expired),
+];
+
 /// Groups, and the end offsets of the partitions that they have committed.
 #[derive(Debug, Default)]
 pub(super) struct GroupLags {
@@ -28,6 +41,7 @@ pub(super) struct GroupLags {
     logs: Vec<Option<PartitionLog>>,
     /// The sums, which also cover the offsets without series of their own.
     sums: ReportedGroups,
+    queues: ReportedQueues,
     group_count: usize,
     pub(super) offsets_left_out: usize,
     unread_count: usize,
@@ -41,7 +55,9 @@ impl GroupLags {
 
 pub(super) async fn ask(admin: &Admin, view: &View) -> GroupLags {
     let (lags, sums) = join(by_partition(admin, view), ReportedGroups::gather(admin, view, Scope::ThisNode)).await;
-    GroupLags { sums: sums.unwrap_or_default(), ..lags }
+    let kinds = Vec::from_iter(lags.groups.iter().map(|group| group.kind));
+    let queues = ReportedQueues::gather(admin, view, Scope::ThisNode, &kinds).await;
+    GroupLags { sums: sums.unwrap_or_default(), queues, ..lags }
 }
 
 /// Asks the coordinators, then the leaders of the partitions. Each shard has an equal share of the limits, so that
@@ -86,17 +102,25 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, view: &View, lagging: 
 
     let mut lags = text.family(&table::GROUP_LAG);
     for (index, (group, commit)) in commits {
-        if let Some(lag) = Lag::of(commit.offset, lagging.logs.get(index).and_then(Option::as_ref)).records() {
+        if let Some(lag) = Lag::of(commit, lagging.logs.get(index).and_then(Option::as_ref)).records() {
             lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
         }
     }
 
+    let is_visible = |id| visible_name(view, client, id).is_some();
     let sums = groups().filter_map(|group| lagging.sums.groups.get(&group.group_id));
-    let sums: Vec<_> =
-        sums.map(|group| (&*group.group_id, group.lag(|id| visible_name(view, client, id).is_some()))).collect();
+    let sums: Vec<_> = sums.map(|group| (&*group.group_id, group.lag(is_visible))).collect();
     for (metric, value) in SUMS {
         let mut family = text.family(metric);
         let known = sums.iter().filter_map(|(group, lag)| Some((group, value(lag)?)));
         known.for_each(|(group, value)| family.sample(&[group], value));
+    }
+
+    let jobs_of = |group: &GroupSnapshot| lagging.queues.jobs(&group.group_id, group.kind, is_visible);
+    let queues: Vec<_> = groups().filter_map(|group| Some((&*group.group_id, jobs_of(group)?))).collect();
+    for (metric, count) in JOBS {
+        let mut family = text.family(metric);
+        let known = queues.iter().filter_map(|(group, jobs)| Some((group, count(jobs)?)));
+        known.for_each(|(group, count)| family.sample(&[group], count));
     }
 }

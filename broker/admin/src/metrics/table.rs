@@ -209,6 +209,13 @@ metrics! {
     GROUP_UNTIMED = Gauge "ouzel_consumergroup_untimed_partitions" ["consumergroup"] "Partitions that ouzel_consumergroup_lag_seconds does not cover. With any of them, it is a lower bound.";
     GROUP_UNCOMMITTED = Gauge "ouzel_consumergroup_uncommitted_partitions" ["consumergroup"] "Assigned partitions without a committed offset. The lag does not cover them.";
 
+    QUEUE_WAITING = Gauge "ouzel_queue_waiting_jobs" ["consumergroup"] "Unfinished jobs of a share group that no worker has.";
+    QUEUE_LOCKED = Gauge "ouzel_queue_locked_jobs" ["consumergroup"] "Jobs that a worker has.";
+    QUEUE_RETRIED = Gauge "ouzel_queue_retried_jobs" ["consumergroup"] "Unfinished jobs with a failed delivery.";
+    QUEUE_KEY_BLOCKED = Gauge "ouzel_queue_key_blocked_jobs" ["consumergroup"] "Waiting jobs behind an earlier job of their key.";
+    QUEUE_DEAD = Counter "ouzel_queue_dead_jobs_total" ["consumergroup"] "Jobs that were rejected or have used up their deliveries. Survives restarts.";
+    QUEUE_EXPIRED = Counter "ouzel_queue_expired_jobs_total" ["consumergroup"] "Jobs that were deleted unfinished. Survives restarts.";
+
     LAST_STABLE_AGE = Gauge "ouzel_last_stable_offset_age_seconds" ["shard"]
         "Time for which the oldest open transaction in a partition of the shard has held back consumers; 0 without one.";
     TRANSACTIONAL_IDS = Gauge "ouzel_transactional_ids" ["shard"]

@@ -35,6 +35,7 @@ impl MetadataImage {
             Record::Moved(step) => step.count() > 0,
             Record::PredecessorsForgotten => !self.predecessors.is_empty(),
             Record::BucketOwnerSet { owner } => self.bucket_owner != Some(*owner),
+            Record::GroupConfigured { group } => *self.group_settings(&group.id) != group.settings,
             Record::TiersChanged { tiers } => !tiers.is_empty(),
             Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,
@@ -109,6 +110,7 @@ impl MetadataImage {
                 return Err(self.does_not_fit("the feature level has no bucket".to_owned()));
             }
             Record::BucketOwnerSet { owner } => self.bucket_owner = Some(*owner),
+            Record::GroupConfigured { group } => self.apply_group(group)?,
             Record::TiersChanged { tiers } => self.apply_tiers(tiers)?,
             Record::BatchLimitsSet { node, .. } if !self.members.contains_key(node) => {
                 return Err(self.does_not_fit(format!("node {node} is no member")));

@@ -98,16 +98,22 @@ pub enum Command {
     ForgetPredecessors,
     /// Sets the owner of the bucket, unless the metadata has another one than `before`.
     SetBucketOwner { before: Option<OwnerId>, owner: OwnerId },
-    /// Creates a topic, and charges it to a holder. See [`Command::charged_to`].
+    /// Changes settings of a group, which need not exist.
+    AlterGroupSettings { group: String, changes: Vec<(String, Option<String>)> },
+    /// Creates a topic or the settings of a group, and charges them to a holder. See [`Command::charged_to`].
     ChargedTo { holder: Holder, command: Box<Command> },
 }
 
 impl Command {
-    /// Returns the command with its client, if it creates a topic and a cluster of this level records holders.
+    /// Returns the command with its client, if it may fill a shared table and a cluster of this level records holders.
     #[must_use]
     pub fn charged_to(self, holder: &Holder, level: FeatureLevel) -> Self {
-        let (Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. }) = &self else { return self };
-        if level < FeatureLevel::HISTORY || *holder == Holder::UNKNOWN || internal::is_internal(name) {
+        let is_charged = match &self {
+            Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } => !internal::is_internal(name),
+            Self::AlterGroupSettings { .. } => true,
+            _ => false,
+        };
+        if level < FeatureLevel::HISTORY || *holder == Holder::UNKNOWN || !is_charged {
             return self;
         }
         Self::ChargedTo { holder: holder.clone(), command: Box::new(self) }
@@ -154,11 +160,12 @@ impl Command {
                 let names = configs.iter().filter(|(_, text)| text.is_some()).map(|(name, _)| name);
                 names.map(|name| level_of_setting(name)).fold(FeatureLevel::OLDEST, FeatureLevel::max)
             }
-            Self::ChargedTo { .. } => FeatureLevel::HISTORY,
+            Self::ChargedTo { command, .. } => command.level().max(FeatureLevel::HISTORY),
             Self::AlterAccess { change: AccessChange::RequireToken { .. } } => FeatureLevel::HISTORY,
             Self::SetMaintenance { .. } => FeatureLevel::MAINTENANCE,
             Self::ChangeTiers { .. } | Self::ForgetPredecessors => FeatureLevel::TIERS,
             Self::SetBucketOwner { .. } => FeatureLevel::TIERS,
+            Self::AlterGroupSettings { .. } => FeatureLevel::QUEUES,
             _ => FeatureLevel::OLDEST,
         }
     }
@@ -200,6 +207,7 @@ impl Command {
             Self::AddAssigned { name, replicas, .. } => fits(name) && lists_fit(replicas),
             Self::DeleteTopic { name } | Self::SetFactor { name, .. } => fits(name),
             Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
+            Self::AlterGroupSettings { group, changes } => fits(group) && all_fit(changes),
             Self::AlterCluster { configs } => all_fit(configs),
             Self::AlterAccess { change } => change.check_form().is_ok(),
             _ => self.move_count() <= MOVE_COUNT_MAX,
@@ -230,11 +238,12 @@ macro_rules! encodings {
                 }?;
                 match (holder, &command) {
                     (None, _) => Ok(command),
-                    (Some(holder), Self::CreateTopic { .. } | Self::CreateAssigned { .. }) => {
-                        Ok(Self::ChargedTo { holder, command: Box::new(command) })
-                    }
+                    (
+                        Some(holder),
+                        Self::CreateTopic { .. } | Self::CreateAssigned { .. } | Self::AlterGroupSettings { .. },
+                    ) => Ok(Self::ChargedTo { holder, command: Box::new(command) }),
                     // Another command would escape the checks of its kind.
-                    (Some(_), _) => Err(reader.unknown(what, "the creation of a topic", kind)),
+                    (Some(_), _) => Err(reader.unknown(what, "a command that has a holder", kind)),
                 }
             }
 
@@ -288,6 +297,7 @@ encodings! {
     31 ChangeTiers: changes;
     32 ForgetPredecessors: ;
     33 SetBucketOwner: before, owner;
+    34 AlterGroupSettings: group, changes;
 }
 
 #[cfg(test)]
@@ -295,7 +305,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_creation_of_a_topic_is_decoded_with_a_holder() {
+    fn only_a_command_that_fills_a_shared_table_is_decoded_with_a_holder() {
         let charged = |command| Command::ChargedTo { holder: Holder::user("shop"), command: Box::new(command) };
         let name = || "orders".to_owned();
         let topic_id = TopicId(1);
@@ -305,6 +315,7 @@ mod tests {
             (create.clone(), true),
             (Command::CreateAssigned { name: name(), topic_id, replicas: vec![], configs: vec![] }, true),
             (Command::AlterAccess { change: AccessChange::Enforce }, false),
+            (Command::AlterGroupSettings { group: name(), changes: vec![] }, true),
             (charged(create), false),
         ] {
             let command = charged(inner);

@@ -7,6 +7,7 @@ use ouzel_protocol::holders::Holdings;
 use super::shares::Share;
 use super::{MetadataImage, Partition, Record, Tier, Topic, internal};
 use crate::error::MetadataError;
+use crate::group_settings::ConfiguredGroup;
 use crate::state_kind::heap_bytes;
 use crate::topic_config::TopicConfig;
 
@@ -18,6 +19,8 @@ const SETTINGS_BYTES_MIN: usize = 512;
 const PARTITION_BYTES: usize = size_of::<Partition>();
 /// Memory of a partition in the storage of a node that has a replica of it, without records.
 const COPY_BYTES: usize = 1024 - PARTITION_BYTES;
+/// Memory of a group without its id. All settings fit, so they can be changed at the limit too.
+const GROUP_BYTES: usize = 4096;
 /// Memory of a tier in its map.
 const TIER_BYTES: usize = size_of::<Tier>() + 96;
 
@@ -47,6 +50,7 @@ impl MetadataImage {
                 let before = settings_bytes(&topic.config);
                 (&topic.holder, settings_bytes(config).saturating_sub(before) + partition_bytes(added.len()))
             }
+            Record::GroupConfigured { group } if self.is_new(group) => (&group.holder, group.share().own_bytes),
             _ => return Ok(()),
         };
 
@@ -75,9 +79,17 @@ impl Topic {
         Share {
             topic_count: 1,
             partition_count: self.partitions.len(),
+            group_count: 0,
             own_bytes: topic_bytes(&self.name, &self.config),
             long_list_bytes: self.config.long_list_bytes(),
         }
+    }
+}
+
+impl ConfiguredGroup {
+    /// Returns the part of a group in the limits that all holders share.
+    pub(super) fn share(&self) -> Share {
+        Share { group_count: 1, own_bytes: GROUP_BYTES + heap_bytes(self.id.len()), ..Share::default() }
     }
 }
 

@@ -59,13 +59,17 @@ impl MetadataImage {
         Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing()
     }
 
+    /// Checks that the feature level of the cluster has a command.
+    pub fn check_level(&self, command: &Command) -> Result<(), MetadataError> {
+        let needed = command.level();
+        if needed <= self.level() { Ok(()) } else { Err(MetadataError::LevelTooLow { needed, level: self.level() }) }
+    }
+
     fn decide(&self, command: Command, holder: Holder, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
-        if command.level() > self.level() {
-            return Err(MetadataError::LevelTooLow { needed: command.level(), level: self.level() });
-        }
+        self.check_level(&command)?;
         if command.move_count() > limits::MOVE_COUNT_MAX {
             return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
         }
@@ -97,6 +101,7 @@ impl MetadataImage {
                 check_config_count(configs.len())?;
                 self.propose_settings(&configs)
             }
+            Command::AlterGroupSettings { group, changes } => self.propose_group_settings(&group, &changes, holder),
             Command::SetBatchLimits { node, .. } if !self.members.contains_key(&node) => Err(MetadataError::NoNode),
             Command::SetBatchLimits { node, limits } => Ok(Record::BatchLimitsSet { node, limits }),
             Command::FoundSettings { node, configs } => self.propose_bootstrapped(node, &configs),

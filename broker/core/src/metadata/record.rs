@@ -5,7 +5,7 @@
 //! | Field | Type | Meaning |
 //! |---|---|---|
 //! | version | u16 | 2 |
-//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets created, 11 batch limits set, 12 settings bootstrapped, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder, 21 tiers changed, 22 predecessors forgotten, 23 bucket owner set; 7 is an entry of several records, and 8 is unused |
+//! | kind | u8 | 1 node started, 2 topic created, 3 topic deleted, 4 topic altered, 5 producer ids taken, 6 cluster named, 9 node registered, 10 replica sets created, 11 batch limits set, 12 settings bootstrapped, 13 cluster configured, 14 level raised, 15 factor set, 16 node altered, 17 node removed, 18 moves, 19 access altered, 20 topic created by a holder, 21 tiers changed, 22 predecessors forgotten, 23 bucket owner set, 24 group configured; 7 is an entry of several records, and 8 is unused |
 //! | node, incarnation, shards, moves | u32, u64, u16, u32 x (partition id u64, shard u16) | kind 1 |
 //! | topic id, name, replication factor, configs, leader epoch, partitions | u128, text, u16, configs, u32, placements | kind 2 |
 //! | topic id | u128 | kind 3 |
@@ -25,6 +25,7 @@
 //! | the fields of kind 2, holder | as above, text | kind 20 |
 //! | tiers | u32 x (partition id u64, tier), see `tier.rs` | kind 21 |
 //! | owner | u128 | kind 23 |
+//! | group, holder, all its settings | text, text, configs | kind 24 |
 //!
 //! text = u16 length and UTF-8. configs = u32 x (key text, value text), all overrides of the topic. placements = u32 x
 //! (partition id u64, shard u16, leader u32 with `u32::MAX` for none). In the placement of a replicated partition, the
@@ -44,6 +45,7 @@ use super::{MoveRecord, NodeTraits, Tier, level};
 use crate::access::AccessChange;
 use crate::cluster_settings::{ClusterKey, ClusterSettings};
 use crate::error::{MetadataError, malformed};
+use crate::group_settings::{ConfiguredGroup, GroupSetting, GroupSettings};
 use crate::limits;
 use crate::topic_config::TopicConfig;
 
@@ -72,6 +74,7 @@ const HELD_TOPIC_CREATED: u8 = 20;
 const TIERS_CHANGED: u8 = 21;
 const PREDECESSORS_FORGOTTEN: u8 = 22;
 const BUCKET_OWNER_SET: u8 = 23;
+const GROUP_CONFIGURED: u8 = 24;
 const PINNED: u16 = 1 << 14;
 const REPLICATED: ShardIndex = ShardIndex(u16::MAX);
 const NO_NODE: u32 = u32::MAX;
@@ -142,6 +145,8 @@ pub enum Record {
     PredecessorsForgotten,
     /// The cluster writes to its bucket under another id.
     BucketOwnerSet { owner: OwnerId },
+    /// A group has other settings, or none any more.
+    GroupConfigured { group: ConfiguredGroup },
 }
 
 /// The id, shard and leader of a new partition.
@@ -186,6 +191,7 @@ impl Record {
             | Self::TiersChanged { .. }
             | Self::PredecessorsForgotten
             | Self::BucketOwnerSet { .. }
+            | Self::GroupConfigured { .. }
             | Self::AccessAltered { .. }
             | Self::ClusterConfigured { .. } => None,
         }
@@ -276,6 +282,10 @@ impl Record {
             }
             Self::PredecessorsForgotten => PREDECESSORS_FORGOTTEN.write(out),
             Self::BucketOwnerSet { owner } => (BUCKET_OWNER_SET, *owner).write(out),
+            Self::GroupConfigured { group } => {
+                GROUP_CONFIGURED.write(out);
+                group.write(out);
+            }
             Self::TiersChanged { tiers } => {
                 TIERS_CHANGED.write(out);
                 tiers.write(out);
@@ -350,10 +360,31 @@ impl Record {
             TIERS_CHANGED => Self::TiersChanged { tiers: reader.read("tiers")? },
             PREDECESSORS_FORGOTTEN => Self::PredecessorsForgotten,
             BUCKET_OWNER_SET => Self::BucketOwnerSet { owner: reader.read("owner")? },
+            GROUP_CONFIGURED => Self::GroupConfigured { group: ConfiguredGroup::read(&mut reader)? },
             kind => return Err(malformed(&reader, format!("unknown kind {kind}"))),
         };
         reader.finish()?;
         Ok(record)
+    }
+}
+
+impl ConfiguredGroup {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        write_text(&self.id, out);
+        self.holder.write(out);
+        write_pairs(self.settings.values(), out);
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, MetadataError> {
+        let id = reader.text("group id", limits::GROUP_ID_BYTES_MAX)?.into();
+        let holder = reader.read("holder")?;
+        let mut values = Vec::new();
+        for _ in 0..reader.count("settings", CONFIG_BYTES_MIN, GroupSetting::ALL.len())? {
+            let name = reader.text("name of a setting", limits::CONFIG_TEXT_BYTES_MAX)?;
+            values.push((name, Some(reader.text("value of a setting", limits::CONFIG_TEXT_BYTES_MAX)?)));
+        }
+        let settings = GroupSettings::unset().changed(values).map_err(|why| malformed(reader, why.to_string()))?;
+        Ok(Self { id, holder, settings })
     }
 }
 
@@ -372,9 +403,12 @@ pub(super) fn read_holder(reader: &mut Reader<'_>) -> Result<Holder, MetadataErr
 }
 
 pub(super) fn write_config(config: &TopicConfig, out: &mut Vec<u8>) {
-    let overrides = config.overrides();
-    overrides.len().write(out);
-    for (key, value) in overrides {
+    write_pairs(config.overrides(), out);
+}
+
+fn write_pairs<'a>(pairs: impl ExactSizeIterator<Item = (&'static str, &'a str)>, out: &mut Vec<u8>) {
+    pairs.len().write(out);
+    for (key, value) in pairs {
         write_text(key, out);
         write_text(value, out);
     }
@@ -483,6 +517,7 @@ mod tests {
             is_pinned: false,
         };
         let config = TopicConfig::from_entries([("segment.bytes", "1048576")]).expect("legal");
+        let settings = GroupSettings::unset().changed([("ouzel.share.order", Some("key"))]).expect("legal");
         vec![
             (
                 Record::NodeStarted {
@@ -519,6 +554,12 @@ mod tests {
             ),
             (Record::ProducerIdBlock { first: ProducerId(0x3e8), count: 1000 }, "0200 05 e803000000000000 e8030000"),
             (Record::ClusterNamed { cluster_id: ClusterId(0x1122) }, "0200 06 22110000000000000000000000000000"),
+            (
+                Record::GroupConfigured {
+                    group: ConfiguredGroup { id: "g".into(), holder: Holder::named("h"), settings },
+                },
+                "0200 18 0100 67 0100 68 01000000 1100 6f757a656c2e73686172652e6f72646572 0300 6b6579",
+            ),
         ]
     }
 

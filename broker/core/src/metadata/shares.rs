@@ -1,5 +1,6 @@
 //! The share of each holder in the topics of a cluster, and the checks of the limits that all holders share (decision
-//! 67). A topic is charged to the client that has created it, with all its later partitions and settings.
+//! 67). A topic is charged to the client that has created it, with all its later partitions and settings. The
+//! settings of groups are counted here too, and share the memory of topics.
 
 use ouzel_protocol::holders::{Capacity, Holder, Holdings};
 use rpds::RedBlackTreeMapSync;
@@ -7,12 +8,13 @@ use rpds::RedBlackTreeMapSync;
 use crate::error::MetadataError;
 use crate::limits;
 
-/// The sums over some topics.
+/// The sums over some topics, and over some groups with settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     pub(crate) topic_count: usize,
     pub(crate) partition_count: usize,
-    /// The memory of the topics without their partitions.
+    pub(crate) group_count: usize,
+    /// The memory of the groups, and of the topics without their partitions.
     pub(super) own_bytes: usize,
     pub(super) long_list_bytes: usize,
 }
@@ -71,12 +73,13 @@ impl Shares {
         let changed = |share: Share| Share {
             topic_count: combine(share.topic_count, part.topic_count),
             partition_count: combine(share.partition_count, part.partition_count),
+            group_count: combine(share.group_count, part.group_count),
             own_bytes: combine(share.own_bytes, part.own_bytes),
             long_list_bytes: combine(share.long_list_bytes, part.long_list_bytes),
         };
         self.total = changed(self.total);
         match changed(self.by_holder.get(holder).copied().unwrap_or_default()) {
-            Share { topic_count: 0, .. } => _ = self.by_holder.remove_mut(holder),
+            Share { topic_count: 0, group_count: 0, .. } => _ = self.by_holder.remove_mut(holder),
             share => self.by_holder.insert_mut(holder.clone(), share),
         }
     }

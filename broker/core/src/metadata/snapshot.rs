@@ -24,6 +24,7 @@
 //! | owner of the bucket | optional u128; from feature level 10 on |
 //! | predecessors | u32 x cluster id; from feature level 10 on |
 //! | tiers | u32 x (partition id, tier), see `tier.rs`; from feature level 10 on |
+//! | groups with settings | u32 x group, as in a record; from feature level 11 on |
 //! | holders of topics | u32 x (holder text, u32 x topic id); only if a topic has one |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
@@ -116,6 +117,7 @@ impl MetadataImage {
             self.predecessors.to_vec().write(out);
         }
         write_tiers(self, out);
+        self.write_groups(out);
         write_holders(self, out);
         bytes
     }
@@ -204,6 +206,7 @@ impl MetadataImage {
             image.predecessors = reader.read::<Vec<_>>("predecessors")?.into();
         }
         read_tiers(&mut reader, &mut image)?;
+        image.read_groups(&mut reader)?;
         if reader.location().1 < bytes.len() {
             read_holders(&mut reader, &mut image)?;
         }

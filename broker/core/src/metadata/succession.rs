@@ -69,6 +69,7 @@ impl MetadataImage {
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
             nodes: survivors.keys().map(|node| (*node, unstarted)).collect(),
             names: self.names.clone(),
+            groups: self.groups.clone(),
             index: self.index.clone(),
             shares: self.shares.clone(),
             access: Arc::clone(&self.access),
@@ -221,6 +222,17 @@ mod tests {
         assert_eq!((new.changed_settings().entries(), new.predecessors()), (settings.entries(), &[][..]));
         change(&mut new, Command::AlterCluster { configs: vec![(key.name().to_owned(), Some("5".to_owned()))] });
         assert_eq!(new.setting(key), 5);
+    }
+
+    #[test]
+    fn a_restore_keeps_the_settings_of_groups() {
+        let mut old = single_node();
+        let changes = vec![("ouzel.share.order".to_owned(), Some("key".to_owned()))];
+        change(&mut old, Command::AlterGroupSettings { group: "mail".to_owned(), changes });
+
+        let new = stored(&old).restored(ClusterId(2), NodeId(7), []);
+        new.assert_invariants();
+        assert!(stored(&new).group_rules("mail").share.is_ordered_by_key);
     }
 
     #[test]

@@ -146,7 +146,7 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
     TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)
         .about("Whether share groups may use the topic as a dead-letter queue.")
-        .without_effect("this version has no share groups"),
+        .does(|rules, value| rules.takes_dead_letters = value.number == 1),
     TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
         .about("Delay before Kafka deletes a segment file, in milliseconds.")
         .without_effect("ouzel deletes segment files at once; reads in progress still complete")

@@ -1,4 +1,4 @@
-//! The types of values of topic settings, and their parsers. `7d` and `604800000` are the same value. The
+//! The types of values of settings, and their parsers. `7d` and `604800000` are the same value. The
 //! parsers follow Kafka's: they drop blanks around a value and around each element of a list, and only switches ignore
 //! the case.
 
@@ -39,14 +39,16 @@ pub(crate) enum Domain {
     /// None or more of any texts.
     List,
     Text,
+    /// The texts that pass a check, with their description.
+    Checked(&'static str, fn(&str) -> bool),
 }
 
 /// A parsed value: its text as stored and shown, and its number. `true` has the number 1, a ratio has its millionths,
 /// and other words have 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
-    pub(super) text: String,
-    pub(super) number: i64,
+    pub(crate) text: String,
+    pub(crate) number: i64,
 }
 
 impl Value {
@@ -71,7 +73,7 @@ impl Domain {
             Self::Ratio => ConfigKind::Double,
             Self::Switch => ConfigKind::Boolean,
             Self::Words(_) | Self::List => ConfigKind::List,
-            Self::Word(_) | Self::Text => ConfigKind::Word,
+            Self::Word(_) | Self::Text | Self::Checked(..) => ConfigKind::Word,
         }
     }
 
@@ -87,6 +89,7 @@ impl Domain {
             Self::Words(words) => format!("a list of {}, which may be empty", words.join(" and ")),
             Self::List => format!("a list of at most {CONFIG_LIST_BYTES_MAX} bytes"),
             Self::Text => format!("a text of at most {CONFIG_TEXT_BYTES_MAX} bytes"),
+            Self::Checked(expected, _) => expected.to_owned(),
         }
     }
 
@@ -127,6 +130,7 @@ impl Domain {
             }
             Self::List => Some(word(&text.split(',').map(trimmed).collect::<Vec<_>>().join(","))),
             Self::Text => Some(word(text)),
+            Self::Checked(_, is_legal) => is_legal(text).then(|| word(text)),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The settings of KIP-848 groups and their defaults. Except for the largest number of members, the defaults are
 //! Kafka's. Plain values, any core.
 
+use ouzel_broker_core::Heartbeats;
+
 use crate::limits::{
     CONSUMER_HEARTBEAT_INTERVAL_MS_DEFAULT, CONSUMER_SESSION_TIMEOUT_MS_DEFAULT, MEMBER_COUNT_DEFAULT,
 };
@@ -43,6 +45,18 @@ impl Migration {
     #[must_use]
     pub const fn downgrades(self) -> bool {
         matches!(self, Migration::Bidirectional | Migration::Downgrade)
+    }
+}
+
+impl ConsumerGroupConfig {
+    /// Returns the settings for a group that may have times of its own.
+    #[must_use]
+    pub fn with(self, own: Heartbeats) -> Self {
+        let session_timeout_ms = own.session_timeout_ms.unwrap_or(self.session_timeout_ms);
+        let interval_ms = own.interval_ms.unwrap_or(self.heartbeat_interval_ms);
+        // One time of the cluster may have changed since the group has set the other.
+        let heartbeat_interval_ms = if interval_ms < session_timeout_ms { interval_ms } else { session_timeout_ms / 3 };
+        Self { session_timeout_ms, heartbeat_interval_ms, ..self }
     }
 }
 

@@ -160,7 +160,7 @@ fn are_same(names: &Array<'_, &str>, topics: &[TopicName]) -> bool {
 }
 
 /// Returns the names in ascending order, without repetitions.
-pub(super) fn sorted(names: &Array<'_, &str>) -> Arc<[TopicName]> {
+pub(crate) fn sorted(names: &Array<'_, &str>) -> Arc<[TopicName]> {
     let mut list: Vec<TopicName> = names.iter().map(TopicName::from).collect();
     list.sort_unstable();
     list.dedup();

@@ -111,6 +111,7 @@ impl GroupCoordinator {
         // Producers from before KIP-447 name no member. Others may commit between a join and its sync.
         let is_nameless = caller.generation.0 < 0 && caller.member_id.is_empty() && caller.instance_id.is_none();
         match &mut find_or_create(&mut self.groups, &self.ledgers, &self.room, group_id, now)?.kind {
+            GroupKind::Share(_) => Err(GroupError::OtherKind { expected: "consumer" }),
             _ if is_transactional && is_nameless => Ok(()),
             GroupKind::Classic(group) => match group.check_commit(caller, now) {
                 Err(GroupError::RebalanceInProgress) if is_transactional => Ok(()),
@@ -191,6 +192,7 @@ impl GroupCoordinator {
             Some((key, group)) => match &group.kind {
                 GroupKind::Classic(group) => group.check_offset_delete().map(|()| key.clone()),
                 GroupKind::Consumer(_) => Ok(key.clone()),
+                GroupKind::Share(_) => Err(GroupError::OtherKind { expected: "consumer" }),
             },
         };
         let key = match checked {

@@ -59,7 +59,7 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) -> Result<HeartbeatOutcome, GroupError> {
         check_group_id(request.group_id, 1)?;
-        let config = &self.config.consumer;
+        let config = &self.config.consumer.with(self.topics.group_rules(request.group_id).consumer);
         let topics = &*self.topics;
         let ctx = ConsumerContext { now, config, topics, room: &self.room };
         let group = match request.member_epoch {
@@ -68,6 +68,7 @@ impl GroupCoordinator {
         };
         match &mut group.kind {
             GroupKind::Consumer(group) => group.heartbeat(ctx, request, caller, effects),
+            GroupKind::Share(_) => Err(GroupError::OtherKind { expected: "consumer" }),
             GroupKind::Classic(_) if request.member_epoch != 0 => Err(GroupError::UnknownGroup),
             GroupKind::Classic(classic) => {
                 // The classic group is left alone until the member has joined.
@@ -116,7 +117,7 @@ impl GroupCoordinator {
     pub fn describe_consumer(&self, group_id: &str) -> Option<ConsumerGroupDescription> {
         match &self.groups.get(group_id)?.kind {
             GroupKind::Consumer(group) => Some(group.describe()),
-            GroupKind::Classic(_) => None,
+            GroupKind::Classic(_) | GroupKind::Share(_) => None,
         }
     }
 
@@ -124,8 +125,8 @@ impl GroupCoordinator {
     pub fn check_fetch(&self, group_id: &str, member_id: Option<&str>, epoch: Generation) -> Result<(), GroupError> {
         match self.groups.get(group_id).map(|group| &group.kind) {
             Some(GroupKind::Consumer(group)) => group.check_fetch(member_id, epoch),
-            // Anybody may fetch the offsets of a classic group.
-            Some(GroupKind::Classic(_)) | None => Ok(()),
+            // Anybody may fetch the offsets of a classic group. A share group has none.
+            Some(GroupKind::Classic(_) | GroupKind::Share(_)) | None => Ok(()),
         }
     }
 
@@ -142,7 +143,7 @@ impl GroupCoordinator {
             return;
         }
         let group = self.loaded(group_id);
-        if let GroupKind::Classic(_) = group.kind {
+        if let GroupKind::Classic(_) | GroupKind::Share(_) = group.kind {
             group.kind = GroupKind::Consumer(Box::new(ConsumerGroup::loaded(group_id.clone())));
         }
         if let GroupKind::Consumer(group) = &mut group.kind {

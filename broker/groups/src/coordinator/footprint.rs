@@ -39,6 +39,7 @@ impl GroupCoordinator {
         match &mut group.kind {
             GroupKind::Classic(group) => group.shrink(),
             GroupKind::Consumer(group) => group.shrink(),
+            GroupKind::Share(group) => group.shrink(),
         }
         let footprint = Footprint { member_bytes: group.member_bytes(), ..group.counted.footprint };
         group.count(footprint, &mut self.ledgers);
@@ -73,7 +74,7 @@ impl GroupCoordinator {
         for (group_id, group) in &self.groups {
             let group_bytes = group.group_bytes(group_id.as_str());
             let footprint = Footprint { group_bytes, member_bytes: group.member_bytes() };
-            let measured = GroupSize { footprint, offset_count: group.offsets.count() };
+            let measured = group.size(footprint);
             assert_eq!(group.counted, measured, "the memory of {group_id} is counted");
             sums.replace(&group.holder, GroupSize::default(), measured);
         }
@@ -87,6 +88,7 @@ impl Group {
         let own_bytes = match &self.kind {
             GroupKind::Classic(group) => group.own_bytes(),
             GroupKind::Consumer(_) => ConsumerGroup::own_bytes(),
+            GroupKind::Share(group) => group.own_bytes(),
         };
         // The nodes of a map may be half empty. The id counts twice, because a list of all groups copies it.
         2 * (size_of::<(GroupId, Group)>() + heap_bytes(group_id.len())) + own_bytes + self.offsets.bytes()
@@ -96,14 +98,23 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.member_bytes(),
             GroupKind::Consumer(group) => group.member_bytes(),
+            GroupKind::Share(group) => group.member_bytes(),
         }
     }
 
     /// Replaces this group's part of the ledgers.
     fn count(&mut self, footprint: Footprint, ledgers: &mut Ledgers) {
-        let counted = GroupSize { footprint, offset_count: self.offsets.count() };
+        let counted = self.size(footprint);
         ledgers.replace(&self.holder, self.counted, counted);
         self.counted = counted;
+    }
+
+    fn size(&self, footprint: Footprint) -> GroupSize {
+        let share_partition_count = match &self.kind {
+            GroupKind::Classic(_) | GroupKind::Consumer(_) => 0,
+            GroupKind::Share(group) => group.partition_count(),
+        };
+        GroupSize { footprint, offset_count: self.offsets.count(), share_partition_count }
     }
 }
 

@@ -10,6 +10,7 @@ use crate::room::Footprint;
 pub(super) struct GroupSize {
     pub(super) footprint: Footprint,
     pub(super) offset_count: usize,
+    pub(super) share_partition_count: usize,
 }
 
 /// The sizes of a coordinator's groups, by holder.
@@ -19,6 +20,7 @@ pub(super) struct Ledgers {
     pub(super) member_bytes: Ledger,
     pub(super) group_counts: Holdings,
     pub(super) offset_counts: Holdings,
+    pub(super) share_partition_counts: Holdings,
 }
 
 impl Ledgers {
@@ -28,9 +30,20 @@ impl Ledgers {
         self.member_bytes.replace(holder, before.footprint.member_bytes, after.footprint.member_bytes);
         self.group_counts.replace(holder, group_count(before), group_count(after));
         self.offset_counts.replace(holder, before.offset_count as u64, after.offset_count as u64);
+        self.share_partition_counts.replace(
+            holder,
+            before.share_partition_count as u64,
+            after.share_partition_count as u64,
+        );
     }
 
-    pub(super) fn holdings(&self) -> [&Holdings; 4] {
-        [self.group_bytes.holdings(), self.member_bytes.holdings(), &self.group_counts, &self.offset_counts]
+    pub(super) fn holdings(&self) -> [&Holdings; 5] {
+        [
+            self.group_bytes.holdings(),
+            self.member_bytes.holdings(),
+            &self.group_counts,
+            &self.offset_counts,
+            &self.share_partition_counts,
+        ]
     }
 }

@@ -12,6 +12,7 @@ use super::{Group, GroupCoordinator, GroupKind};
 use crate::classic::ClassicPhase;
 use crate::ids::{Generation, GroupId};
 use crate::record::ClassicMemberState;
+use crate::share::ShareGroup;
 
 /// One group in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,7 @@ impl Group {
         let (protocol_type, state, kind) = match &self.kind {
             GroupKind::Classic(group) => (group.protocol_type().cloned(), group.phase().into(), "Classic"),
             GroupKind::Consumer(group) => (Some(Arc::from(PROTOCOL_TYPE)), group.phase().into(), "Consumer"),
+            GroupKind::Share(group) => (Some(Arc::from(ShareGroup::PROTOCOL_TYPE)), group.state(), "Share"),
         };
         let protocol_type = protocol_type.unwrap_or_default();
         GroupListing { group_id: group_id.clone(), protocol_type, state, kind }
@@ -56,6 +58,7 @@ impl Group {
         match &self.kind {
             GroupKind::Classic(group) => group.phase() == ClassicPhase::Empty,
             GroupKind::Consumer(group) => group.is_vacant(),
+            GroupKind::Share(group) => group.is_vacant(),
         }
     }
 }
@@ -92,6 +95,11 @@ impl GroupCoordinator {
     /// Returns the number of committed offsets of each holder.
     pub fn offset_counts(&self) -> &Holdings {
         &self.ledgers.offset_counts
+    }
+
+    /// Returns the number of share partitions of each holder.
+    pub fn share_partition_counts(&self) -> &Holdings {
+        &self.ledgers.share_partition_counts
     }
 
     /// Returns the description of a classic group; `None` if there is none. Kafka describes such a group as dead.

@@ -39,6 +39,7 @@ impl GroupCoordinator {
                 }
             }
             GroupRecord::Consumer { group_id, record } => self.apply_consumer(&group_id, record),
+            GroupRecord::Share { group_id, record } => self.apply_share(&group_id, record),
         }
         self.pass_to_caller(changed.as_str());
         Ok(())
@@ -72,7 +73,7 @@ impl GroupCoordinator {
         let group_ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for group_id in group_ids {
             if let Some(group) = self.groups.get_mut(&group_id) {
-                group.start(Context { now, config: &self.config }, &mut effects);
+                group.start(Context { now, config: &self.config }, &*self.topics, &mut effects);
             }
             self.settle_members(group_id.as_str());
         }

@@ -21,6 +21,7 @@ use super::{Group, GroupCoordinator, GroupKind};
 use crate::consumer::ConsumerRecord;
 use crate::ids::{GroupId, MemberId, TopicName};
 use crate::record::GroupRecord;
+use crate::share::ShareRecord;
 
 /// The position of a snapshot.
 #[derive(Clone, Debug)]
@@ -40,6 +41,8 @@ enum Part {
     Own,
     /// Members of a KIP-848 group, behind this one.
     Members(Option<MemberId>),
+    /// Records of a share group, behind the key of this one.
+    Shares(Option<ShareRecord>),
     /// Offsets, behind this one.
     Offsets(Option<(TopicName, PartitionIndex)>),
 }
@@ -114,9 +117,19 @@ impl Slice {
                 }
                 Part::Offsets(None)
             }
+            (Part::Shares(after), GroupKind::Share(group)) => {
+                for record in group.records_after(after.as_ref()) {
+                    self.left = self.left.saturating_sub(record.weight());
+                    self.records.push(GroupRecord::Share { group_id: group_id.clone(), record: record.clone() });
+                    if self.left == 0 {
+                        return Some(Part::Shares(Some(record)));
+                    }
+                }
+                Part::Offsets(None)
+            }
             // The group has changed its kind since the snapshot reached its members. The log has that change and
             // everything after it.
-            (Part::Members(_), GroupKind::Classic(_)) => Part::Offsets(None),
+            (Part::Members(_) | Part::Shares(_), _) => Part::Offsets(None),
             (part, _) => part,
         };
         let Part::Offsets(after) = part else { unreachable!("offsets come last") };
@@ -144,6 +157,7 @@ impl Slice {
                 group.own_records().for_each(|record| self.push_consumer(group_id, record));
                 Part::Members(None)
             }
+            GroupKind::Share(_) => Part::Shares(None),
         }
     }
 

@@ -1,6 +1,6 @@
-//! The search for offsets that nobody needs: expired ones, and those of deleted topics. Owns the position of each
-//! search. Works in slices of the groups and their topics, so that a million offsets do not delay a heartbeat. Lives on
-//! the shard that owns the partition.
+//! The search for offsets that nobody needs: expired ones, and those of deleted topics. Share groups lose their state
+//! only with a topic. Owns the position of each search. Works in slices of the groups and their topics, so that a
+//! million offsets do not delay a heartbeat. Lives on the shard that owns the partition.
 
 use std::ops::Bound;
 
@@ -42,15 +42,21 @@ enum SweepTarget {
 }
 
 impl GroupCoordinator {
+    /// Returns whether the groups have anything to forget if a topic is deleted.
+    pub fn has_topic_state(&self) -> bool {
+        self.offset_count > 0 || self.has_share_partitions()
+    }
+
     /// Removes the offsets of a deleted topic, during the next ticks. Until then, a fetch with the id of a new topic of
     /// the same name does not return them.
     pub fn drop_topic(&mut self, topic: &str, topic_id: Option<TopicId>) {
         // Without a shared name, no group has offsets for the topic.
-        let Some(topic) = self.names.get(topic).cloned() else { return };
+        let shared = self.names.get(topic).cloned();
+        let Some(topic) = shared.or_else(|| self.has_share_partitions().then(|| topic.into())) else { return };
         if self.sweeps.len() < SWEEP_COUNT_MAX {
             self.sweeps.push_back(Sweep::new(SweepTarget::Topic { topic, topic_id }));
         }
-        // With more deleted topics than that, their offsets stay until they expire.
+        // With more deleted topics than that, their offsets stay until they expire, or until the next load.
     }
 
     /// Removes the offsets of all topics that do not exist, during the next ticks. A coordinator calls this after it
@@ -83,7 +89,7 @@ impl GroupCoordinator {
             let removed = self.sweep_group(now, &sweep.what, &group_id, slice, effects);
             // A group without offsets counts as one offset.
             offsets_left = offsets_left.saturating_sub(removed.looked.max(1));
-            tombstones_left -= removed.gone_count;
+            tombstones_left = tombstones_left.saturating_sub(removed.gone_count);
             if removed.is_done {
                 sweep.done = Some(group_id);
             } else {
@@ -91,6 +97,10 @@ impl GroupCoordinator {
             }
             self.sweeps.push_front(sweep);
         }
+    }
+
+    fn has_share_partitions(&self) -> bool {
+        self.ledgers.share_partition_counts.total() > 0
     }
 
     fn finish_sweep(&mut self, sweep: &Sweep, now: Now) {
@@ -114,6 +124,19 @@ impl GroupCoordinator {
             return SweepStep { gone_count: 0, looked: 0, until: None, is_done: true };
         }
         let group = self.groups.get_mut(group_id).expect("it was found");
+        if let Some(share) = group.as_share().filter(|share| share.partition_count() > 0) {
+            let looked = share.partition_count();
+            let is_gone = |id| match target {
+                SweepTarget::Topic { topic_id, .. } => *topic_id == Some(id),
+                SweepTarget::Unknown => self.topics.name(id).is_none(),
+                SweepTarget::Expired => false,
+            };
+            share.remove_topics(is_gone, effects);
+            let gone_count = looked - share.partition_count();
+            self.recount(group_id.as_str());
+            return SweepStep { gone_count, looked, until: None, is_done: true };
+        }
+
         let removed = match target {
             SweepTarget::Topic { topic, topic_id } => group.offsets.remove_topic(topic, *topic_id, slice.gone_max),
             SweepTarget::Unknown => {

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_groups::{Generation, GroupConfig, GroupError};
-use ouzel_protocol::TopicId;
+use ouzel_protocol::{FeatureLevel, TopicId};
 
 use crate::support::consumer::{beat, first, hear};
 use crate::support::orders::{ORDERS, Orders};
@@ -27,6 +28,30 @@ fn stay(fixture: &mut Fixture, member_id: &str, epoch: i32, hours: u64) {
         fixture.pass(30_000);
         hear(fixture, &beat(member_id, epoch)).expect("it is a member");
     }
+}
+
+#[test]
+fn the_times_of_a_group_replace_those_of_the_cluster_also_after_a_restart() {
+    let times = [("consumer.session.timeout.ms", "90s"), ("consumer.heartbeat.interval.ms", "60s")];
+    let changes = times.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
+    let alter = Command::AlterGroupSettings { group: GROUP.to_owned(), changes };
+    let mut image = MetadataImage::new();
+    for command in [Command::RaiseLevel { level: FeatureLevel::QUEUES }, alter] {
+        image.apply(&image.propose(command).unwrap()).unwrap();
+    }
+    let mut fixture = fixture(hasty());
+    fixture.coordinator.set_topics(Arc::new(image));
+
+    assert_eq!(hear(&mut fixture, &first("one")).unwrap().interval_ms, 60_000);
+    fixture.pass(89_000);
+    hear(&mut fixture, &beat("one", 1)).expect("its session lasts");
+
+    let effects = fixture.coordinator.start(fixture.now);
+    fixture.take(effects);
+    fixture.pass(89_000);
+    hear(&mut fixture, &beat("one", 1)).expect("a start gives it a whole session");
+    fixture.pass(91_000);
+    assert!(hear(&mut fixture, &beat("one", 1)).is_err());
 }
 
 #[test]

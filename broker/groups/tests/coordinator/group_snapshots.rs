@@ -288,6 +288,7 @@ fn a_snapshot_with_the_records_since_its_start_equals_the_whole_log() {
                 GroupRecord::ClassicGroup { .. } => 2,
                 GroupRecord::ClassicGroupTombstone { .. } => 3,
                 GroupRecord::Consumer { record, .. } => 4 + usize::from(record.is_tombstone()),
+                GroupRecord::Share { .. } => unreachable!("share groups have schedules of their own"),
             }] += 1;
         }
     }

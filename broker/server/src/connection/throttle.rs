@@ -60,6 +60,15 @@ impl Connection {
         bytes == 0 || self.gate.sharer(key).is_none_or(|sharer| sharer.try_pay(bytes, self.state.shard.now()))
     }
 
+    /// Charges bytes that cannot wait, even if another connection has taken the turn since they were read.
+    pub(crate) fn pay(&self, key: QuotaKey, bytes: usize) {
+        if !self.try_pay(key, bytes)
+            && let Some(sharer) = self.gate.sharer(key)
+        {
+            sharer.add_debt(bytes);
+        }
+    }
+
     /// Notes the position of the next request's body in the stream.
     pub(crate) fn begin_body(&self, position: u64, bytes: usize) {
         self.throttle.backlog.borrow_mut().begin(position..position + bytes as u64);

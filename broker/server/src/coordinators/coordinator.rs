@@ -298,6 +298,15 @@ impl<M: StateMachine> CoordinatorRef<M> {
         })
     }
 
+    /// Does the same as [`Self::submit`], but returns the result when all records until then are durable.
+    pub(crate) async fn commit<R>(
+        &self,
+        event: impl FnOnce(&mut M, Now) -> (R, EffectsOf<M>),
+    ) -> Result<R, CoordinatorError> {
+        let result = self.submit(event)?;
+        self.read(|_| result).await
+    }
+
     /// Changes the state as a marker does, and waits until that marker is durable.
     pub(crate) async fn mark(&self, framing: Framing, change: impl FnOnce(&mut M)) -> Result<(), CoordinatorError> {
         self.check_appends()?;

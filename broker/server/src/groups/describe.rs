@@ -1,4 +1,4 @@
-//! The description of one group of either type for the admin API, with the partitions of its members. In a classic
+//! The description of one group of any type for the admin API, with the partitions of its members. In a classic
 //! group, the leader assigns opaque bytes. In a classic group of consumers, these bytes are decoded, because operators
 //! ask for partitions. A leader may assign partitions that do not exist, as many as its bytes can hold. So the caller
 //! limits the number of partitions that are described.
@@ -6,7 +6,8 @@
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::{
     ClassicMemberState, ConsumerGroupDescription, ConsumerMemberDescription, GroupCoordinator,
-    GroupDescription as ClassicGroupDescription, InstanceId, PartitionSet, TopicName, TopicPartition,
+    GroupDescription as ClassicGroupDescription, InstanceId, PartitionSet, ShareGroup, ShareGroupDescription,
+    TopicName, TopicPartition,
 };
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, assigned_partitions, subscribed_topics};
 use ouzel_protocol::{AssignedTopic, GroupDescription, MemberDescription, MemberEpoch};
@@ -18,13 +19,16 @@ pub(crate) fn described(
     groups: &GroupCoordinator,
     group_id: &str,
 ) -> Option<impl FnOnce(&MetadataImage, usize) -> (GroupDescription, usize) + Send + use<>> {
+    groups.group(group_id)?;
     let consumer = groups.describe_consumer(group_id);
-    let classic = if consumer.is_none() { Some(groups.describe_classic(group_id)?) } else { None };
+    let share = groups.share_group(group_id).map(ShareGroup::describe);
+    let classic = groups.describe_classic(group_id);
     Some(move |image: &MetadataImage, entry_count_max: usize| {
         let mut budget = DescriptionBudget::at_most(entry_count_max);
         let consumer = consumer.map(|group| of_consumer(image, &group, &mut budget));
-        let response = consumer.or_else(|| classic.map(|group| of_classic(&group, &mut budget)));
-        (response.expect("it is of one of the two kinds"), budget.left_out())
+        let share = share.map(|group| of_share(image, &group, &mut budget));
+        let response = consumer.or(share).or_else(|| classic.map(|group| of_classic(&group, &mut budget)));
+        (response.expect("it is of one of the three kinds"), budget.left_out())
     })
 }
 
@@ -108,6 +112,33 @@ fn consumer_member(
         pattern: asks.pattern.as_deref().map(str::to_owned),
         assignment: fitting(&mut budget.assigned, named(image, &member.current.assigned)),
         target: fitting(&mut budget.target, named(image, &member.target)),
+    }
+}
+
+fn of_share(image: &MetadataImage, group: &ShareGroupDescription, budget: &mut DescriptionBudget) -> GroupDescription {
+    let members = group.members.iter().map(|member| {
+        let assignment = fitting(&mut budget.assigned, named(image, &member.partitions));
+        MemberDescription {
+            member_id: member.member_id.to_string(),
+            instance_id: None,
+            client_id: member.subscription.client_id.to_string(),
+            host: member.subscription.client_host.to_string(),
+            epoch: Some(MemberEpoch(member.epoch.0)),
+            topics: budget.topics.topics(member.subscription.topics.iter().map(TopicName::as_str)),
+            pattern: None,
+            target: assignment.clone(),
+            assignment,
+        }
+    });
+    let epoch = Some(MemberEpoch(group.epoch.0));
+    GroupDescription {
+        kind: "Share".to_owned(),
+        state: group.state.to_owned(),
+        protocol_type: ShareGroup::PROTOCOL_TYPE.to_owned(),
+        assignor: ShareGroup::ASSIGNOR.to_owned(),
+        epoch,
+        assignment_epoch: epoch,
+        members: members.collect(),
     }
 }
 

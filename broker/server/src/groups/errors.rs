@@ -1,6 +1,7 @@
 //! The reasons why a request about a group fails, and Kafka's error codes for them. Runs on any shard.
 
-use ouzel_groups::GroupError;
+use ouzel_groups::{GroupError, TicketError};
+use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::KafkaError;
 
 use crate::coordinators::CoordinatorError;
@@ -12,7 +13,7 @@ pub(crate) fn of_unavailable(error: CoordinatorError) -> KafkaError {
 pub(crate) fn of_group(error: &GroupError) -> KafkaError {
     match error {
         GroupError::InvalidGroupId { .. } => KafkaError::INVALID_GROUP_ID,
-        GroupError::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        GroupError::UnknownGroup | GroupError::OtherKind { .. } => KafkaError::GROUP_ID_NOT_FOUND,
         GroupError::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
         GroupError::IllegalGeneration { .. } => KafkaError::ILLEGAL_GENERATION,
         GroupError::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
@@ -41,7 +42,7 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
 /// group does not exist.
 pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
     match error {
-        GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
+        GroupError::UnknownGroup | GroupError::OtherKind { .. } => KafkaError::ILLEGAL_GENERATION,
         GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::POLICY_VIOLATION,
         error => of_group(error),
     }
@@ -52,6 +53,22 @@ pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
     match error {
         GroupError::InconsistentProtocol => KafkaError::GROUP_ID_NOT_FOUND,
         error => of_group(error),
+    }
+}
+
+/// Maps a refusal of AlterShareGroupOffsets or DeleteShareGroupOffsets. As for a commit, a limit is a matter of policy.
+pub(crate) fn of_share_offsets(error: &GroupError) -> KafkaError {
+    match error {
+        GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::POLICY_VIOLATION,
+        error => of_group(error),
+    }
+}
+
+/// Maps a refusal of a leader's call. The leader loads again after the first code, and calls again after the second.
+pub(crate) fn of_ticket(error: TicketError) -> ErrorCode {
+    match error {
+        TicketError::Fenced | TicketError::Unsound => ErrorCode::FencedStateEpoch,
+        TicketError::MemoryFull => ErrorCode::CoordinatorNotAvailable,
     }
 }
 
@@ -79,6 +96,7 @@ mod tests {
         let refusals = refusals! {
             E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0, max: 1 }, false;
             E::UnknownGroup => E::UnknownGroup, false;
+            E::OtherKind { .. } => E::OtherKind { expected: "x" }, false;
             E::UnknownMember => E::UnknownMember, false;
             E::IllegalGeneration { .. } => E::IllegalGeneration { expected, got }, false;
             E::RebalanceInProgress => E::RebalanceInProgress, false;
@@ -102,7 +120,7 @@ mod tests {
             E::MemoryFull { .. } => E::MemoryFull { kind: StateKind::Groups }, false;
         };
         for (error, waiting_helps) in refusals {
-            for code in [of_group(&error), of_commit(&error), of_consumer_group(&error)] {
+            for code in [of_group(&error), of_commit(&error), of_consumer_group(&error), of_share_offsets(&error)] {
                 assert_eq!(code.is_retriable(), waiting_helps, "{error:?} is told as {code:?}");
             }
         }

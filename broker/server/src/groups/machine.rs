@@ -12,10 +12,12 @@ use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{EncodeError, StoredGroupRecord};
 use ouzel_protocol::native::{HeldEntries, PurgeRequest};
 use ouzel_protocol::{Outcome, ProducerId};
+use ouzel_runtime::sync::Semaphore;
 
 use super::records;
 use crate::config::cluster_values;
 use crate::coordinators::{EffectsOf, StateMachine};
+use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::memory::state_memory::{Charge, StateMemory};
 
 /// The part that all groups of a shard have in common.
@@ -23,11 +25,13 @@ pub(crate) struct SharedByGroups {
     /// The settings of this node. Those of the cluster replace some of them.
     node_config: GroupConfig,
     pub(super) pace: RefCell<HeartbeatPace>,
+    /// Limits the lookups of offsets for share groups.
+    pub(super) lookups: Semaphore,
 }
 
 impl SharedByGroups {
     pub(crate) fn new(node_config: GroupConfig) -> Self {
-        Self { node_config, pace: RefCell::default() }
+        Self { node_config, pace: RefCell::default(), lookups: Semaphore::new(OFFSET_LOOKUP_COUNT_MAX) }
     }
 }
 
@@ -102,7 +106,7 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn refers_to_topics(&self) -> bool {
-        self.offset_count() > 0
+        self.has_topic_state()
     }
 
     fn forget_topic(&mut self, topic: &Topic) {

@@ -2,6 +2,7 @@
 //! `ouzel_groups` and the fields that `protocol` writes; decides nothing. Any core.
 
 mod consumer;
+mod share;
 
 use std::sync::Arc;
 
@@ -35,7 +36,7 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
                 Some(value) => GroupRecord::ClassicGroup { group_id, state: Arc::new(classic_state(&value)) },
             }
         }
-        stored => return consumer::meaning(stored),
+        stored => return share::meaning(&stored).or_else(|| consumer::meaning(stored)),
     })
 }
 
@@ -54,6 +55,7 @@ pub(super) fn stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
             StoredGroupRecord::GroupMetadata(GroupMetadataKey { group: group_id.as_str() }, None)
         }
         GroupRecord::Consumer { group_id, record } => consumer::stored(group_id, record),
+        GroupRecord::Share { group_id, record } => share::stored(group_id, record),
     }
 }
 

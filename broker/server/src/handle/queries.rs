@@ -6,6 +6,7 @@
 mod cache;
 mod groups;
 pub(crate) mod logs;
+mod queues;
 pub(crate) mod reports;
 mod timestamps;
 mod traffic;
@@ -16,15 +17,17 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
-use ouzel_protocol::native::{DecodeError, Reader};
+use ouzel_protocol::native::{DecodeError, Finding, Reader};
 use ouzel_protocol::{NodeId, ShardIndex};
 
 use self::cache::ResponseCache;
-use self::reports::{ClientsReport, GroupsReport, LOGS_KIND, Report, RequestsReport, TopicsReport};
+use self::reports::{
+    ClientsReport, GroupsReport, LOGS_KIND, LocksReport, QueuesReport, Report, RequestsReport, TopicsReport,
+};
 use self::timestamps::Timestamps;
 use crate::connection::connections::Connections;
 use crate::groups::Groups;
-use crate::peers::calls::{PeerCall, QueryShard, field};
+use crate::peers::calls::{PeerCall, QueryShard, encode, field};
 use crate::requests::query_service::QueryService;
 use crate::shard::queries::ask;
 use crate::shard::state::ShardState;
@@ -74,6 +77,9 @@ pub(crate) struct Queries {
     timestamps: Timestamps,
     topics_cache: ResponseCache,
     groups_cache: ResponseCache,
+    queues_cache: ResponseCache,
+    locks_cache: ResponseCache,
+    warnings_cache: ResponseCache,
 }
 
 impl Queries {
@@ -85,6 +91,9 @@ impl Queries {
             timestamps: Timestamps::default(),
             topics_cache: ResponseCache::new(),
             groups_cache: ResponseCache::new(),
+            queues_cache: ResponseCache::new(),
+            locks_cache: ResponseCache::new(),
+            warnings_cache: ResponseCache::new(),
         });
         groups.state.query_service.get_or_init(|| Rc::downgrade(&service));
         service
@@ -108,8 +117,28 @@ impl QueryService for Queries {
                     let row_count = groups::row_count(&self.groups);
                     self.groups_cache.get(&state.shard, row_count, groups::report(&self.groups)).await
                 }
+                QueuesReport::KIND => {
+                    let row_count = groups::row_count(&self.groups);
+                    self.queues_cache.get(&state.shard, row_count, queues::report(&self.groups)).await
+                }
+                LocksReport::KIND => {
+                    let led = state.share_partitions.all();
+                    self.locks_cache.get(&state.shard, led.len(), queues::locks(&led)).await
+                }
                 kind => return Err(reader.unknown("kind", "a kind of query", kind)),
             })
+        })
+    }
+
+    fn warnings(self: Rc<Self>) -> LocalBoxFuture<'static, Vec<Finding>> {
+        Box::pin(async move {
+            if !queues::exist(&self.groups) {
+                return Vec::new();
+            }
+
+            let fresh = async { encode(&queues::warnings(&self.groups).await).into() };
+            let kept = self.warnings_cache.get(&self.groups.state.shard, groups::row_count(&self.groups), fresh).await;
+            field(&kept).unwrap_or_default()
         })
     }
 }

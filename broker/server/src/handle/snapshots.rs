@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
-use ouzel_groups::{GroupCoordinator, GroupId, GroupKind, GroupListing, TopicName};
+use ouzel_groups::{Group, GroupCoordinator, GroupId, GroupKind, GroupListing, TopicName};
 use ouzel_protocol::holders::Holdings;
 use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, TopicId};
 use ouzel_runtime::{Shard, Stalls, timeout_at};
@@ -31,6 +31,7 @@ use crate::connection::connections::Connections;
 use crate::coordinators::CoordinatorError;
 use crate::groups;
 use crate::groups::Groups;
+use crate::handle::share_progress::ShareProgress;
 use crate::handle::verifications::Verifications;
 use crate::health::bucket::{self, BucketSnapshot};
 use crate::health::tables;
@@ -146,13 +147,14 @@ pub struct TopicsSnapshot {
     pub others: TopicTotals,
 }
 
-/// A group's committed offset in one partition.
+/// A group's committed offset in one partition. That of a share group is its first unfinished offset.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct PartitionCommit {
     pub topic: TopicName,
     pub partition: PartitionIndex,
     pub offset: Offset,
+    pub share: Option<Box<ShareProgress>>,
 }
 
 impl PartitionCommit {
@@ -348,6 +350,16 @@ pub(super) async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Step
 
 /// Returns the shard's groups and their offsets, up to these numbers. Leaves out those of the largest holders.
 pub(crate) async fn all_groups(here: &Rc<Groups>, count_max: usize, offset_count_max: usize) -> GroupsSnapshot {
+    some_groups(here, |_| true, count_max, offset_count_max).await
+}
+
+/// Returns those of [`all_groups`] that are wanted.
+pub(super) async fn some_groups(
+    here: &Rc<Groups>,
+    is_wanted: fn(&Group) -> bool,
+    count_max: usize,
+    offset_count_max: usize,
+) -> GroupsSnapshot {
     let mut found = GroupsSnapshot::default();
     let mut group_counts = Holdings::default();
     let mut offset_counts = Holdings::default();
@@ -356,18 +368,23 @@ pub(crate) async fn all_groups(here: &Rc<Groups>, count_max: usize, offset_count
             found.coordinators.push(coordinator.partition().partition);
             found.group_count += groups.group_count();
             groups.group_counts().iter().for_each(|(holder, count)| group_counts.add(holder, count));
-            groups.offset_counts().iter().for_each(|(holder, count)| offset_counts.add(holder, count));
+            let positions = groups.offset_counts().iter().chain(groups.share_partition_counts().iter());
+            positions.for_each(|(holder, count)| offset_counts.add(holder, count));
         });
         found.unread_count += usize::from(counted.is_err());
         here.state.shard.yield_now().await;
     }
 
-    let mut groups_left = group_counts.cut_to(count_max as u64);
-    let mut offsets_left = offset_counts.cut_to(offset_count_max as u64);
+    let mut selection = GroupSelection {
+        image: here.state.topics.image(),
+        is_wanted,
+        groups_left: group_counts.cut_to(count_max as u64),
+        offsets_left: offset_counts.cut_to(offset_count_max as u64),
+    };
     for coordinator in here.existing() {
         let mut last = None;
         loop {
-            let page = coordinator.look(|groups| found.note_page(groups, last, &mut groups_left, &mut offsets_left));
+            let page = coordinator.look(|groups| found.note_page(groups, last, &mut selection));
             here.state.shard.yield_now().await;
             // A coordinator may have disappeared meanwhile.
             let Ok(Some(end)) = page else { break };
@@ -377,6 +394,14 @@ pub(crate) async fn all_groups(here: &Rc<Groups>, count_max: usize, offset_count
     found
 }
 
+/// The groups and offsets that a snapshot can still take.
+struct GroupSelection {
+    image: Arc<MetadataImage>,
+    is_wanted: fn(&Group) -> bool,
+    groups_left: Holdings,
+    offsets_left: Holdings,
+}
+
 impl GroupsSnapshot {
     /// Adds those of the groups behind `last` whose holders have some left. Returns the end of the page, if a further
     /// page may add more.
@@ -384,14 +409,14 @@ impl GroupsSnapshot {
         &mut self,
         groups: &GroupCoordinator,
         last: Option<GroupId>,
-        groups_left: &mut Holdings,
-        offsets_left: &mut Holdings,
+        selection: &mut GroupSelection,
     ) -> Option<GroupId> {
+        let GroupSelection { image, is_wanted, groups_left, offsets_left } = selection;
         let mut end = None;
         for (listing, group) in groups.groups_after(last).take(limits::ADMIN_SLICE_COUNT) {
-            if groups_left.take(group.holder(), 1) > 0 {
-                let offset_count = offsets_left.take(group.holder(), group.offsets().count() as u64);
-                self.note(groups, &listing, offset_count as usize);
+            if is_wanted(group) && groups_left.take(group.holder(), 1) > 0 {
+                let offset_count = offsets_left.take(group.holder(), position_count(group) as u64);
+                self.note(image, group, &listing, offset_count as usize);
             }
             end = Some(listing.group_id);
         }
@@ -399,10 +424,9 @@ impl GroupsSnapshot {
     }
 
     /// Adds one group, with the first of its offsets.
-    fn note(&mut self, groups: &GroupCoordinator, listing: &GroupListing, offset_count: usize) {
-        let Some(group) = groups.group(listing.group_id.as_str()) else { return };
-        let committed = committed(groups, listing.group_id.as_str(), offset_count);
-        let offsets_left_out = group.offsets().count() - offset_count;
+    fn note(&mut self, image: &MetadataImage, group: &Group, listing: &GroupListing, offset_count: usize) {
+        let committed = committed(image, group, offset_count);
+        let offsets_left_out = position_count(group) - offset_count;
         self.offsets_left_out += offsets_left_out;
         self.groups.push(GroupSnapshot {
             group_id: listing.group_id.to_string(),
@@ -412,6 +436,7 @@ impl GroupsSnapshot {
             members: match group.kind() {
                 GroupKind::Classic(group) => group.member_count(),
                 GroupKind::Consumer(group) => group.member_count(),
+                GroupKind::Share(group) => group.member_count(),
             },
             offsets_left_out,
             committed,
@@ -419,13 +444,32 @@ impl GroupsSnapshot {
     }
 }
 
+/// Returns the number of a group's committed offsets, or of its share partitions.
+fn position_count(group: &Group) -> usize {
+    match group.kind() {
+        GroupKind::Share(group) => group.partition_count(),
+        GroupKind::Classic(_) | GroupKind::Consumer(_) => group.offsets().count(),
+    }
+}
+
 /// Leaves out negative commits, which have no position and no lag.
-fn committed(groups: &GroupCoordinator, group_id: &str, count_max: usize) -> Vec<PartitionCommit> {
-    let Some(group) = groups.group(group_id) else { return Vec::new() };
+fn committed(image: &MetadataImage, group: &Group, count_max: usize) -> Vec<PartitionCommit> {
+    if let GroupKind::Share(group) = group.kind() {
+        let starts = group.partitions().take(count_max).filter_map(|(at, stored)| {
+            Some(PartitionCommit {
+                topic: TopicName::from(&*image.topic(at.topic_id)?.name),
+                partition: at.partition,
+                offset: stored.state.start_offset(),
+                share: Some(Box::new(ShareProgress::of(&stored.state))),
+            })
+        });
+        return starts.collect();
+    }
+
     let commits = group.offsets().iter().take(count_max);
     commits
         .filter_map(|(topic, partition, commit)| {
-            Some(PartitionCommit { topic: topic.clone(), partition, offset: commit.position()? })
+            Some(PartitionCommit { topic: topic.clone(), partition, offset: commit.position()?, share: None })
         })
         .collect()
 }
@@ -439,14 +483,16 @@ pub(crate) async fn group(
         return Ok(None);
     }
     let id = group_id.clone();
-    let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(groups, &id));
+    let image = here.state.topics.image();
+    let look = async move |coordinator: groups::CoordinatorRef| coordinator.look(|groups| detail(&image, groups, &id));
     here.groups.at_coordinator(LeaderWait::begin(&here.state), &group_id, look).await.flatten()
 }
 
-fn detail(groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
+fn detail(image: &MetadataImage, groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
     let describe = Box::new(groups::described(groups, group_id)?);
-    let left_out = groups.group(group_id)?.offsets().count().saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
-    let committed = committed(groups, group_id, limits::ADMIN_ROW_COUNT_MAX);
+    let group = groups.group(group_id)?;
+    let left_out = position_count(group).saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
+    let committed = committed(image, group, limits::ADMIN_ROW_COUNT_MAX);
     Some(Box::new(GroupDetail { describe, committed_count: committed.len() + left_out, committed }))
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
@@ -35,17 +35,24 @@ pub(super) struct ShardReport {
 /// Returns the report of this shard, within [`PROBE_WAIT`].
 pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> ShardReport {
     let reached = timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, state.topics.reached(request.version));
-    let (reached, closed) = join(reached, closed_ports(&state, Duration::from_millis(request.probe_age_ms_max))).await;
+    let closed = closed_ports(&state, Duration::from_millis(request.probe_age_ms_max));
+    let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
     ShardReport {
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        warnings: [waits::of_shard(&state), bucket::warnings(&state)].concat(),
+        warnings: [waits::of_shard(&state), bucket::warnings(&state), queried].concat(),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
     }
+}
+
+/// Returns the warnings about share groups, unless their leaders are late.
+async fn queried_warnings(state: &ShardState) -> Vec<Finding> {
+    let Some(service) = state.query_service.get().and_then(Weak::upgrade) else { return Vec::new() };
+    timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, service.warnings()).await.unwrap_or_default()
 }
 
 /// Returns whether an fsync of this shard's journal has just ended. The disk works then.

@@ -8,7 +8,7 @@ use ouzel_protocol::native::Finding;
 use crate::shard::state::ShardState;
 
 /// Most warnings of each kind from one shard. The others appear when these are gone.
-pub(super) const WARNING_COUNT_MAX: usize = 3;
+pub(crate) const WARNING_COUNT_MAX: usize = 3;
 
 pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
     let replicas = state.replicas.borrow();

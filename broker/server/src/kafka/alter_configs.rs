@@ -1,11 +1,11 @@
-//! AlterConfigs and IncrementalAlterConfigs: the settings of topics and of the cluster, as a whole or one by one. A
-//! resource is changed whole or not at all; all resources of a request are changed together. Other settings of a broker
-//! are read once, at its start.
+//! AlterConfigs and IncrementalAlterConfigs: the settings of topics, groups and the cluster, as a whole or one by one.
+//! A resource is changed whole or not at all; all resources of a request are changed together. Other settings of a
+//! broker are read once, at its start.
 
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::limits::CONFIG_ENTRY_COUNT_MAX;
-use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, TopicConfig, TopicSetting};
+use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, GroupSetting, TopicConfig, TopicSetting};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
@@ -96,16 +96,21 @@ fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> impl ExactSizeIterator<Item
     })
 }
 
-/// The settings that a request changes: those of a topic or of one broker, or the cluster-wide defaults.
+/// The settings that a request changes: those of a topic, a group or one broker, or the cluster-wide defaults.
 struct Subject {
     config: TopicConfig,
-    /// Finds a setting by its name for this kind of resource.
+    /// Finds a topic setting by its name for this kind of resource. No other setting is a list.
     find: fn(&str) -> Option<&'static TopicSetting>,
     /// The settings that the resource can override.
     names: Vec<&'static str>,
 }
 
 impl Subject {
+    fn of_groups() -> Self {
+        let names = GroupSetting::ALL.iter().map(|setting| setting.name).collect();
+        Self { config: TopicConfig::default(), find: |_| None, names }
+    }
+
     fn of_brokers(state: &ShardState, names: Vec<&'static str>) -> Self {
         let config = TopicConfig::clone(state.topics.image().topic_defaults());
         Self { config, find: TopicConfig::setting_of_broker, names }
@@ -135,6 +140,11 @@ fn to_alter(
                 }
                 _ => Ok(Command::AlterTopic { name: name.to_owned(), partitions: None, configs }),
             }
+        }
+        resource_type::GROUP => {
+            let changes = changes(&Subject::of_groups())?;
+            connection.gate.authorizer().check_group_settings(&changes)?;
+            Ok(Command::AlterGroupSettings { group: name.to_owned(), changes })
         }
         resource_type::BROKER if name.is_empty() => {
             let names = ClusterSettings::defaults().map(|(name, _)| name).collect();
@@ -247,15 +257,15 @@ fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option
         return Ok(Some(value.to_owned()));
     }
     let appends = config.config_operation == config_operation::APPEND;
-    let Some(setting) = (subject.find)(config.name) else {
+    if !subject.names.contains(&config.name) && (subject.find)(config.name).is_none() {
         // The metadata refuses the unknown key and lists the valid ones.
         return Ok(Some(value.to_owned()));
-    };
-    if setting.kind() != ConfigKind::List {
+    }
+    let Some(setting) = (subject.find)(config.name).filter(|setting| setting.kind() == ConfigKind::List) else {
         let operation = if appends { "APPEND" } else { "SUBTRACT" };
         let message = format!("Can't {operation} to key {} because its type is not LIST.", config.name);
         return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
-    }
+    };
     let current = subject.config.describe().into_iter().find(|entry| entry.key == setting.name);
     let current = current.map(|entry| entry.value).unwrap_or_default();
     Ok(Some(changed_list(&current, value, appends)))

@@ -1,4 +1,4 @@
-//! Settings as Kafka's clients know them. Those of topics and of the cluster are read from the metadata. Those that
+//! Settings as Kafka's clients know them. Those of topics, groups and the cluster are in the metadata. Those that
 //! this broker read at its start are listed here. Owns no value. Lives on the connection's shard.
 
 use std::borrow::Cow;
@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use ouzel_broker_core::metadata::internal::INTERNAL_PARTITION_COUNT;
 use ouzel_broker_core::{
-    ClusterKey, ConfigKind, ConfigOrigin, ConfigWarning, ListenerProtocol, MetadataImage, Topic, TopicConfig,
-    TopicSetting,
+    ClusterKey, ConfigKind, ConfigOrigin, ConfigWarning, GroupSetting, ListenerProtocol, MetadataImage, Topic,
+    TopicConfig, TopicSetting,
 };
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
@@ -58,6 +58,22 @@ pub(super) fn topic_entries(topic: &Topic) -> Vec<ConfigEntry> {
     let entries = topic.config.listed();
     let entries = entries.map(|setting| topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic));
     with_warnings(entries.collect(), topic.warnings())
+}
+
+pub(super) fn group_entries(image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
+    let settings = image.group_settings(group);
+    let entries = GroupSetting::ALL.iter().map(|setting| {
+        let GroupSetting { name, default, cluster_key, about, .. } = *setting;
+        let own = settings.get(name).map(|text| (name, text.to_owned(), config_source::GROUP));
+        let defaults = match cluster_key {
+            Some(key) => cluster_entry(image, key).synonyms,
+            None => vec![(name, default.to_owned(), config_source::DEFAULT)],
+        };
+        let synonyms: Vec<_> = own.into_iter().chain(defaults).collect();
+        let (_, value, source) = synonyms.first().expect("there is a default").clone();
+        ConfigEntry { name, value, read_only: false, source, kind: kind(setting.kind()), about: about.into(), synonyms }
+    });
+    with_warnings(entries.collect(), image.group_warnings(group))
 }
 
 /// Appends each warning to the documentation of its setting. Kafka's protocol has no other place for a warning.

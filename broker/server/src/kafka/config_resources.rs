@@ -19,7 +19,7 @@ use crate::shard::metadata_changes::refresh;
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
 /// does not have.
 const TYPES_FROM: i16 = 1;
-/// Types that Kafka lists. This broker has no resources of the last three.
+/// Types that Kafka lists. This broker has no loggers and no telemetry subscriptions.
 const TYPES: [i8; 5] = [
     resource_type::TOPIC,
     resource_type::BROKER,
@@ -45,7 +45,9 @@ pub(super) async fn handle(
     let state = &connection.state;
     refresh(state).await;
     let image = state.topics.image();
-    let bytes = image.topics().map(|topic| 2 * size_of::<ConfigResource<'_>>() + topic.name.len() * TEXT_COPY_COUNT);
+    let groups = || image.configured_groups().map(|(group, _)| group);
+    let names = image.topics().map(|topic| topic.name.as_str()).chain(groups());
+    let bytes = names.map(|name| 2 * size_of::<ConfigResource<'_>>() + name.len() * TEXT_COPY_COUNT);
     if let Err(error) = permit.claim(connection, bytes.collect_paced().await.into_iter().sum()).await {
         return refuse(connection, request, permit, error).await;
     }
@@ -58,6 +60,9 @@ pub(super) async fn handle(
     }
     if is_wanted(resource_type::BROKER) {
         rows.extend(nodes.iter().map(|node| resource(resource_type::BROKER, node)));
+    }
+    if is_wanted(resource_type::GROUP) {
+        groups().for_each_paced(|group| rows.push(resource(resource_type::GROUP, group))).await;
     }
     permit
         .respond_paced(connection, rows.into_iter(), |config_resources| ListConfigResourcesResponse {

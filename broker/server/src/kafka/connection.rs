@@ -1,8 +1,8 @@
 //! A connection of the Kafka protocol, with the state that its handlers need. Owns the order of its responses, its
-//! fetch session, and its produce requests between dispatch and response. A native connection that sends Kafka's
-//! requests has one too, but uses none of these.
+//! sessions, and its produce requests between dispatch and response. A native connection that sends Kafka's
+//! requests has one too, but uses only the share session.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;
 use std::rc::Rc;
 
@@ -15,6 +15,7 @@ use crate::kafka::authentication_state::Login;
 use crate::kafka::fetch::{PendingFetch, SessionSlot};
 use crate::kafka::produce::{ProduceContext, Topics};
 use crate::kafka::response_order::ResponseOrder;
+use crate::kafka::share_session::ShareSlot;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
 use crate::requests::wire_protocol::WireProtocol;
@@ -31,6 +32,8 @@ pub(crate) struct KafkaConnection {
     pub(super) response_order: Rc<ResponseOrder>,
     /// The partitions that a fetch request need not name again.
     pub(super) fetch_session: SessionSlot,
+    /// Its share session, from its first request for one.
+    share_slot: OnceCell<Rc<ShareSlot>>,
     /// Its fetch requests that wait for their turn.
     pub(super) fetches: Rc<WorkQueue<PendingFetch>>,
     /// Its produce requests between dispatch and response.
@@ -55,6 +58,7 @@ impl KafkaConnection {
             transactions: Rc::clone(&coordinators.transactions),
             response_order: Rc::default(),
             fetch_session: SessionSlot::default(),
+            share_slot: OnceCell::new(),
             fetches: Rc::default(),
             producing: Rc::default(),
             spare_topics: RefCell::default(),
@@ -62,6 +66,10 @@ impl KafkaConnection {
             login: Login::default(),
             reset_groups: RefCell::default(),
         })
+    }
+
+    pub(super) fn share_slot(&self) -> &ShareSlot {
+        self.share_slot.get_or_init(|| ShareSlot::start(&self.connection))
     }
 
     /// Returns the code of a list that has all entries of this node. Kafka's clients drop a list with an error, so only

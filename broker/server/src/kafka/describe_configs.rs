@@ -1,4 +1,4 @@
-//! DescribeConfigs: the settings of topics and of this broker, with their sources and explanations.
+//! DescribeConfigs: the settings of topics, of groups and of this broker, with their sources and explanations.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{
     DescribedResource, KafkaError, config_source, resource_type,
 };
 
-use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, topic_entries};
+use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, group_entries, topic_entries};
 use super::refusal::{ApiError, error_code, error_message, known_topic, repeated_paced};
 use super::{config_resources, metadata};
 use crate::kafka::connection::KafkaConnection;
@@ -60,6 +60,10 @@ async fn describe(
     config_resources::authorize(connection, Operation::DescribeConfigs, resource.resource_type, name)?;
     let mut entries = match resource.resource_type {
         resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
+        resource_type::GROUP if name.is_empty() => {
+            return refused(KafkaError::INVALID_REQUEST, "The group id is empty.".to_owned());
+        }
+        resource_type::GROUP => group_entries(&state.topics.image(), name),
         // Only the cluster-wide defaults that somebody has set.
         resource_type::BROKER if name.is_empty() => {
             cluster_entries(state).into_iter().filter(|entry| entry.source == config_source::BROKER_DEFAULT).collect()

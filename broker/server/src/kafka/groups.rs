@@ -10,6 +10,9 @@ pub(super) mod find;
 pub(super) mod members;
 pub(super) mod offset_fetch;
 pub(super) mod pending;
+pub(super) mod share_members;
+pub(super) mod share_progress;
+pub(super) mod share_resets;
 
 use std::sync::Arc;
 
@@ -20,8 +23,10 @@ use ouzel_groups::GroupCoordinator;
 use ouzel_protocol::access::{Operation, TOKEN_USER};
 use ouzel_protocol::holders::{Holder, ON_BEHALF_MARK};
 use ouzel_protocol::kafka::{
-    ApiKey, ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, KafkaError, LeaveGroupRequest, Message,
-    OffsetCommitRequest, OffsetDeleteRequest, RequestHeader, SyncGroupRequest, append_response,
+    AlterShareGroupOffsetsRequest, ApiKey, ConsumerGroupHeartbeatRequest, DeleteShareGroupOffsetsRequest,
+    HeartbeatRequest, JoinGroupRequest, KafkaError, LeaveGroupRequest, Message, OffsetCommitRequest,
+    OffsetDeleteRequest, RequestHeader, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    SyncGroupRequest, append_response,
 };
 
 use crate::connection::Connection;
@@ -47,6 +52,11 @@ pub(super) fn group_id(request: &KafkaRequest) -> Result<&str, ConnectionError> 
         ApiKey::ConsumerGroupHeartbeat => request.message::<ConsumerGroupHeartbeatRequest<'_>>()?.group_id,
         ApiKey::OffsetCommit => request.message::<OffsetCommitRequest<'_>>()?.group_id,
         ApiKey::OffsetDelete => request.message::<OffsetDeleteRequest<'_>>()?.group_id,
+        ApiKey::ShareGroupHeartbeat => request.message::<ShareGroupHeartbeatRequest<'_>>()?.group_id,
+        ApiKey::AlterShareGroupOffsets => request.message::<AlterShareGroupOffsetsRequest<'_>>()?.group_id,
+        ApiKey::DeleteShareGroupOffsets => request.message::<DeleteShareGroupOffsetsRequest<'_>>()?.group_id,
+        ApiKey::ShareFetch => request.message::<ShareFetchRequest<'_>>()?.group_id.unwrap_or_default(),
+        ApiKey::ShareAcknowledge => request.message::<ShareAcknowledgeRequest<'_>>()?.group_id.unwrap_or_default(),
         other => unreachable!("the table says that {other:?} has one group"),
     })
 }

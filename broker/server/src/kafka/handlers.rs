@@ -9,14 +9,16 @@ use ouzel_protocol::kafka::ApiKey;
 
 use crate::connection::advertised_nodes::await_elections;
 use crate::kafka::connection::KafkaConnection;
-use crate::kafka::groups::{admin, commits, consumer, find, members, offset_fetch, pending};
+use crate::kafka::groups::{
+    admin, commits, consumer, find, members, offset_fetch, pending, share_members, share_progress, share_resets,
+};
 use crate::kafka::refusal::ApiError;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::{
     acls, alter_configs, api_versions, cluster, config_resources, cost, create_partitions, create_topics,
     delete_records, delete_topics, describe_configs, describe_producers, elect_leaders, features, groups,
     init_producer_id, leader_epoch, list_offsets, log_dirs, metadata, quorum, quotas, reassignments, refused_response,
-    sasl, topic_partitions, transactions, users,
+    sasl, share_fetch, topic_partitions, transactions, users,
 };
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
@@ -42,7 +44,14 @@ pub(crate) fn handle<'a>(
 /// Returns whether a request ends with its connection. A change runs to its end, so that it is whole and audited.
 fn is_interruptible(api: ApiKey) -> bool {
     // Metadata may create topics.
-    let may_change = matches!(api, ApiKey::Metadata | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
+    let may_change = matches!(
+        api,
+        ApiKey::Metadata
+            | ApiKey::DeleteGroups
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+    );
     matches!(api_table::of_kafka(api).1, Class::Description | Class::Groups) && !may_change
 }
 
@@ -123,8 +132,15 @@ async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, perm
         ApiKey::DescribeGroups => admin::describe(connection, request, permit).await,
         ApiKey::ListGroups => admin::list(connection, request, permit).await,
         ApiKey::DeleteGroups => admin::delete(connection, request, permit).await,
+        ApiKey::ShareFetch => share_fetch::fetch(connection, request, permit).await,
+        ApiKey::ShareAcknowledge => share_fetch::acknowledge(connection, request, permit).await,
         ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(connection, request, permit).await,
         ApiKey::ConsumerGroupDescribe => consumer::describe(connection, request, permit).await,
+        ApiKey::ShareGroupHeartbeat => Box::pin(share_members::heartbeat(connection, request, permit)).await,
+        ApiKey::ShareGroupDescribe => Box::pin(share_members::describe(connection, request, permit)).await,
+        ApiKey::DescribeShareGroupOffsets => Box::pin(share_progress::handle(connection, request, permit)).await,
+        ApiKey::AlterShareGroupOffsets => Box::pin(share_resets::alter(connection, request, permit)).await,
+        ApiKey::DeleteShareGroupOffsets => Box::pin(share_resets::delete(connection, request, permit)).await,
     }
 }
 
@@ -185,7 +201,14 @@ async fn wait_until_allowed(
 
 /// Returns whether the handler of an API may claim more memory than the rows of its request need.
 fn growth(api: ApiKey, class: Class) -> Growth {
-    let may_wait_long = matches!(api, ApiKey::ListOffsets | ApiKey::DeleteGroups | ApiKey::OffsetDelete);
+    let may_wait_long = matches!(
+        api,
+        ApiKey::ListOffsets
+            | ApiKey::DeleteGroups
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+    );
     let waits_for_others = matches!(class, Class::Change | Class::Member | Class::Rebalance);
     if may_wait_long || waits_for_others { Growth::Fixed } else { Growth::Growing }
 }

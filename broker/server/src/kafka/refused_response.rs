@@ -84,6 +84,8 @@ impl<'a> Refused<'a> {
         match self.request.api {
             ApiKey::Produce => self.produce(),
             ApiKey::Fetch => self.fetch(),
+            ApiKey::ShareFetch => self.whole(refused!(self, ShareFetchResponse { error_message })),
+            ApiKey::ShareAcknowledge => self.whole(refused!(self, ShareAcknowledgeResponse { error_message })),
             ApiKey::ListOffsets => self.list_offsets(),
             ApiKey::Metadata => self.metadata(),
             ApiKey::OffsetCommit => self.offset_commit(),
@@ -145,6 +147,15 @@ impl<'a> Refused<'a> {
                 self.whole(refused!(self, ConsumerGroupHeartbeatResponse { error_message }))
             }
             ApiKey::ConsumerGroupDescribe => self.consumer_group_describe(),
+            ApiKey::ShareGroupHeartbeat => self.whole(refused!(self, ShareGroupHeartbeatResponse { error_message })),
+            ApiKey::AlterShareGroupOffsets => {
+                self.whole(refused!(self, AlterShareGroupOffsetsResponse { error_message }))
+            }
+            ApiKey::DeleteShareGroupOffsets => {
+                self.whole(refused!(self, DeleteShareGroupOffsetsResponse { error_message }))
+            }
+            ApiKey::ShareGroupDescribe => self.share_group_describe(),
+            ApiKey::DescribeShareGroupOffsets => self.share_offsets(),
             ApiKey::ListConfigResources => self.whole(refused!(self, ListConfigResourcesResponse)),
             ApiKey::DescribeTopicPartitions => self.topic_partitions(),
         }
@@ -280,6 +291,20 @@ impl<'a> Refused<'a> {
         let body: ConsumerGroupDescribeRequest<'a> = self.request.message()?;
         let row = |group_id| refused!(self, ConsumerGroup { group_id, error_message: Some(self.message) });
         self.rows(around!(ConsumerGroupDescribeResponse.groups), body.group_ids.iter().map(row))
+    }
+
+    fn share_group_describe(&self) -> RefusalResult {
+        let body: ShareGroupDescribeRequest<'a> = self.request.message()?;
+        let row = |group_id| refused!(self, DescribedShareGroup { group_id, error_message: Some(self.message) });
+        self.rows(around!(ShareGroupDescribeResponse.groups), body.group_ids.iter().map(row))
+    }
+
+    fn share_offsets(&self) -> RefusalResult {
+        let body: DescribeShareGroupOffsetsRequest<'a> = self.request.message()?;
+        let rows = body.groups.iter().map(|DescribeShareOffsetsGroup { group_id, .. }| {
+            refused!(self, DescribeShareOffsetsGroupResponse { group_id, error_message: Some(self.message) })
+        });
+        self.rows(around!(DescribeShareGroupOffsetsResponse.groups), rows)
     }
 
     fn delete_groups(&self) -> RefusalResult {

@@ -8,7 +8,7 @@ use ouzel_protocol::kafka::{
     ApiKey, Array, EncodeError, FRAME_LENGTH_BYTES, Field, Gap, HeaderError, Message, RequestHeader, RowWriter, Weight,
     append_response, append_response_parts,
 };
-use ouzel_protocol::native::{Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
+use ouzel_protocol::native::{self, Api, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, error_frame, response_frame};
 use ouzel_protocol::{CorrelationId, ErrorCode};
 use ouzel_runtime::{Instant, Outgoing, pace};
 
@@ -262,14 +262,21 @@ impl ResponsePermit {
         response: &impl Message<'a>,
         mut records: impl FnMut(&mut Outgoing, usize),
     ) -> Result<(), ConnectionError> {
-        let Header { api, version, correlation_id, .. } = self.header;
+        let Header { api, version, correlation_id, slot, .. } = self.header;
         let (own, gaps) = &mut *connection.scratch.response.borrow_mut();
         own.clear();
         gaps.clear();
         append_response_parts(own, gaps, version, correlation_id, response)
             .map_err(|error| unspeakable(api, &error))?;
-        self.fill(connection, gaps.iter().map(|gap| gap.bytes).sum(), |out| {
+        let records_bytes = gaps.iter().map(|gap| gap.bytes).sum();
+        self.fill(connection, records_bytes, |out| {
             let mut sent = 0;
+            if let ResponseSlot::InFrame(correlation) = slot {
+                // The header of the native frame takes the place of the length.
+                sent = FRAME_LENGTH_BYTES;
+                let body_bytes = own.len() - sent + records_bytes;
+                out.write(|out| native::append_response(out, Api::Control, correlation, |_| body_bytes));
+            }
             for Gap { at, bytes } in gaps.iter() {
                 out.write(|out| out.extend_from_slice(&own[sent..*at]));
                 records(out, *bytes);
@@ -311,14 +318,15 @@ impl ResponsePermit {
     /// Sends the response that `write` appends. `records_bytes` of it are counted elsewhere.
     fn fill(self, connection: &KafkaConnection, records_bytes: usize, write: impl FnOnce(&mut Outgoing)) {
         let Self { header, resources } = self;
-        let ResponseSlot::InOrder(slot) = header.slot else {
-            unreachable!("no response in a native frame has records")
-        };
-        connection.response_order.fill(&connection.responses, slot, |out| {
+        let fill = |out: &mut Outgoing| {
             let before = out.len();
             write(out);
             resources.with_response(&connection.state, out.len() - before - records_bytes)
-        });
+        };
+        match header.slot {
+            ResponseSlot::InOrder(slot) => connection.response_order.fill(&connection.responses, slot, fill),
+            ResponseSlot::InFrame(_) => connection.responses.push(fill),
+        }
     }
 }
 

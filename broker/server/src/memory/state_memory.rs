@@ -5,10 +5,11 @@
 
 mod takeover;
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use ouzel_broker_core::allowance::{Allowance, Ledger, NEWCOMER_QUARTERS, NodeHoldings};
+use ouzel_broker_core::allowance::{Allowance, Ledger, MemoryRequester, NEWCOMER_QUARTERS, NodeHoldings};
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, StateKind};
 use ouzel_groups::MemoryHeadroom;
@@ -143,6 +144,12 @@ impl StateMemory {
         Allowance::new(used_bytes, bytes_max, Some(Arc::clone(&self.account(kind).holdings)))
     }
 
+    fn admits(&self, kind: StateKind, holder: &Holder, requester: MemoryRequester, bytes: usize) -> bool {
+        let mut allowance = self.allowance(kind);
+        allowance.charge_to(holder, holder);
+        allowance.admits(requester, bytes)
+    }
+
     /// Returns the memory that open transactions may still add, however much the other state takes (rule X12).
     fn transaction_allowance(&self, kind: StateKind) -> Allowance {
         let account = self.account(kind);
@@ -216,6 +223,46 @@ impl Drop for Charge {
                 counted.iter().for_each(|(holder, bytes)| locked(sums).remove(holder, bytes));
             }
         }
+    }
+}
+
+/// The part of the node's sums for one entry that no coordinator has. Dropping the value takes the part out of them.
+pub(crate) struct EntryCharge {
+    memory: Arc<StateMemory>,
+    kind: StateKind,
+    holder: Holder,
+    bytes: Cell<usize>,
+}
+
+impl EntryCharge {
+    /// Charges a new entry, if its holder has the room.
+    pub(crate) fn admit(memory: &Arc<StateMemory>, kind: StateKind, holder: &Holder, bytes: usize) -> Option<Self> {
+        memory.admits(kind, holder, MemoryRequester::Newcomer, bytes).then(|| {
+            let charge = Self { memory: Arc::clone(memory), kind, holder: holder.clone(), bytes: Cell::new(0) };
+            charge.set(bytes);
+            charge
+        })
+    }
+
+    /// Returns whether the entry may grow by `bytes`.
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        self.memory.admits(self.kind, &self.holder, MemoryRequester::Resident, bytes)
+    }
+
+    /// Sets the memory of the entry. Writes to shared memory only if it has changed.
+    pub(crate) fn set(&self, bytes: usize) {
+        let before = self.bytes.replace(bytes);
+        if bytes != before {
+            let account = self.memory.account(self.kind);
+            account.used_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+            locked(&account.holdings).replace(&self.holder, before as u64, bytes as u64);
+        }
+    }
+}
+
+impl Drop for EntryCharge {
+    fn drop(&mut self) {
+        self.set(0);
     }
 }
 

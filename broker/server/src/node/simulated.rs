@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage, Partition};
 use ouzel_protocol::native::Health;
+use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
 use ouzel_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, SetId, TopicId};
 use ouzel_remote::Backup;
 use ouzel_runtime::sim::{MachineId, World};
@@ -27,6 +28,7 @@ use crate::partitions::owner;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::metadata_changes::propose;
+use crate::shard::owner_calls;
 use crate::shard::state::ShardState;
 use crate::startup::error::StartError;
 use crate::startup::listeners;
@@ -278,6 +280,12 @@ impl SimulatedShard {
         let state = Rc::clone(&self.0);
         let requests = [(PartitionRef { topic_id, partition }, Some(to))];
         self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
+    }
+
+    /// Calls the owner of a partition, as another owner does.
+    pub fn call_owner(&self, call: OwnerCall) -> oneshot::Receiver<Result<OwnerResponse, ErrorCode>> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { owner_calls::call(&state, call).await })
     }
 
     /// Makes a backup, as `ouzel backup create` does. Call it on shard 0. The error is the reason of a failure.

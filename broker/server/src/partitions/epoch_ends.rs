@@ -37,7 +37,8 @@ pub(crate) async fn ends(state: &ShardState, requests: &[(PartitionRef, LeaderEp
     ends
 }
 
-async fn end(
+/// Returns the end of one epoch, once a majority has confirmed that this shard leads.
+pub(crate) async fn end(
     state: &ShardState,
     leader_wait: LeaderWait,
     at: PartitionRef,

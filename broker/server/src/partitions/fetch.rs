@@ -75,13 +75,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let bytes_min = bytes_min.min(quota_bytes);
         let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min)).min(quota_bytes);
 
-        // Fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
-        // memory meanwhile.
-        let among_few = if connection.reads_disk.get() {
-            Some(connection.unless_closed(state.disk_readers.acquire(1)).await?)
-        } else {
-            None
-        };
+        let among_few = disk_turn(connection).await?;
         let (mut outcomes, permits, is_small) =
             read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
@@ -145,7 +139,7 @@ pub(crate) fn bytes_most(state: &ShardState, requested_bytes: u32) -> usize {
 
 /// Returns the size of the largest batch that the topics allow. The first batch is returned even if it exceeds all
 /// limits, so there must be memory for it.
-fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) -> usize {
+pub(crate) fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) -> usize {
     let largest = routes.iter().flatten().map(|route| route.topic.config.rules().message_bytes_max as usize).max();
     largest.unwrap_or(0).min(state.budget.record_bytes)
 }
@@ -163,8 +157,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     let state = &connection.state;
     let memory = &connection.state.memory;
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
-    let of_connection = connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX));
-    let of_connection = connection.unless_closed(of_connection).await?;
+    let of_connection = reserve_response(connection, bytes).await?;
 
     let mut of_shard = memory.try_reserve_records(bytes);
     if of_shard.is_none()
@@ -179,18 +172,45 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
 
     let of_shard = match of_shard {
         Some(permit) => permit,
-        None => {
-            // Only one request of each connection waits in the shard's line, however many the connection has sent.
-            let in_line = async {
-                let _turn = connection.response_turn.acquire(1).await;
-                let is_new_reader = connection.peer_progress().acked < limits::READER_BYTES_MIN;
-                memory.records(bytes, is_new_reader).await
-            };
-            connection.unless_closed(in_line).await?
-        }
+        None => wait_for_records(connection, bytes).await?,
     };
 
     Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
+}
+
+/// Lets fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
+/// memory meanwhile.
+pub(crate) async fn disk_turn(connection: &Connection) -> Result<Option<FairPermit>, ConnectionError> {
+    if !connection.reads_disk.get() {
+        return Ok(None);
+    }
+    connection.unless_closed(connection.state.disk_readers.acquire(1)).await.map(Some)
+}
+
+/// Waits for the memory of a response's records, in the budgets of the connection and of the shard.
+pub(crate) async fn reserve_records(
+    connection: &Connection,
+    bytes: usize,
+) -> Result<(Permit, FairPermit), ConnectionError> {
+    let of_connection = reserve_response(connection, bytes).await?;
+    match connection.state.memory.try_reserve_records(bytes) {
+        Some(of_shard) => Ok((of_connection, of_shard)),
+        None => Ok((of_connection, wait_for_records(connection, bytes).await?)),
+    }
+}
+
+async fn reserve_response(connection: &Connection, bytes: usize) -> Result<Permit, ConnectionError> {
+    connection.unless_closed(connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX))).await
+}
+
+/// Waits in the shard's line for memory. Only one request of each connection is in it, however many it has sent.
+async fn wait_for_records(connection: &Connection, bytes: usize) -> Result<FairPermit, ConnectionError> {
+    let in_line = async {
+        let _turn = connection.response_turn.acquire(1).await;
+        let is_new_reader = connection.peer_progress().acked < limits::READER_BYTES_MIN;
+        connection.state.memory.records(bytes, is_new_reader).await
+    };
+    connection.unless_closed(in_line).await
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.

@@ -230,8 +230,8 @@ fn has_later_epoch(request: &ReadRequest, pieces: &[impl AsRef<[u8]>]) -> bool {
     false
 }
 
-/// Reads this shard's copy of a partition.
-async fn read_in(
+/// Reads this shard's copy of a partition. The caller checks its role after the read.
+pub(crate) async fn read_in(
     state: &Rc<ShardState>,
     (partition, Viewer { client, rack, isolation }): (Partition, Viewer),
     request: &ReadRequest,

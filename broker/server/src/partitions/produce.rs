@@ -18,18 +18,18 @@ use bytes::Bytes;
 use futures_util::future::{Either, select};
 use ouzel_broker_core::Topic;
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::batch::{Magic, parse_header, with_append_time, with_max_timestamp};
+use ouzel_protocol::batch::{Magic, check_produced, parse_header, with_append_time, with_max_timestamp};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::range_in;
 use ouzel_protocol::records::{Inspection, InvalidRecord, RecordFault, RecordRules};
-use ouzel_protocol::{BatchError, BatchHeader, Codec, ErrorCode, ProducerId, ShardIndex};
+use ouzel_protocol::{BatchError, BatchHeader, Codec, Durability, ErrorCode, ProducerId, ShardIndex};
 use ouzel_runtime::{pace, remote_oneshot};
 use ouzel_storage::CodecRunner;
 
 use crate::connection::Connection;
 use crate::limits::INLINE_PARTITION_COUNT_MAX;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::dispatched_batch::DispatchedBatch;
+use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::inspection::{InlineInspector, InspectedBatch, inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
 use crate::partitions::owner;
@@ -294,6 +294,27 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
     respond_when_produced(connection, DispatchedProduce { pending, appends, remote, _compressed: checks.compressed });
 }
 
+/// Appends a batch that a node has made to a partition of this shard, as for a producer with `acks=all`. Waits until
+/// the batch is on disk, also at the durability `written`.
+pub(crate) async fn append_durably(
+    state: &Rc<ShardState>,
+    topic: &Topic,
+    at: PartitionRef,
+    batch: Bytes,
+) -> Result<(), ErrorCode> {
+    let parse = |batch: &[u8]| check_produced(batch).map_err(|error| refused(&error));
+    let mut checks = RequestChecks::default();
+    let request = check_whole(state, (topic, -1), at, batch, &mut checks, parse).await?;
+    let mut dispatched = owner::append(state, vec![request]).await;
+    produced(state, &mut dispatched).await;
+
+    match dispatched[0].outcome {
+        AppendOutcome { error: ErrorCode::None, durability: Durability::Disk, .. } => Ok(()),
+        AppendOutcome { error: ErrorCode::None, .. } => PartitionLeader::find(state, at)?.flush(state).await,
+        AppendOutcome { error, .. } => Err(error),
+    }
+}
+
 /// The checked batches of a request that one shard appends.
 struct OwnerBatches {
     shard: ShardIndex,
@@ -507,7 +528,7 @@ fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCod
 }
 
 /// Returns the size of the largest batch that both the cluster and the topic accept.
-fn batch_bytes_max(state: &ShardState, topic: &Topic) -> usize {
+pub(crate) fn batch_bytes_max(state: &ShardState, topic: &Topic) -> usize {
     state.batch_bytes_max().min(topic.config.rules().message_bytes_max as usize)
 }
 

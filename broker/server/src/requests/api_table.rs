@@ -66,19 +66,25 @@ pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
         | ApiKey::OffsetFetch
         | ApiKey::DescribeGroups
         | ApiKey::ConsumerGroupDescribe
+        | ApiKey::ShareGroupDescribe
+        | ApiKey::DescribeShareGroupOffsets
         | ApiKey::ListGroups
         | ApiKey::DescribeTransactions
         | ApiKey::ListTransactions
         | ApiKey::DeleteGroups => (RequiredPermission::Rows, Class::Groups),
         ApiKey::JoinGroup | ApiKey::SyncGroup => (RequiredPermission::Group(Read), Class::Rebalance),
-        ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::ConsumerGroupHeartbeat | ApiKey::OffsetCommit => {
-            (RequiredPermission::Group(Read), Class::Member)
-        }
+        ApiKey::Heartbeat
+        | ApiKey::LeaveGroup
+        | ApiKey::ConsumerGroupHeartbeat
+        | ApiKey::ShareGroupHeartbeat
+        | ApiKey::OffsetCommit => (RequiredPermission::Group(Read), Class::Member),
         ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::TxnOffsetCommit | ApiKey::EndTxn => {
             (RequiredPermission::Rows, Class::Member)
         }
+        ApiKey::ShareFetch | ApiKey::ShareAcknowledge => (RequiredPermission::Group(Read), Class::Member),
         ApiKey::WriteTxnMarkers => (RequiredPermission::Rows, Class::Change),
-        ApiKey::OffsetDelete => (RequiredPermission::Group(Delete), Class::Groups),
+        ApiKey::AlterShareGroupOffsets => (RequiredPermission::Group(Read), Class::Groups),
+        ApiKey::OffsetDelete | ApiKey::DeleteShareGroupOffsets => (RequiredPermission::Group(Delete), Class::Groups),
         ApiKey::DescribeLogDirs | ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => {
             (RequiredPermission::Cluster(Describe), Class::Description)
         }

@@ -2,6 +2,7 @@
 //! on any shard.
 
 use ouzel_broker_core::MetadataError;
+use ouzel_groups::queue::{AcknowledgeError, SessionError};
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::records::RecordFault;
 use ouzel_protocol::{BatchError, CodecError, ErrorCode, LeaderEpoch};
@@ -143,6 +144,24 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicNaming) -> KafkaError {
     }
 }
 
+pub(crate) fn of_share_session(error: SessionError) -> KafkaError {
+    match error {
+        SessionError::NotFound => KafkaError::SHARE_SESSION_NOT_FOUND,
+        SessionError::WrongEpoch { .. } => KafkaError::INVALID_SHARE_SESSION_EPOCH,
+    }
+}
+
+pub(crate) fn of_acknowledgement(error: AcknowledgeError) -> KafkaError {
+    match error {
+        AcknowledgeError::NotLocked(_) | AcknowledgeError::RenewalDisabled => KafkaError::INVALID_RECORD_STATE,
+        AcknowledgeError::OutOfOrder { .. }
+        | AcknowledgeError::WrongTypeCount { .. }
+        | AcknowledgeError::UnknownType(_)
+        | AcknowledgeError::TooMany
+        | AcknowledgeError::NeverDelivered(_) => KafkaError::INVALID_REQUEST,
+    }
+}
+
 /// Maps a refused change of the metadata to the native code.
 pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
     match error {
@@ -158,7 +177,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::InvalidAssignment { .. } => ErrorCode::InvalidReplicaAssignment,
         MetadataError::InvalidUser { .. } => ErrorCode::UnacceptableCredential,
         MetadataError::UnknownUser { .. } => ErrorCode::ResourceNotFound,
-        MetadataError::InvalidAccess { .. } => ErrorCode::InvalidRequest,
+        MetadataError::InvalidAccess { .. } | MetadataError::InvalidGroupId { .. } => ErrorCode::InvalidRequest,
         MetadataError::UnknownNode { .. } => ErrorCode::UnknownNode,
         MetadataError::LimitReached { .. }
         | MetadataError::MemoryFull { .. }
@@ -301,8 +320,9 @@ mod tests {
             E::InternalTopic { .. } => E::InternalTopic { name: name() }, false;
             E::InvalidPartitions { .. } => E::InvalidPartitions { got: 0, min: 1, max: 2 }, false;
             E::InvalidReplicationFactor { .. } => E::InvalidReplicationFactor { got: 3, nodes: 1 }, false;
+            E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0 }, false;
             E::FixedSetting { .. } => E::FixedSetting { key: name() }, false;
-            E::UnknownConfig { .. } => E::UnknownConfig { key: name(), known: name() }, false;
+            E::UnknownConfig { .. } => E::UnknownConfig { subject: "topic", key: name(), known: name() }, false;
             E::InvalidConfig { .. } => E::InvalidConfig { key: "x", value: name(), expected: name() }, false;
             E::LimitReached { .. } => E::LimitReached { what: "topics", limit: 1 }, false;
             E::MemoryFull { .. } => E::MemoryFull { needed: 2, left: 1 }, false;

@@ -15,7 +15,7 @@ use ouzel_storage::PartitionSegments;
 use ouzel_storage::producers::RefusedBatches;
 
 /// Names a partition across shards. The owner looks it up in its own metadata, at this version or a newer one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionRef {
     /// Id of the topic.
     pub topic_id: TopicId,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ouzel_broker_core::GroupSetting;
 use ouzel_broker_core::access::{Access, Resource, Subject};
 use ouzel_broker_core::limits::ACCESS_NAME_BYTES_MAX;
 use ouzel_protocol::ErrorCode;
@@ -132,6 +133,20 @@ impl Authorizer {
     /// No ACL allows Alter on the cluster.
     pub fn check_grant(&self) -> Result<(), Denial> {
         if self.may_grant() { Ok(()) } else { Err(self.denial(Operation::Alter, Resource::CLUSTER)) }
+    }
+
+    /// Checks the topic for dead letters that changes of a group's settings name. The broker later writes to that topic
+    /// without a principal.
+    ///
+    /// # Errors
+    /// No ACL allows Write on the topic, and the node enforces security.
+    pub fn check_group_settings(&self, changes: &[(String, Option<String>)]) -> Result<(), Denial> {
+        let setting = GroupSetting::DEAD_LETTER_TOPIC;
+        let named = changes.iter().filter(|(name, _)| name == setting.name);
+        let topics = named.filter_map(|(_, text)| setting.normalized(text.as_deref()?));
+        topics
+            .filter(|topic| !topic.is_empty())
+            .try_for_each(|topic| self.check(Operation::Write, Resource::topic(&topic)))
     }
 
     /// Checks that the client may get an id for an idempotent producer.

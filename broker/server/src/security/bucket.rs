@@ -115,6 +115,12 @@ impl BucketUser {
         true
     }
 
+    /// Charges bytes to the account without a turn.
+    pub(crate) fn add_debt(&self, bytes: usize) {
+        let mut state = self.bucket.state.lock();
+        state.paid_until_ns = state.paid_until_ns.saturating_add(self.bucket.cost_ns(bytes));
+    }
+
     /// Takes back a charge of `bytes`.
     pub(crate) fn refund(&self, bytes: usize) {
         let mut state = self.bucket.state.lock();

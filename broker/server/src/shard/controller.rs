@@ -392,6 +392,7 @@ fn record_in_words(record: &Record) -> String {
         Record::Moved(step) => step.to_string(),
         Record::PredecessorsForgotten => "the chunks of earlier clusters were taken over".to_owned(),
         Record::BucketOwnerSet { owner } => format!("the owner id for the bucket is {owner}"),
+        Record::GroupConfigured { group } => format!("settings of group {:?}: {}", group.id, group.settings),
         Record::TiersChanged { tiers } => format!("{} changed", counted(tiers.len(), "tier")),
         Record::AccessAltered { change } => change.to_string(),
     }

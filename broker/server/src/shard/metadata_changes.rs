@@ -61,7 +61,7 @@ pub(crate) async fn change_all(state: &ShardState, requester: &Requester, comman
 /// Proposes commands that do not depend on each other. Returns the outcomes in the same order. Up to
 /// `limits::CHANGE_COUNT_MAX` commands share one commit and one publication.
 async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {
-    let checks: Vec<_> = commands.iter().map(|command| forming::check(state, command)).collect_paced().await;
+    let checks: Vec<_> = commands.iter().map(|command| check(state, command)).collect_paced().await;
     let mut passed = Vec::with_capacity(commands.len());
     let checked = commands.into_iter().zip(&checks);
     checked.for_each_paced(|(command, check)| passed.extend(check.is_ok().then_some(command))).await;
@@ -69,6 +69,15 @@ async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome>
     let mut outcomes = send_to_controller(state, passed).await.into_iter();
     let mut next_outcome = || outcomes.next().expect("each command has an outcome");
     checks.into_iter().map(|check| check.and_then(|()| next_outcome())).collect_paced().await
+}
+
+/// Checks a command before it leaves this node.
+fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
+    // A leader with an older binary cannot decode this command, and any user may send it.
+    if matches!(command.uncharged(), Command::AlterGroupSettings { .. }) {
+        state.topics.image().check_level(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
+    }
+    forming::check(state, command)
 }
 
 async fn send_to_controller(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome> {

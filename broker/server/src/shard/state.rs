@@ -52,6 +52,7 @@ use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::refusals::Refusals;
+use crate::shard::share_partitions::SharePartitions;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::traffic::TrafficCounters;
@@ -107,6 +108,8 @@ pub(crate) struct ShardState {
     pub(crate) refusals: RefCell<Refusals>,
     /// The partitions of this shard in transactions.
     pub(crate) participants: Participants,
+    /// The partitions of this shard that share sessions use.
+    pub(crate) share_partitions: SharePartitions,
     /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
     pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
     /// The handler of queries for the admin server, which needs the coordinators too.
@@ -197,6 +200,7 @@ impl ShardState {
             producer_ids: ProducerIds::new(),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
+            share_partitions: SharePartitions::new(),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             limits: setup.limits,

@@ -67,6 +67,11 @@ impl WorkGrant {
         self.used
     }
 
+    /// Makes the grant [fixed](Growth::Fixed), because the request has all its memory and may wait long.
+    pub(crate) fn fix(&mut self) {
+        self.turn = None;
+    }
+
     /// Releases all but the memory of an encoded response of `bytes`. Returns the bytes that the grant does not cover.
     pub(crate) fn keep(&mut self, bytes: usize) -> usize {
         self.turn = None;

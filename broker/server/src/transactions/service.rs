@@ -1,5 +1,5 @@
 //! The calls that the owners of partitions handle for transactions, and the watch over ongoing transactions (rule X6).
-//! Lives on every shard.
+//! Passes the calls about share groups on. Lives on every shard.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,13 +14,14 @@ use ouzel_transactions::{Response, TransactionCoordinator};
 
 use super::group_log::GroupLog;
 use crate::coordinators::{CoordinatorRef, Coordinators};
-use crate::groups::Groups;
+use crate::groups::{Groups, share_calls};
 use crate::partitions::log::ongoing_transactions;
 use crate::partitions::owner::parked::RecordLog;
 use crate::requests::partition_requests::{OwnerResult, OwnerService};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::owner_calls::locate;
 use crate::shard::state::ShardState;
+use crate::share_partitions::dead_letters;
 
 /// Time between two looks at the ongoing transactions.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
@@ -50,6 +51,10 @@ impl OwnerService for ShardCoordinators {
                     let state = Rc::clone(self.state());
                     state.to_the_end(async move { self.write_markers(&request).await }).await
                 }
+                OwnerRequest::LoadShare(request) => share_calls::load(&self.groups, to, request).await,
+                OwnerRequest::StoreShare(request) => share_calls::store(&self.groups, to, request).await,
+                OwnerRequest::FindOffset(spec) => Box::pin(share_calls::find_offset(self.state(), to, spec)).await,
+                OwnerRequest::AppendDeadLetters(batch) => Box::pin(dead_letters::append(self.state(), to, batch)).await,
                 request => self.coordinate(to, request).await,
             }
         })
@@ -119,7 +124,11 @@ impl ShardCoordinators {
                 coordinator.confirm(leader_wait).await?;
                 if has_held { Ok(OwnerResponse::Held) } else { Err(ErrorCode::RequestTimedOut) }
             }
-            OwnerRequest::WriteMarkers(_) => unreachable!("markers go to participants"),
+            OwnerRequest::WriteMarkers(_)
+            | OwnerRequest::LoadShare(_)
+            | OwnerRequest::StoreShare(_)
+            | OwnerRequest::FindOffset(_)
+            | OwnerRequest::AppendDeadLetters(_) => unreachable!("these calls have other receivers"),
         };
         // Such a response ends a transaction, and a successor may know better (rule G22).
         if responded

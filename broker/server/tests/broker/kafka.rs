@@ -41,7 +41,11 @@ fn every_version_of_api_versions_gets_a_response() {
             versions.finalized_features.iter().map(|feature| (feature.name, feature.max_version_level)).collect();
         assert_eq!(
             features,
-            if version >= 3 { vec![("group.version", 1), ("transaction.version", 2)] } else { vec![] }
+            if version >= 3 {
+                vec![("group.version", 1), ("transaction.version", 2), ("share.version", 2)]
+            } else {
+                vec![]
+            }
         );
     }
     let nameless = client.ask(3, &ApiVersionsRequest { client_software_name: "-", ..request });

@@ -5,22 +5,25 @@ use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
     AclCreation, AclFilter, AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest,
     AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey, CreatableAssignment, CreatableConfig,
-    CreatableTopic, CreateAclsRequest, CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic,
-    DeleteAclsRequest, DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
-    DeleteRecordsTopic, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse,
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse,
-    DescribeConfigsRequest, DescribeConfigsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse, ApiKey, CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsRequest,
+    CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse,
+    CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteAclsRequest,
+    DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
+    DescribeQuorumRequest, DescribeQuorumResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeUserScramCredentialsRequest,
     DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse,
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
-    UpdateFeaturesResponse, config_source,
+    SaslHandshakeResponse, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
+    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source,
 };
 use ouzel_protocol::{Codec, TopicId};
 
@@ -258,9 +261,16 @@ fn every_offered_version_gets_a_response_in_that_version() {
         AlterClientQuotasRequest<'_> => AlterClientQuotasResponse<'_>;
         DescribeUserScramCredentialsRequest<'_> => DescribeUserScramCredentialsResponse<'_>;
         AlterUserScramCredentialsRequest<'_> => AlterUserScramCredentialsResponse<'_>;
+        ShareFetchRequest<'_> => ShareFetchResponse<'_>;
+        ShareAcknowledgeRequest<'_> => ShareAcknowledgeResponse<'_>;
         DescribeProducersRequest<'_> => DescribeProducersResponse<'_>;
         ListConfigResourcesRequest<'_> => ListConfigResourcesResponse<'_>;
         DescribeTopicPartitionsRequest<'_> => DescribeTopicPartitionsResponse<'_>;
+        ShareGroupHeartbeatRequest<'_> => ShareGroupHeartbeatResponse<'_>;
+        ShareGroupDescribeRequest<'_> => ShareGroupDescribeResponse<'_>;
+        DescribeShareGroupOffsetsRequest<'_> => DescribeShareGroupOffsetsResponse<'_>;
+        AlterShareGroupOffsetsRequest<'_> => AlterShareGroupOffsetsResponse<'_>;
+        DeleteShareGroupOffsetsRequest<'_> => DeleteShareGroupOffsetsResponse<'_>;
     }
     for version in ApiKey::CreateTopics.api().offered.clone().expect("offered") {
         let name = format!("v{version}");

@@ -268,7 +268,7 @@ fn only_the_requested_settings_are_described() {
         (resource_type::TOPIC, "not/legal"),
         (resource_type::BROKER, "9"),
         (resource_type::BROKER, "x"),
-        (resource_type::GROUP, "g"),
+        (resource_type::CLIENT_METRICS, "g"),
         (resource_type::BROKER, ""),
         topic,
     ];
@@ -451,4 +451,34 @@ fn a_resource_gets_all_changes_or_none() {
         replace(&mut client, resources, false),
         [invalid, KafkaError::UNKNOWN_TOPIC_OR_PARTITION, KafkaError::NONE, invalid, invalid]
     );
+}
+
+#[test]
+fn a_group_has_settings_before_it_exists_and_keeps_them_across_a_restart() {
+    const LOCK: &str = "share.record.lock.duration.ms";
+    const ORDER: &str = "ouzel.share.order";
+    use config_operation::{APPEND, SET};
+    let group = (resource_type::GROUP, "mail");
+    let own = |client: &mut KafkaClient| -> Vec<String> {
+        let all = describe(client, group.0, group.1).expect("any group");
+        let own = all.iter().filter(|(_, setting)| setting.source == config_source::GROUP);
+        own.map(|(name, setting)| format!("{name}={}", setting.value)).collect()
+    };
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    assert_eq!(change_of(&mut client, group, &[(LOCK, SET, Some("2s"))], false), KafkaError::NONE);
+    assert_eq!(change_of(&mut client, group, &[(LOCK, SET, Some("3s"))], true), KafkaError::NONE);
+    for illegal in [(LOCK, SET, Some("1")), (LOCK, APPEND, Some("2000")), ("retention.ms", SET, Some("1"))] {
+        let error = change_of(&mut client, group, &[(ORDER, SET, Some("key")), illegal], false);
+        assert_eq!(error, KafkaError::INVALID_CONFIG, "{illegal:?}");
+    }
+    assert_eq!(change_of(&mut client, (group.0, ""), &[(LOCK, SET, Some("2s"))], false), KafkaError::INVALID_REQUEST);
+    broker.stop().expect("a clean stop");
+
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    assert_eq!(own(&mut client), [format!("{LOCK}=2000")]);
+    assert_eq!(replace(&mut client, &[(group.0, group.1, &[(ORDER, Some("key"))])], false), [KafkaError::NONE]);
+    assert_eq!(own(&mut client), [format!("{ORDER}=key")]);
 }

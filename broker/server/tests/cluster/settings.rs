@@ -29,7 +29,7 @@ const SETTINGS: &[(&str, Values, Values, Values)] = &[
     ("compression.type", &["uncompressed", "zstd", "lz4", "snappy", " gzip => gzip"], &[], &["GZIP", "none", ""]),
     ("compression.zstd.level", &["-131072", "22"], &[], &["-131073", "23"]),
     ("delete.retention.ms", &["0", LONG], &[], &["-1", ABOVE_LONG]),
-    ("errors.deadletterqueue.group.enable", &["false"], &["true"], &["1"]),
+    ("errors.deadletterqueue.group.enable", &["false", "true"], &[], &["1"]),
     ("file.delete.delay.ms", &["60000"], &["0", LONG], &["-1"]),
     ("flush.messages", &[LONG], &["1"], &["0"]),
     ("flush.ms", &[LONG], &["0"], &["-1"]),

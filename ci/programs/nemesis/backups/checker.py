@@ -2,6 +2,7 @@
 
 The reference is the final state of the original cluster, which the other checks compare with the ledgers.
 """
+import collections
 import copy
 from dataclasses import dataclass, field
 
@@ -9,6 +10,9 @@ from programs.nemesis.transactions.checker import COMMITTED, name_of
 
 CHECKS = {"restore": "a backup restores with all earlier records, whole transactions and the positions of the groups",
           "tiers": "old records leave the disks, and a fetch gets them or a retriable error"}
+
+# `time` names the backup. `began` and `ended` are the times of its request and its response, by the monotonic clock.
+Backup = collections.namedtuple("Backup", "time began ended")
 
 
 @dataclass

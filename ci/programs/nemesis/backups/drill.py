@@ -1,5 +1,4 @@
 """An operator who asks for backups during the faults, and restores two of them beside the cluster in the end."""
-import collections
 import concurrent.futures
 import contextlib
 import json
@@ -14,18 +13,15 @@ import confluent_kafka
 from harness import brokers, kafka, nodes, wire
 from harness.results import until
 from programs.nemesis import load, probes
-from programs.nemesis.backups.checker import Promises, State
+from programs.nemesis.backups.checker import Backup, Promises, State
 from programs.nemesis.records import Stored
 from programs.nemesis.transactions import stable
 
-BACKUP_TURN_S, BACKUP_S_MAX = 4, 30
+BACKUP_S_MAX = 30
 READ_TURN_S, READ_WAIT_MS = 0.5, 500
 # Time limit for a backup of a whole cluster, and for a restored node to abort the open transactions.
 WITHIN_S, LOOK_S = 60, 1
 LOCAL_START = -4
-
-# `time` names the backup. `began` is the time of its request, by the monotonic clock.
-Backup = collections.namedtuple("Backup", "time began")
 
 
 class Drill:
@@ -45,7 +41,7 @@ class Drill:
                 turn()
 
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            threads = [pool.submit(repeat, self.back_up, BACKUP_TURN_S), pool.submit(repeat, self.read_old_record, READ_TURN_S)]
+            threads = [pool.submit(repeat, self.back_up, self.run.backup_turn_s), pool.submit(repeat, self.read_old_record, READ_TURN_S)]
             try:
                 yield
             finally:
@@ -61,7 +57,7 @@ class Drill:
         except (RuntimeError, subprocess.TimeoutExpired) as error:
             self.failure = error
             return False
-        self.backups.append(Backup(made["time"], began))
+        self.backups.append(Backup(made["time"], began, time.monotonic()))
         return True
 
     def order(self, *words, within_s=brokers.COMMAND_WITHIN_S):
@@ -125,7 +121,7 @@ class Drill:
         for backup in (*under_load, self.backups[-1]):
             print(f"{time.monotonic() - self.run.began:4.0f} s  of {len(self.backups)} backups, that of {backup.began - self.run.began:.0f} s is restored")
             with self.restored(backup) as cluster:
-                for text in promises.violations(self.state_of(cluster, inputs), backup.began):
+                for text in [*promises.violations(self.state_of(cluster, inputs), backup.began), *self.run.queues.restore_faults(cluster, backup)]:
                     self.history.note("restore", f"backup {backup.time}: {text}", min(backup.began, self.run.ended))
 
     @contextlib.contextmanager

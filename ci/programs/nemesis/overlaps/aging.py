@@ -1,6 +1,7 @@
 """The short-lived clients of `--aged`. They fill the tables that grow with the age of a cluster, and keep them full.
 
-The tables of members and topics stay as they are: only live clients fill them, and the load needs new entries in both.
+The tables of members, share sessions and topics stay as they are: only live clients fill them, and the load needs new
+entries in them.
 """
 import collections
 import contextlib
@@ -8,9 +9,10 @@ import itertools
 import re
 import time
 
-from harness import schemas, wire
+from harness import queues, schemas, wire
 from harness.results import until
 from programs.nemesis import load, machines, probes
+from programs.nemesis.queues.load import beginning_of
 
 TOPIC, PARTITIONS = "jobs", 48
 # A node remembers one producer of one partition for each 8 KiB of its memory.
@@ -39,6 +41,7 @@ class Aging:
         self.cluster.wait_for_preferred_leaders()
         self.register(transactional_ids, lambda connection, names: connection.init_producers(names))
         self.register(groups, lambda connection, names: commit(connection, {name: groups[name] for name in names}, load.PARTITIONS, ""))
+        self.fill_settings()
 
         # Each entry has three copies. The surplus is for the nodes with less than their share of the partitions.
         producers = int(1.5 * NODE_PRODUCERS * len(self.cluster.nodes) / 3 / PARTITIONS)
@@ -55,6 +58,19 @@ class Aging:
         for node in self.cluster.nodes:
             with contextlib.suppress(OSError):
                 self.fill_node(node, TURN_REQUESTS, TOP_UP_TURNS_MAX, probes.RESPONSE_S_MAX)
+
+    def fill_settings(self):
+        """Gives groups settings up to the limit. They use the memory of topics, so half of them must leave again."""
+        names = []
+        with wire.Client(self.cluster.bootstrap) as client:
+            for _ in range(FILL_TURNS_MAX):
+                names += self.names()
+                if POLICY_VIOLATION in schemas.errors(configure(client, names[-TURN_REQUESTS:], {queues.ORDER: "key"})):
+                    break
+            else:
+                self.history.note("coverage", "the settings of groups have not reached their limit")
+            for name in names[::2]:
+                configure(client, [name], {})
 
     def register(self, names, send):
         """Sends a request for each name to all nodes, until its coordinator has accepted it."""
@@ -89,6 +105,8 @@ class Aging:
         return COORDINATOR_NOT_AVAILABLE in schemas.errors(connection.init_producers([name.rjust(size, "x") for name in self.names()]))
 
     def add_groups(self, connection, offsets):
+        # Share groups are in the same table.
+        connection.pipeline("AlterShareGroupOffsets", 0, [beginning_of(name, TOPIC, offsets) for name in self.names()])
         return POLICY_VIOLATION in schemas.errors(commit(connection, dict.fromkeys(self.names(), TOPIC), offsets, NOTE))
 
     def add_sessions(self, node, partitions, within_s):
@@ -114,6 +132,11 @@ def commit(connection, groups, partitions, note):
     """Commits offset 0 for the first partitions of each group's topic. Returns the responses."""
     rows = [{"PartitionIndex": index, "CommittedMetadata": note} for index in range(partitions)]
     return connection.pipeline("OffsetCommit", 7, [{"GroupId": group, "Topics": [{"Name": topic, "Partitions": rows}]} for group, topic in groups.items()])
+
+
+def configure(connection, groups, settings):
+    """Replaces all settings of these groups. Returns the responses."""
+    return connection.pipeline("AlterConfigs", 2, [queues.settings_fields(group, settings) for group in groups])
 
 
 def open_session(node, partitions, within_s):

@@ -10,6 +10,7 @@ from harness.results import until
 from harness.streams import Stream
 from programs.nemesis import damage, load, probes, run
 from programs.nemesis.overlaps import aging, applications, checker, reassigner, watchers
+from programs.nemesis.queues import load as queues
 from programs.nemesis.transactions import clients
 from programs.nemesis.transactions import run as transactions
 
@@ -96,7 +97,7 @@ class Run(transactions.Run):
             chosen = together
 
     def reassigning(self, chance):
-        return reassigner.reassigning(self.cluster, self.moving_topics, random.Random(chance.random()))
+        return reassigner.reassigning(self.cluster, [*self.moving_topics, queues.TOPIC], random.Random(chance.random()))
 
     def rest(self, chance):
         with self.reassigning(chance):

@@ -155,6 +155,8 @@ macro_rules! only_version {
     )*};
 }
 
+pub(super) use only_version;
+
 only_version! {
     ConsumerGroupMetadataValue,
     ConsumerGroupPartitionMetadataValue<'a>,

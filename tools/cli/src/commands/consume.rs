@@ -7,6 +7,7 @@ mod member;
 mod ranges;
 mod schemas;
 mod waiting;
+mod worker;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use self::member::Member;
 use self::ranges::Ranges;
 use self::schemas::{Decoded, Schemas};
 use self::waiting::{Progress, Waiting};
+use self::worker::Worker;
 use crate::connect::{block_on, connect_from};
 use crate::interrupt::Interrupt;
 use crate::output::Output;
@@ -50,6 +52,7 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
 pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result<u64> {
     let selection = Selection::parse(args.names.iter().chain(&args.topics))?;
     check_group(args)?;
+    check_queue(args)?;
     let format = Format::new(args, json, std::io::stdout().is_terminal())?;
     let schemas = args.schema_registry.as_deref().map(|url| Schemas::new(url, json)).transpose()?;
     let progress = Progress::default();
@@ -58,13 +61,14 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
         let client = connect_from(&args.broker, args.rack.clone()).await?;
         // A member would wait for a missing topic, but its name is probably misspelt.
         let topics = selection.existing(&client.admin()).await?;
-        let mut source = match &args.group {
-            Some(group) => Source::Member(Box::new(Member::join(&client, group, args, &selection, topics).await?)),
-            None => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
+        let mut source = match (&args.group, &args.queue) {
+            (Some(group), _) => Source::Member(Box::new(Member::join(&client, group, args, &selection, topics).await?)),
+            (_, Some(group)) => Source::Worker(Box::new(Worker::join(&client, group, topics, json).await?)),
+            (None, None) => Source::Alone(Box::new(Ranges::start(&client, args, &selection, topics).await?)),
         };
         let member_id = match &source {
             Source::Member(member) => Some(member.consumer.member_id()),
-            Source::Alone(_) => None,
+            Source::Alone(_) | Source::Worker(_) => None,
         };
         let waiting = Waiting { args, selection: &selection, admin: client.admin(), member_id };
         let interrupt = Interrupt::watch()?;
@@ -79,13 +83,15 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
         match source {
             Source::Member(member) if end.is_ok() => member.consumer.close().await?,
             Source::Member(member) => member.consumer.leave().await,
+            Source::Worker(worker) => worker.close(end.is_ok()).await,
             Source::Alone(_) => {}
         }
         end
     })?;
     if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
+        let start = if args.queue.is_some() { "`ouzel group describe`" } else { "--from" };
         bail!(
-            "{} of {} came from {}, then none for {timeout_ms} ms; check --from, or raise --timeout-ms",
+            "{} of {} came from {}, then none for {timeout_ms} ms; check {start}, or raise --timeout-ms",
             progress.printed.get(),
             counted(count, "record"),
             [&args.names[..], &args.topics].concat().join(", ")
@@ -115,12 +121,29 @@ fn check_group(args: &ConsumeArgs) -> Result<()> {
     Ok(())
 }
 
+/// Refuses positions, because a worker has none.
+fn check_queue(args: &ConsumeArgs) -> Result<()> {
+    let Some(group) = &args.queue else { return Ok(()) };
+    if args.stop().is_some() {
+        bail!("a queue has no end, because released jobs come again; use --count or --timeout-ms");
+    }
+    if args.from.is_some() {
+        bail!(
+            "the start of a queue is a setting of its group; leave --from out, and run `ouzel group alter {group} \
+             --config share.auto.offset.reset=earliest` before the first worker"
+        );
+    }
+    Ok(())
+}
+
 /// Source of the records.
 enum Source<'a> {
     /// Partitions that the command line names.
     Alone(Box<Ranges<'a>>),
     /// Partitions that the group's coordinator assigns.
     Member(Box<Member<'a>>),
+    /// Jobs of a share group.
+    Worker(Box<Worker>),
 }
 
 /// The output of one run.
@@ -140,9 +163,10 @@ impl Printer<'_> {
         while self.left() > 0 {
             let at_hand = match source {
                 Source::Member(member) if !member.polled.is_empty() => member.polled.pop_front(),
+                Source::Worker(worker) if !worker.polled.is_empty() => worker.polled.pop_front(),
                 // A consumer that is behind never waits, so it must look for a signal itself.
                 _ if interrupt.is_signalled() => return Ok(End::Interrupted),
-                Source::Member(_) => None,
+                Source::Member(_) | Source::Worker(_) => None,
                 Source::Alone(ranges) => tokio::select! {
                     biased;
                     record = ranges.next(), if !printed.get().is_multiple_of(LOOK_EVERY_RECORDS) => record?,
@@ -193,6 +217,11 @@ impl Printer<'_> {
                     ranges.update().await?;
                     if let Ok(record) = timeout(at_most(LOOK_EVERY), ranges.next()).await {
                         return Ok(record?.ok_or(End::Reached));
+                    }
+                }
+                Source::Worker(worker) => {
+                    if let Ok(record) = timeout(at_most(Duration::MAX), worker.poll(self.left())).await {
+                        return Ok(Ok(record?));
                     }
                 }
                 Source::Member(member) => {

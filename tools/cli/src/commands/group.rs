@@ -1,7 +1,8 @@
-//! `ouzel group`: lists, describes, resets and deletes consumer groups. This module formats the output, and shows the
+//! `ouzel group`: lists, describes, alters, resets and deletes groups. This module formats the output, and shows the
 //! effect of a reset before it is executed. The client library computes the new offsets. Runs on the CLI's main thread.
 
 pub(crate) mod args;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::GroupMember;
 use ouzel_client::{
     Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, ListedGroup, Listing, MemberDescription, Offset,
-    OffsetReset, OffsetSpec, PartitionIndex, ResetTo, TopicPartition,
+    OffsetReset, OffsetSpec, PartitionIndex, ResetTo, SHARE_GROUP_KIND, TopicPartition,
 };
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::units::counted;
@@ -36,6 +37,8 @@ pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Res
         match command {
             GroupCommand::List(args) => list(&admin, &args, json).await,
             GroupCommand::Describe(args) => describe_all(&admin, &args, json).await,
+            GroupCommand::Settings { group } => settings::show(&admin, &group, json).await,
+            GroupCommand::Alter(args) => settings::alter(&admin, args, json).await,
             GroupCommand::ResetOffsets(args) => reset(&admin, &args, json).await,
             GroupCommand::Delete(args) => delete_all(&admin, &args, json).await,
         }
@@ -76,7 +79,10 @@ fn print_list(groups: Vec<ListedGroup>, json: bool) -> Result<()> {
 struct Progress {
     topic: String,
     partition: PartitionIndex,
+    /// In a share group, the first unfinished offset.
     committed: Option<Offset>,
+    /// The lag of a share group, which finishes its records in any order.
+    unfinished_count: Option<u64>,
     /// End of the partition; `None` if the topic is gone, or the partition has no leader.
     end: Option<Offset>,
     member: Option<String>,
@@ -85,7 +91,7 @@ struct Progress {
 impl Progress {
     /// Returns the number of unread records; `None` if one of the offsets is unknown.
     fn lag(&self) -> Option<u64> {
-        Some(self.end?.0.saturating_sub(self.committed?.0))
+        self.unfinished_count.or_else(|| Some(self.end?.0.saturating_sub(self.committed?.0)))
     }
 }
 
@@ -131,7 +137,10 @@ async fn describe_each(admin: &Admin, groups: BTreeSet<String>, json: bool) -> R
 
 async fn describe(admin: &Admin, group: &str, waits: &mut bool, json: bool) -> Result<()> {
     let described = admin.describe_group(group).await?;
-    let mut progress = progress(&described.members, &admin.committed_offsets(group).await?);
+    let mut progress = match described.kind.as_str() {
+        SHARE_GROUP_KIND => queue_progress(admin, group).await?,
+        _ => progress(&described.members, &admin.committed_offsets(group).await?),
+    };
     for rows in progress.chunk_by_mut(|a, b| a.topic == b.topic) {
         match find_ends(admin, rows, waits).await {
             Ok(()) => {}
@@ -144,6 +153,19 @@ async fn describe(admin: &Admin, group: &str, waits: &mut bool, json: bool) -> R
         return print_json(&as_json(group, &described, &progress));
     }
     print_line(&as_text(group, &described, &progress))
+}
+
+/// Returns the rows of a share group. They name no member, because members share their partitions.
+async fn queue_progress(admin: &Admin, group: &str) -> Result<Vec<Progress>> {
+    let rows = admin.queue_positions(group).await?.into_iter().map(|(at, position)| Progress {
+        topic: at.topic.to_string(),
+        partition: at.partition,
+        committed: Some(position.start),
+        unfinished_count: position.lag,
+        end: None,
+        member: None,
+    });
+    Ok(rows.collect())
 }
 
 /// Sets the ends in the rows of one topic. Clears `waits` after a wait in vain, so that an outage delays only once.
@@ -173,7 +195,14 @@ fn progress(members: &[MemberDescription], committed: &BTreeMap<TopicPartition, 
     let mut rows: BTreeMap<(String, PartitionIndex), Progress> = BTreeMap::new();
     let row = |topic: &str, partition: PartitionIndex| {
         let key = (topic.to_string(), partition);
-        let blank = Progress { topic: topic.to_string(), partition, committed: None, end: None, member: None };
+        let blank = Progress {
+            topic: topic.to_string(),
+            partition,
+            committed: None,
+            unfinished_count: None,
+            end: None,
+            member: None,
+        };
         (key, blank)
     };
     for (at, offset) in committed {
@@ -253,7 +282,11 @@ fn as_text(group: &str, described: &GroupDescription, progress: &[Progress]) -> 
             or_dash(row.member.as_deref().unwrap_or_default()),
         ]
     });
-    let offsets = table(&["topic", "partition", "committed", "end", "lag", "member"], &[1, 2, 3, 4], rows);
+    let columns: &[&str] = match described.kind.as_str() {
+        SHARE_GROUP_KIND => &["topic", "partition", "start", "end", "lag"],
+        _ => &["topic", "partition", "committed", "end", "lag", "member"],
+    };
+    let offsets = table(columns, &[1, 2, 3, 4], rows.map(|row| row[..columns.len()].to_vec()));
     let tables = [(!described.members.is_empty(), members), (!progress.is_empty(), offsets)];
     tables
         .into_iter()

@@ -42,7 +42,7 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&["security.inter.broker.", "inter.broker.listener"], "nodes prove the token of `token.file` to each other"),
     (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
     (&[".threads", ".fetchers"], "`shards` is the number of threads"),
-    (&["share."], "this version has no share groups"),
+    (&["share."], "share groups are always on, and each group has its own settings"),
     (&["replication.factor"], "internal topics get three replicas from three nodes on"),
     (
         &["transaction.", "transactional.id."],

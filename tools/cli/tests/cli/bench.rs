@@ -158,6 +158,22 @@ fn a_run_follows_the_leaders_of_a_killed_node_and_loses_no_record() {
     assert!(turn["retries"].as_u64() > Some(0) && turn["received"] == turn["acknowledged"], "{turn}");
 }
 
+#[test]
+fn the_workers_of_a_queue_finish_every_job_and_leave_no_group() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "2"]);
+    let flags = format!("queue --rounds 1 --seconds 0.5 --batch-bytes 500 --linger 5ms --target a={}", broker.kafka);
+
+    let report = parsed(&stdout_of(&run(&light_run(&format!("{flags} --broker-pid a={}", broker.pid())))));
+
+    let turn = &report["workloads"][0]["turns"][0];
+    assert!(turn["received"] == turn["acknowledged"] && turn["jobs_per_s"].as_f64() > Some(0.0), "{turn}");
+    assert!(report["workloads"][0]["summaries"][0]["broker_cpu_us_per_job"]["median"].is_number(), "{report}");
+    assert!(!broker.stdout(&["group", "list"]).contains("bench-"));
+    assert_refused(&run(&light_run(&format!("{flags} --broker-pid b=1"))), &["--broker-pid", "no target"]);
+    broker.stop();
+}
+
 /// A run of 200 ms must keep up with its rate.
 mod timed {
     use super::*;

@@ -1,6 +1,7 @@
 //! Shared parts of the binary's tests: running a command, and a broker for each test.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -203,6 +204,20 @@ impl Drop for Broker {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// Returns an address whose port is free. The next port, which the shard uses, is free too.
+pub(crate) fn free_neighbours() -> String {
+    // No other process uses this address, so none takes the ports during a restart.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let host = Ipv4Addr::new(127, high, low, 1);
+    for _ in 0..1000 {
+        let first = TcpListener::bind((host, 0)).expect("a free port").local_addr().expect("bound");
+        if first.port().checked_add(1).is_some_and(|above| TcpListener::bind((first.ip(), above)).is_ok()) {
+            return first.to_string();
+        }
+    }
+    panic!("no two free ports stand beside each other");
 }
 
 /// A running child whose stdout is read by lines. It is killed when it is dropped.

@@ -31,3 +31,4 @@ mod unpacking;
 mod waits;
 mod warnings;
 mod words;
+mod worker;

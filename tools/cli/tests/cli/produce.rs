@@ -1,11 +1,10 @@
 //! `ouzel produce` while its input is open: a refused line stops it, and an unreachable broker makes it wait.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, ChildStdin, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{Broker, assert_refused, directory, ouzel, run, stdout_of};
+use crate::common::{Broker, assert_refused, directory, free_neighbours, ouzel, run, stdout_of};
 
 /// Longest wait, enough for any machine. A test that reaches it has failed.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -78,20 +77,6 @@ fn an_unreachable_broker_is_waited_for_and_reported_once() {
     let read = broker.stdout(&["consume", "orders", "--from", "earliest", "--count", "3"]);
     assert_eq!(read, "before\nmeanwhile\nafter\n");
     broker.stop();
-}
-
-/// Returns an address whose port is free. The next port, which the shard uses, is free too.
-fn free_neighbours() -> String {
-    // No other process uses this address, so none takes the ports during a restart.
-    let [.., high, low] = std::process::id().to_be_bytes();
-    let host = Ipv4Addr::new(127, high, low, 1);
-    for _ in 0..1000 {
-        let first = TcpListener::bind((host, 0)).expect("a free port").local_addr().expect("bound");
-        if first.port().checked_add(1).is_some_and(|above| TcpListener::bind((first.ip(), above)).is_ok()) {
-            return first.to_string();
-        }
-    }
-    panic!("no two free ports stand beside each other");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The Rust client as a program uses it, against the broker of `TestBroker`.
 
 mod groups;
+mod queues;
 mod sinks;
 mod streams;
 mod values;

@@ -2,16 +2,17 @@
 //! the requests that lead to records.
 
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
-use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, NodeId, Offset, TopicId};
+use ouzel_protocol::{ClusterId, DirectoryId, FeatureLevel, Incarnation, NodeId, Offset, TopicId};
 use ouzel_remote::{Backup, PackId, PartitionBackup, Piece};
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let (image, records) = lived();
     let (cluster, joined) = carry_out(cluster_commands());
+    let (with_group, of_group) = carry_out(group_commands());
     Some(match target {
-        "metadata-record" => records.iter().chain(&joined).map(Record::encode).collect(),
+        "metadata-record" => records.iter().chain(&joined).chain(&of_group).map(Record::encode).collect(),
         "metadata-snapshot" => {
-            vec![MetadataImage::new().encode_snapshot(), image.encode_snapshot(), cluster.encode_snapshot()]
+            [MetadataImage::new(), image, cluster, with_group].iter().map(MetadataImage::encode_snapshot).collect()
         }
         "metadata-history" => {
             let next = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(3), shards: 1 };
@@ -20,6 +21,7 @@ pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
                 length_prefixed(std::iter::once(Vec::new()).chain(records.iter().map(Record::encode))),
                 length_prefixed([image.encode_snapshot(), next.encode()]),
                 length_prefixed(std::iter::once(Vec::new()).chain(joined.iter().map(Record::encode))),
+                length_prefixed(std::iter::once(Vec::new()).chain(of_group.iter().map(Record::encode))),
             ]
         }
         "backup" => vec![backup(&image)],
@@ -78,6 +80,17 @@ pub(super) fn cluster_commands() -> Vec<Command> {
     let topic_id = TopicId(9);
     let create = Command::CreateTopic { name, topic_id, partitions: 2, replication_factor: 3, configs: Vec::new() };
     vec![start, join(0), join(1), join(2), create]
+}
+
+/// Returns the commands that give a group settings.
+fn group_commands() -> [Command; 2] {
+    let values =
+        [("share.auto.offset.reset", "by_duration:P1DT2H3M4.5S"), ("errors.deadletterqueue.topic.name", "dlq.a")];
+    let changes = values.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
+    [
+        Command::RaiseLevel { level: FeatureLevel::QUEUES },
+        Command::AlterGroupSettings { group: "g".to_owned(), changes },
+    ]
 }
 
 fn carry_out(commands: impl IntoIterator<Item = Command>) -> (MetadataImage, Vec<Record>) {

@@ -16,8 +16,8 @@ const MARKER: Marker = Marker { producer: PRODUCER, outcome: Outcome::Abort, num
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
-        "peer-owner-call" => written(&calls(), Field::write),
-        "peer-owner-response" => written(&responses(), Field::write),
+        "peer-owner-call" => written(&[&calls()[..], &super::shares::calls()].concat(), Field::write),
+        "peer-owner-response" => written(&[&responses()[..], &super::shares::responses()].concat(), Field::write),
         "transaction-record" => written(&records(), write_record),
         "producer-snapshot" => snapshots(),
         _ => return None,

@@ -4,8 +4,8 @@
 //! Reading a record needs no memory. A decoded record is encoded in the current version and decoded again, and then
 //! stays the same. Fields that the current version does not have, and unknown tagged fields, are lost.
 
-use ouzel_protocol::kafka::StoredGroupRecord;
 use ouzel_protocol::kafka::consumer_protocol::assigned_partitions;
+use ouzel_protocol::kafka::{SharePartitionValue, StoredGroupRecord};
 
 use crate::oracle::{Heap, bounded};
 
@@ -16,6 +16,12 @@ pub(super) fn record(bytes: &[u8]) -> bool {
     let value = (!value.is_empty()).then_some(value);
     let decoded = bounded(Heap::NONE, bytes.len(), || StoredGroupRecord::decode(key, value));
     let Ok(Some(record)) = decoded else { return false };
+    if let StoredGroupRecord::SharePartition(_, Some(value)) = &record
+        && let Some(stored) = value.to_stored()
+    {
+        assert_eq!(SharePartitionValue::from(&stored), *value);
+    }
+
     let (key, value) = written(&record);
     let again = StoredGroupRecord::decode(&key, value.as_deref()).unwrap_or_else(|error| panic!("{record:?}: {error}"));
     let again = again.expect("a kind that was read");

@@ -1,6 +1,6 @@
-//! Scenarios of moves, transactions, tiers and backups: one fixed schedule for each mutation of the rules V, X, B and
-//! K. Random seeds hardly find these schedules. A freeze lasts milliseconds, and most faults need a node with old
-//! metadata at that moment.
+//! Scenarios of moves, transactions, tiers, backups and queues: one fixed schedule for each mutation of the rules V, X,
+//! B, K and S. Random seeds hardly find these schedules. A freeze lasts milliseconds, and most faults need a node with
+//! old metadata at that moment.
 //!
 //! A scenario holds without its mutation. It usually ends with [`Cluster::finish`](super::nodes::Cluster::finish),
 //! which checks that every replica has every acknowledged record.
@@ -21,7 +21,7 @@ mod waits;
 use ouzel_protocol::mutation::Mutation;
 
 use super::mistakes;
-use super::transactions::{bucket_scenarios, scenarios as transactions};
+use super::transactions::{bucket_scenarios, queue_scenarios, scenarios as transactions};
 
 /// Lists the scenario of each mutation, and makes a test of it.
 macro_rules! move_scenarios {
@@ -96,4 +96,13 @@ move_scenarios! {
     a_backup_tears_no_transaction: CutWithoutHold => bucket_scenarios::commits_during_a_cut;
     a_backup_has_no_group_ahead_of_its_input: GroupsCutLast => bucket_scenarios::offsets_during_a_cut;
     a_backup_has_no_deleted_key: CompactionPassesCut => buckets::tombstone_between_two_backups;
+    a_confirmed_acceptance_survives_its_leader: ConfirmBeforeStore => queue_scenarios::lost_acceptance;
+    a_key_waits_for_the_store_of_its_last_job: KeyFreedBeforeStore => queue_scenarios::lost_acceptance;
+    an_earlier_leader_revives_no_job: ShareTicketIgnored => queue_scenarios::store_of_an_earlier_leader;
+    a_late_store_revives_no_job: ShareSequenceIgnored => queue_scenarios::repeated_store;
+    a_deposed_leader_delivers_no_job: AcquireWithoutLease => queue_scenarios::deposed_leader;
+    only_the_holder_of_a_lock_accepts_its_job: AcceptFromOtherMember => queue_scenarios::expired_lock;
+    an_aborted_record_is_no_job: AbortedBatchDelivered => queue_scenarios::aborted_job;
+    a_dead_letter_survives_its_leader: FinishBeforeDeadLetter => queue_scenarios::lost_dead_letter;
+    a_job_at_a_reused_offset_is_delivered: ShareStateNotCut => queue_scenarios::reused_offset;
 }

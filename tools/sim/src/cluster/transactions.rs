@@ -8,6 +8,8 @@ mod fixture;
 mod history;
 mod load;
 mod producer;
+pub(super) mod queue_scenarios;
+mod queues;
 mod reader;
 mod requests;
 pub(super) mod scenarios;
@@ -29,6 +31,7 @@ use super::ledger::Kind;
 use super::nemesis::{self, Fault};
 use super::nodes::{Cluster, Processes, ShardSize};
 use super::{admin, mover, moves, round, tiers};
+use queues::Queue;
 use test_cluster::TransactionCluster;
 
 /// Two nodes cannot create internal topics.
@@ -36,7 +39,7 @@ const NODE_COUNTS: [usize; 8] = [1, 1, 3, 3, 3, 3, 4, 5];
 const MOVER_PAUSE_MS_MAX: u64 = 200;
 
 /// Plays a seed, and returns the hash of its trace.
-pub(super) fn play(seed: u64, has_moves: bool, has_bucket: bool) -> u64 {
+pub(super) fn play(seed: u64, has_moves: bool, has_bucket: bool, has_queue: bool) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
     let count = if has_moves { rng.random_range(3..=5) } else { *NODE_COUNTS.choose(rng).expect("there are counts") };
     let shards = (0..count).map(|_| if rng.random_ratio(1, 3) { 2 } else { 1 }).collect();
@@ -53,6 +56,7 @@ pub(super) fn play(seed: u64, has_moves: bool, has_bucket: bool) -> u64 {
     // data.
     let has_singles = count < 3 || rng.random_ratio(1, 3);
     let test_cluster = create_topics(&mut cluster, rng, has_singles);
+    let queue = has_queue.then(|| Queue::start(&mut cluster, &test_cluster, rng));
     let ids = load::start(&test_cluster, rng.random_range(20..200));
     tiers::start_faults(&cluster);
     if has_moves {
@@ -78,7 +82,7 @@ pub(super) fn play(seed: u64, has_moves: bool, has_bucket: bool) -> u64 {
         cluster.world.run_for(Duration::from_millis(rng.random_range(0..600)));
     }
     nemesis::heal(&mut cluster, rng);
-    audit::finish(cluster, test_cluster)
+    audit::finish(cluster, test_cluster, queue)
 }
 
 /// Creates a plain topic with two partitions, and a second topic that loses records to compaction or retention.
@@ -109,16 +113,19 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
     test_cluster
 }
 
-/// Moves the partitions of the fixture, and those that coordinate its group and these transactional ids.
+/// Moves the partitions of the fixture, and those that coordinate its groups and these transactional ids.
 async fn move_partitions(test_cluster: &TransactionCluster, nodes: &Processes, ids: &[String], has_singles: bool) {
     let clients = &test_cluster.clients;
     while !clients.is_ending.get() {
         clients.pause(MOVER_PAUSE_MS_MAX).await;
         let Some(image) = nodes.shards().first().map(ouzel_broker::SimulatedShard::image) else { continue };
         let place = test_cluster.places[clients.draw(test_cluster.places.len() as u64) as usize];
-        let partition = match clients.draw(4) {
+        let has_queue = image.partition(queues::DEAD_LETTERS_ID, PartitionIndex(0)).is_some();
+        let partition = match clients.draw(if has_queue { 6 } else { 4 }) {
             0 => test_cluster::coordinator(&image, &ids[clients.draw(ids.len() as u64) as usize]),
             1 if clients.draw(2) == 0 => test_cluster::group_coordinator(&image),
+            4 => test_cluster::partition_of(&image, internal::OFFSETS_TOPIC, queues::GROUP),
+            5 => image.partition(queues::DEAD_LETTERS_ID, PartitionIndex(0)).copied(),
             _ => image.partition(place.topic_id, place.index).copied(),
         };
         let factors: &[_] = if has_singles { &[1, 1, 3, 3, 5] } else { &[3, 3, 3, 5] };

@@ -10,7 +10,7 @@ use ouzel_protocol::kafka::{
     DeleteTopicsResponse, InitProducerIdRequest, InitProducerIdResponse, KafkaError, Message, MetadataBroker,
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
-use ouzel_protocol::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, ProducerStamp, Sequence};
+use ouzel_protocol::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, ProducerStamp, Sequence, TopicId};
 
 use super::connection::{Connection, REQUEST_TIMEOUT_MS, Response};
 use super::error::RunError;
@@ -38,6 +38,8 @@ pub struct Layout {
     pub nodes: BTreeMap<NodeId, Address>,
     /// The leader of each partition that has one.
     pub leaders: BTreeMap<PartitionIndex, NodeId>,
+    /// The id of the topic. 0 if the node has no ids.
+    pub topic_id: TopicId,
     /// The id of the cluster, if the node knows it.
     pub cluster_id: Option<String>,
     controller: Option<NodeId>,
@@ -86,6 +88,7 @@ impl Cluster {
         let mut layout = Layout {
             nodes: metadata.brokers.iter().filter_map(|broker| address_of(&broker)).collect(),
             leaders: BTreeMap::new(),
+            topic_id: metadata.topics.iter().next().map(|topic| topic.topic_id).unwrap_or_default(),
             cluster_id: metadata.cluster_id.map(str::to_owned),
             controller: node_id(metadata.controller_id),
         };

@@ -22,8 +22,8 @@ pub const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The usable versions of each API: those with batches of magic 2, with the names of topics instead of their ids, and
-/// with one group in a request.
-const VERSIONS: [(ApiKey, RangeInclusive<i16>); 15] = [
+/// with one group in a request. Share groups have only ids.
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 20] = [
     (ApiKey::Produce, 3..=11),
     (ApiKey::Fetch, 4..=12),
     (ApiKey::Metadata, 4..=12),
@@ -39,6 +39,11 @@ const VERSIONS: [(ApiKey, RangeInclusive<i16>); 15] = [
     (ApiKey::DescribeAcls, 1..=3),
     (ApiKey::DescribeUserScramCredentials, 0..=0),
     (ApiKey::DescribeClientQuotas, 0..=1),
+    (ApiKey::IncrementalAlterConfigs, 0..=1),
+    (ApiKey::DeleteGroups, 0..=2),
+    (ApiKey::ShareGroupHeartbeat, 1..=1),
+    (ApiKey::ShareFetch, 1..=2),
+    (ApiKey::ShareAcknowledge, 1..=2),
 ];
 
 /// A connection after the login. Its halves can be used at the same time.

@@ -24,7 +24,10 @@ pub enum RunError {
     Silent { address: Address, seconds: u64 },
     #[error("bad response from {address}: {problem}")]
     Response { address: Address, problem: String },
-    #[error("{address} offers no usable version of {api:?}; the broker needs the protocol of Kafka 1.0 or later")]
+    #[error(
+        "{address} offers no usable version of {api:?}; the broker needs the protocol of Kafka 1.0 or later, \
+         and share groups for the workload queue"
+    )]
     Version { address: Address, api: ApiKey },
     #[error("{api:?} is refused: {code} (error {}){}{}", code.0, quoted(message), refusal_remedy(*code))]
     Refused { api: ApiKey, code: KafkaError, message: String },
@@ -82,6 +85,7 @@ fn refusal_remedy(code: KafkaError) -> &'static str {
         KafkaError::TOPIC_AUTHORIZATION_FAILED | KafkaError::CLUSTER_AUTHORIZATION_FAILED => {
             "; allow the user to create, write, read and delete topics with the prefix bench-"
         }
+        KafkaError::GROUP_AUTHORIZATION_FAILED => "; allow the user all operations on groups with the prefix bench-",
         KafkaError::INVALID_REPLICATION_FACTOR => "; lower --replication-factor",
         KafkaError::INVALID_PARTITIONS | KafkaError::POLICY_VIOLATION => "; check --partitions and --config",
         KafkaError::INVALID_CONFIG => "; check --config, which goes to every target",

@@ -10,10 +10,10 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, timeout_at};
 
 use super::logs::{self, LEADER_WAIT, LogSource};
-use super::reports::{GroupLag, Lag, LogQuery, TopicLag};
+use super::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag};
 use crate::coordinators::partition_of;
 use crate::groups::{Groups, described, offsets_topic};
-use crate::handle::snapshots::{GroupSnapshot, all_groups};
+use crate::handle::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::peers::calls::encode;
 use crate::requests::paced::Paced;
@@ -21,16 +21,18 @@ use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Committed offsets of one shard whose lag is computed. Those of the largest holders are left out.
-const OFFSET_COUNT_MAX: usize = 200_000;
+pub(super) const OFFSET_COUNT_MAX: usize = 200_000;
 /// Offsets whose leaders are asked at once.
 const PAGE_COUNT: usize = 8_192;
 /// Bytes of the groups in one report. The largest groups are left out.
 const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Returns the number of groups and offsets that a report reads.
+/// Returns the number of groups, offsets and share partitions that a report reads.
 pub(super) fn row_count(groups: &Rc<Groups>) -> usize {
     let counts = groups.existing().into_iter().flat_map(|coordinator| {
-        coordinator.look(|groups| groups.group_count() + groups.offset_counts().total() as usize)
+        coordinator.look(|groups| {
+            groups.group_count() + (groups.offset_counts().total() + groups.share_partition_counts().total()) as usize
+        })
     });
     counts.sum()
 }
@@ -61,16 +63,20 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
         pace().await;
     }
 
+    keep_smallest(&mut rows);
+    let left_out = found.group_count.saturating_sub(rows.len()) as u64;
+    rows.insert(0, encode(&(([found.coordinators, unused].concat(), left_out), rows.len())));
+    rows.concat().into()
+}
+
+/// Removes the largest rows, until the others fit into a report.
+pub(super) fn keep_smallest(rows: &mut Vec<Vec<u8>>) {
     rows.sort_by_key(Vec::len);
     let mut bytes = 0;
     rows.retain(|row| {
         bytes += row.len();
         bytes <= REPORT_BYTES_MAX
     });
-
-    let left_out = found.group_count.saturating_sub(rows.len()) as u64;
-    rows.insert(0, encode(&(([found.coordinators, unused].concat(), left_out), rows.len())));
-    rows.concat().into()
 }
 
 /// Returns the shard's partitions of `__consumer_offsets` that no group has used yet. Only a node without peers has
@@ -89,28 +95,47 @@ fn unused_partitions(groups: &Rc<Groups>) -> Vec<PartitionIndex> {
 
 /// Returns the lag of each group by topic.
 async fn lags(state: &ShardState, groups: &[GroupSnapshot]) -> Vec<BTreeMap<TopicId, Lag>> {
+    let mut lags = vec![BTreeMap::<TopicId, Lag>::new(); groups.len()];
+    let added = for_each_log(state, groups, Ages::Wanted, |group, topic_id, commit, log| {
+        let lag = lags[group].entry(topic_id).or_default();
+        *lag = lag.plus(Lag::of(commit, log));
+    });
+    added.await;
+    lags
+}
+
+/// Whether the leaders look up the age of each first unread batch, which may need their disks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ages {
+    Wanted,
+    Skipped,
+}
+
+/// Passes each committed offset to `each`, with the index of its group and the log of its leader.
+pub(super) async fn for_each_log(
+    state: &ShardState,
+    groups: &[GroupSnapshot],
+    ages: Ages,
+    mut each: impl FnMut(usize, TopicId, &PartitionCommit, Option<&PartitionLog>),
+) {
     let image = state.topics.image();
     let mut commits =
         groups.iter().enumerate().flat_map(|(index, group)| group.committed.iter().map(move |commit| (index, commit)));
 
-    let mut lags = vec![BTreeMap::<TopicId, Lag>::new(); groups.len()];
     let mut silent = BTreeSet::new();
     loop {
         let page: Vec<_> = commits.by_ref().take(PAGE_COUNT).collect();
         if page.is_empty() {
-            return lags;
+            return;
         }
 
-        let rows = page.iter().map(|(_, commit)| LogQuery::named(&image, commit.at(), Some(commit.offset)));
+        let aged = |offset| (ages == Ages::Wanted).then_some(offset);
+        let rows = page.iter().map(|(_, commit)| LogQuery::named(&image, commit.at(), aged(commit.offset)));
         let rows = rows.collect_paced().await;
         let logs = logs::gather(state, LogSource::Leader, &rows, &mut silent).await;
 
         let results = page.into_iter().zip(rows).zip(logs);
-        let added = results.for_each_paced(|(((group, commit), row), log)| {
-            let lag = lags[group].entry(row.topic_id).or_default();
-            *lag = lag.plus(Lag::of(commit.offset, log.as_ref()));
-        });
-        added.await;
+        results.for_each_paced(|(((group, commit), row), log)| each(group, row.topic_id, commit, log.as_ref())).await;
     }
 }
 

@@ -4,6 +4,8 @@
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{Offset, PartitionIndex, TopicId};
 
+use crate::handle::snapshots::PartitionCommit;
+
 /// The kind of the query with a list of [`LogQuery`]. Its response has an optional [`PartitionLog`] for each row.
 pub(super) const LOGS_KIND: u8 = 0;
 
@@ -147,18 +149,58 @@ structures! {
         known_records: u64,
         known_ms_max: u64,
     }
+
+    /// The share groups that a shard coordinates.
+    QueuesReport = 5 {
+        groups: Vec<GroupJobs>,
+    }
+
+    /// The locks in the partitions that a shard leads. Only a leader knows `locked` and `key_blocked`, and it reports
+    /// no other count.
+    LocksReport = 6 {
+        is_complete: bool,
+        groups: Vec<GroupJobs>,
+    }
+
+    /// The jobs of a share group.
+    GroupJobs {
+        group_id: String,
+        topics: Vec<TopicJobs>,
+    }
+
+    /// The jobs of a share group in one topic.
+    TopicJobs {
+        topic_id: TopicId,
+        jobs: JobCounts,
+    }
+
+    /// The jobs in any number of share partitions.
+    #[derive(Copy, Default)]
+    JobCounts {
+        /// Partitions whose log is unknown. `unfinished` and `expired` lack their part.
+        unknown_partitions: u64,
+        unfinished: u64,
+        locked: u64,
+        key_blocked: u64,
+        retried: u64,
+        dead: u64,
+        expired: u64,
+    }
 }
 
 impl Lag {
     /// Returns the lag in one partition.
-    pub fn of(committed: Offset, log: Option<&PartitionLog>) -> Self {
+    pub fn of(commit: &PartitionCommit, log: Option<&PartitionLog>) -> Self {
         let Some(log) = log else { return Self { unknown_count: 1, ..Self::default() } };
         Self {
             known_count: 1,
             unknown_count: 0,
             untimed_count: log.lag_ms.is_none().into(),
             uncommitted_count: 0,
-            known_records: log.high_watermark.0.saturating_sub(committed.0),
+            known_records: match &commit.share {
+                Some(share) => share.lag(log.log_start..log.high_watermark),
+                None => log.high_watermark.0.saturating_sub(commit.offset.0),
+            },
             known_ms_max: log.lag_ms.unwrap_or(0),
         }
     }
@@ -196,6 +238,19 @@ impl GroupLag {
     }
 }
 
+impl JobCounts {
+    /// Adds the jobs of other partitions.
+    pub fn add(&mut self, other: &Self) {
+        self.unknown_partitions = self.unknown_partitions.saturating_add(other.unknown_partitions);
+        self.unfinished = self.unfinished.saturating_add(other.unfinished);
+        self.locked = self.locked.saturating_add(other.locked);
+        self.key_blocked = self.key_blocked.saturating_add(other.key_blocked);
+        self.retried = self.retried.saturating_add(other.retried);
+        self.dead = self.dead.saturating_add(other.dead);
+        self.expired = self.expired.saturating_add(other.expired);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -205,11 +260,13 @@ mod tests {
         let caught_up = Lag { known_count: 1, ..Lag::default() };
         let behind = Lag { known_records: 5, known_ms_max: 1_500, ..caught_up };
         let untimed = Lag { known_records: 2, untimed_count: 1, ..caught_up };
+        let commit =
+            PartitionCommit { topic: "a".into(), partition: PartitionIndex(0), offset: Offset(3), share: None };
         for (lag, expected) in [
             (Lag::default(), (None, None)),
             (caught_up, (Some(0), Some(0.0))),
             (behind.plus(behind), (Some(10), Some(1.5))),
-            (behind.plus(Lag::of(Offset(3), None)), (None, None)),
+            (behind.plus(Lag::of(&commit, None)), (None, None)),
             (behind.plus(untimed), (Some(7), Some(1.5))),
             (caught_up.plus(untimed), (Some(2), None)),
         ] {

@@ -153,7 +153,11 @@ pub(in crate::kafka) async fn list(
         protocol_type: &group.protocol_type,
         group_state: group.state,
         // Kafka writes the type in lower case, unlike the state.
-        group_type: if group.kind == "Consumer" { "consumer" } else { "classic" },
+        group_type: match group.kind {
+            "Consumer" => "consumer",
+            "Share" => "share",
+            _ => "classic",
+        },
     });
     permit
         .respond_paced(connection, groups, |groups| ListGroupsResponse { groups, error_code, ..Default::default() })

@@ -134,7 +134,12 @@ pub(in crate::kafka) async fn commit(
 /// Names the topics in which a request has changed an offset. Returns `None` if there are none.
 fn changed_topics(outcomes: &[TopicOutcomes]) -> Option<String> {
     let changed = outcomes.iter().filter(|topic| topic.partitions.iter().any(|partition| partition.outcome.is_ok()));
-    let mut names: Vec<_> = changed.map(|topic| topic.topic.as_str()).collect();
+    in_words(changed.map(|topic| topic.topic.as_str()))
+}
+
+/// Names topics for the log of changes. Returns `None` if there are none.
+pub(super) fn in_words<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
+    let mut names: Vec<_> = names.collect();
     names.dedup();
     let more = if names.len() > LOGGED_ROW_COUNT_MAX { ", and more" } else { "" };
     names.truncate(LOGGED_ROW_COUNT_MAX);
@@ -196,7 +201,9 @@ async fn commit_event(
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
         // assigns partitions.
         GroupError::StaleMemberEpoch { .. } if frame.version < EPOCHS_FROM => KafkaError::UNSUPPORTED_VERSION,
-        GroupError::UnknownGroup if frame.version >= EPOCHS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
+        GroupError::UnknownGroup | GroupError::OtherKind { .. } if frame.version >= EPOCHS_FROM => {
+            KafkaError::GROUP_ID_NOT_FOUND
+        }
         error => errors::of_commit(&error),
     })
 }

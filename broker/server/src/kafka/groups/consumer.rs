@@ -59,10 +59,7 @@ async fn authorize_subscription(
     connection: &KafkaConnection,
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Result<(), Denial> {
-    for (index, name) in request.subscribed_topic_names.iter().flatten().enumerate() {
-        connection.gate.authorizer().check(Operation::Describe, Resource::topic(name))?;
-        pace_at(index).await;
-    }
+    authorize_topics(connection, request.subscribed_topic_names.iter().flatten()).await?;
 
     let Some(pattern) = request.subscribed_topic_regex.filter(|pattern| !pattern.is_empty()) else { return Ok(()) };
     let pattern = pattern.to_owned();
@@ -71,6 +68,17 @@ async fn authorize_subscription(
     let prefixes = connection.state.shard.offload(parse).await;
     let authorizer = connection.gate.authorizer();
     prefixes.iter().try_for_each(|prefix| authorizer.check_prefix(Operation::Describe, prefix))
+}
+
+pub(super) async fn authorize_topics<'a>(
+    connection: &KafkaConnection,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), Denial> {
+    for (index, name) in names.enumerate() {
+        connection.gate.authorizer().check(Operation::Describe, Resource::topic(name))?;
+        pace_at(index).await;
+    }
+    Ok(())
 }
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
@@ -105,20 +113,19 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
 }
 
 fn heard(frame: &Frame, outcome: &HeartbeatOutcome, interval_ms: u32) -> EncodeResult {
-    let assignment = outcome.assignment.as_ref().map(|set| MemberAssignment {
-        topic_partitions: set
-            .topics()
-            .map(|(topic_id, partitions)| MemberTopic { topic_id, partitions: numbers(partitions) })
-            .collect(),
-    });
     frame.response(&ConsumerGroupHeartbeatResponse {
         error_code: KafkaError::NONE,
         member_id: Some(outcome.member_id.as_str()),
         member_epoch: outcome.epoch.0,
         heartbeat_interval_ms: i32::try_from(interval_ms).unwrap_or(i32::MAX),
-        assignment,
+        assignment: outcome.assignment.as_ref().map(assigned),
         ..ConsumerGroupHeartbeatResponse::default()
     })
+}
+
+pub(super) fn assigned<'a>(set: &PartitionSet) -> MemberAssignment<'a> {
+    let topics = set.topics().map(|(topic_id, partitions)| MemberTopic { topic_id, partitions: numbers(partitions) });
+    MemberAssignment { topic_partitions: topics.collect() }
 }
 
 fn refused(frame: &Frame, error_code: KafkaError, error: Option<&GroupError>) -> EncodeResult {
@@ -188,11 +195,7 @@ fn sees_all_topics(connection: &KafkaConnection, image: &MetadataImage, group: &
 
 /// Returns the work memory of a description. It shares the group's names, which only the response copies.
 fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize {
-    let of_set = |set: &PartitionSet| {
-        let names = set.topics().filter_map(|(topic_id, _)| image.topic(topic_id)).map(|topic| topic.name.len());
-        names.map(|bytes| RESPONSE_COPY_COUNT * (size_of::<NamedMemberTopic<'_>>() + bytes)).sum::<usize>()
-            + 4 * size_of::<i32>() * set.len()
-    };
+    let of_set = |set: &PartitionSet| named_bytes(image, set);
     let members = group.members.iter().map(|member| {
         let asks = &*member.subscription;
         let optional =
@@ -207,6 +210,13 @@ fn work_bytes(image: &MetadataImage, group: &ConsumerGroupDescription) -> usize 
             + of_set(&member.target)
     });
     members.sum()
+}
+
+/// Returns the work memory of the result of [`named`].
+pub(super) fn named_bytes(image: &MetadataImage, set: &PartitionSet) -> usize {
+    let names = set.topics().filter_map(|(topic_id, _)| image.topic(topic_id)).map(|topic| topic.name.len());
+    names.map(|bytes| RESPONSE_COPY_COUNT * (size_of::<NamedMemberTopic<'_>>() + bytes)).sum::<usize>()
+        + 4 * size_of::<i32>() * set.len()
 }
 
 fn described<'a>(
@@ -244,7 +254,7 @@ fn member_response<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescr
 }
 
 /// Returns a set of partitions with the names of their topics. Leaves out the partitions of deleted topics.
-fn named<'a>(image: &'a MetadataImage, set: &PartitionSet) -> NamedAssignment<'a> {
+pub(super) fn named<'a>(image: &'a MetadataImage, set: &PartitionSet) -> NamedAssignment<'a> {
     let topics = set.topics().filter_map(|(topic_id, partitions)| {
         let topic = image.topic(topic_id)?;
         Some(NamedMemberTopic { topic_id, topic_name: &topic.name, partitions: numbers(partitions) })

@@ -97,7 +97,7 @@ async fn find(state: &ShardState, kind: i8) -> LookupOutcome {
         coordinator_type::GROUP => ensure_offsets_topic(state).await,
         coordinator_type::TRANSACTION => transactions::ensure_topic(state).await,
         coordinator_type::SHARE => {
-            return refused(KafkaError::INVALID_REQUEST, "This broker has no share groups.".to_owned());
+            return refused(KafkaError::INVALID_REQUEST, "Use the coordinator of the share group.".to_owned());
         }
         _ => return refused(KafkaError::INVALID_REQUEST, format!("Unknown coordinator type {kind}.")),
     };

@@ -21,9 +21,12 @@ pub(crate) enum ClusterCommand {
     /// Show the use of each shared limit, and the users or addresses that hold most of it
     #[command(after_help = "Examples:\n  ouzel cluster usage\n  ouzel cluster usage --topics --json")]
     Usage(UsageArgs),
-    /// Show the lag of all consumer groups, in records and in time; exits with 1 if a part is unknown
+    /// Show the lag of all groups, in records and in time; exits with 1 if a part is unknown
     #[command(after_help = "Examples:\n  ouzel cluster lag\n  ouzel cluster lag --json")]
     Lag(AdminArgs),
+    /// Show the waiting, locked, retried and dead jobs of all share groups, and the age of the oldest
+    #[command(after_help = "Examples:\n  ouzel cluster queues\n  ouzel cluster queues --json")]
+    Queues(AdminArgs),
     /// Show or change the settings that all nodes share, such as the defaults of topics
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"

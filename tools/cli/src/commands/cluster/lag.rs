@@ -1,24 +1,43 @@
-//! `ouzel cluster lag`: shows the lag of all groups, the largest first. Runs on the CLI's main thread.
+//! `ouzel cluster lag` and `ouzel cluster queues`: show the lag of all groups and the jobs of share groups, the
+//! largest lag first. Runs on the CLI's main thread.
 
 use std::cmp::Reverse;
 
 use anyhow::{Result, bail, ensure};
-use ouzel_admin_api::{GroupSummaries, GroupSummary};
+use ouzel_admin_api::{GroupSummaries, GroupSummary, Jobs};
 
 use crate::connect::{AdminArgs, block_on, parse};
 use crate::output::{print_json, print_line, table};
 use crate::units::human_age;
 
-/// Prints the known groups. Then fails if a part is missing.
 pub(crate) fn run(args: &AdminArgs, json: bool) -> Result<()> {
+    let listed = ask(args)?;
+    let text = table(&["group", "state", "members", "lag", "behind"], &[2, 3, 4], listed.groups.iter().map(row));
+    print(listed, &text, json)
+}
+
+pub(crate) fn queues(args: &AdminArgs, json: bool) -> Result<()> {
+    let mut listed = ask(args)?;
+    listed.groups.retain(|group| group.jobs.is_some());
+
+    let columns = ["group", "workers", "waiting", "locked", "retried", "blocked", "dead", "expired", "oldest"];
+    let text = table(&columns, &Vec::from_iter(1..columns.len()), listed.groups.iter().map(queue_row));
+    print(listed, &text, json)
+}
+
+fn ask(args: &AdminArgs) -> Result<GroupSummaries> {
     let mut port = args.http()?;
     let mut listed: GroupSummaries = parse(&block_on(async { Ok(port.get("/api/v1/cluster/groups").await?) })?)?;
     listed.groups.sort_by_key(|group| Reverse(group.lag));
+    Ok(listed)
+}
 
+/// Prints the known groups. Then fails if a part is missing.
+fn print(listed: GroupSummaries, text: &str, json: bool) -> Result<()> {
     if json {
         print_json(&listed)?;
     } else {
-        print_line(&table(&["group", "state", "members", "lag", "behind"], &[2, 3, 4], listed.groups.iter().map(row)))?;
+        print_line(text)?;
     }
 
     if let Some(missing) = listed.missing {
@@ -29,14 +48,33 @@ pub(crate) fn run(args: &AdminArgs, json: bool) -> Result<()> {
 }
 
 fn row(group: &GroupSummary) -> Vec<String> {
-    let absent = || if group.unknown_partitions + group.untimed_partitions > 0 { "unknown" } else { "-" }.to_owned();
-    let at_least = |uncovered_count| if uncovered_count > 0 { "at least " } else { "" };
-    let bound = at_least(group.untimed_partitions + group.uncommitted_partitions);
     vec![
         group.listed.group.clone(),
         group.listed.state.clone(),
         group.listed.members.to_string(),
-        group.lag.map_or_else(absent, |lag| format!("{}{lag}", at_least(group.uncommitted_partitions))),
-        group.lag_seconds.map_or_else(absent, |seconds| format!("{bound}{}", human_age((seconds * 1e3) as u64))),
+        bounded(group, group.lag.map(|lag| lag.to_string()), group.uncommitted_partitions),
+        age(group),
     ]
+}
+
+fn queue_row(group: &GroupSummary) -> Vec<String> {
+    let Jobs { waiting, locked, retried, key_blocked, dead, expired } = group.jobs.unwrap_or_default();
+    let counts = [Some(group.listed.members as u64), waiting, locked, retried, key_blocked, dead, expired];
+    let counts = counts.map(|count| count.map_or_else(|| "unknown".to_owned(), |count| count.to_string()));
+    [group.listed.group.clone()].into_iter().chain(counts).chain([age(group)]).collect()
+}
+
+fn age(group: &GroupSummary) -> String {
+    let age = group.lag_seconds.map(|seconds| human_age((seconds * 1e3) as u64));
+    bounded(group, age, group.untimed_partitions + group.uncommitted_partitions)
+}
+
+/// Formats a value that leaves out `uncovered_count` partitions.
+fn bounded(group: &GroupSummary, value: Option<String>, uncovered_count: u64) -> String {
+    match value {
+        Some(value) if uncovered_count > 0 => format!("at least {value}"),
+        Some(value) => value,
+        None if group.unknown_partitions + group.untimed_partitions > 0 => "unknown".to_owned(),
+        None => "-".to_owned(),
+    }
 }

@@ -34,7 +34,8 @@ Examples:
   ouzel consume orders -e --isolation read_uncommitted
   ouzel consume orders --schema-registry http://localhost:8081 -e
   ouzel consume orders --group billing -e
-  ouzel consume orders --group billing --from earliest")]
+  ouzel consume orders --group billing --from earliest
+  ouzel consume orders --queue packers --count 10")]
 pub(crate) struct ConsumeArgs {
     /// Names of topics, or regular expressions that match whole names, like 'orders.*'
     #[arg(value_name = "TOPIC", required_unless_present = "topics")]
@@ -62,6 +63,11 @@ pub(crate) struct ConsumeArgs {
     /// earliest or latest, applies to partitions without a committed offset
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
+    /// Read as a worker of this share group: workers share each partition, and each printed record is accepted. The
+    /// settings of the group decide the start and the isolation level. On a cluster, each exit may cost some unprinted
+    /// jobs an attempt
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "isolation", "rack"])]
+    pub(crate) queue: Option<String>,
     /// With read_committed, skip aborted records, and end or wait before the first open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = isolation())]
     pub(crate) isolation: IsolationLevel,

@@ -60,7 +60,7 @@ impl Waiting<'_> {
                     None => std::mem::take(&mut may_tell_of_end).then(|| self.at_end(progress.printed.get())),
                 };
                 if let Some(line) = line {
-                    print_note(&if json { json!({ "warning": line }).to_string() } else { line.to_owned() });
+                    print_warning(line, json);
                 }
                 told = obstacle;
             }
@@ -112,8 +112,11 @@ impl Waiting<'_> {
         let Some(ends) = in_time(self.admin.list_offsets(topic, &wanted)).await? else {
             return Ok(Some(format!("waiting for a leader of topic {topic}; {STATUS}")));
         };
-        // A consumer with an end stops before an open transaction.
-        if self.args.isolation == IsolationLevel::ReadUncommitted || self.args.stop().is_some() {
+        // A consumer with an end stops before an open transaction. A worker has the isolation level of its group.
+        if self.args.isolation == IsolationLevel::ReadUncommitted
+            || self.args.stop().is_some()
+            || self.args.queue.is_some()
+        {
             return Ok(None);
         }
         let stable = in_time(self.admin.stable_offsets(topic, &wanted)).await?.unwrap_or_default();
@@ -128,6 +131,8 @@ impl Waiting<'_> {
     fn at_end(&self, printed: u64) -> &'static str {
         if self.args.stop().is_some() {
             "waiting for records; Ctrl-C stops"
+        } else if self.args.queue.is_some() {
+            "waiting for jobs; a new queue starts at the end, and `ouzel group describe` shows its jobs"
         } else if self.args.group.is_some() {
             "waiting for new records; `ouzel group describe` shows the offsets of the group"
         } else if printed == 0 && self.args.start() != Position::EARLIEST {
@@ -136,6 +141,11 @@ impl Waiting<'_> {
             "waiting for new records; --until end stops after those that are there"
         }
     }
+}
+
+/// Prints a line on stderr, as text or as an object.
+pub(super) fn print_warning(line: &str, json: bool) {
+    print_note(&if json { json!({ "warning": line }).to_string() } else { line.to_owned() });
 }
 
 /// Returns `None` if a request gets no response in time.

@@ -2,6 +2,7 @@
 //! commands. Runs on the CLI's main thread before anything else.
 
 use clap::{ArgGroup, Args, Subcommand};
+use ouzel_toolkit::flags::parse_pair;
 
 use crate::position::parse_time;
 
@@ -14,9 +15,22 @@ pub(crate) enum GroupCommand {
     /// Show members, assignment, committed offsets and lag of groups
     #[command(
         after_help = "Examples:\n  ouzel group describe billing --json\n  ouzel group describe --regex 'shop-.*'\n\n\
-                      `ouzel cluster lag` shows the lag of all groups, also in time."
+                      `ouzel cluster lag` shows the lag of all groups, also in time.\n\
+                      `ouzel cluster queues` shows the waiting, locked and dead jobs of share groups."
     )]
     Describe(GroupNameArgs),
+    /// Show the settings of a group
+    #[command(after_help = "Examples:\n  ouzel group settings mail\n  ouzel group settings mail --json")]
+    Settings {
+        /// Name of the group
+        #[arg(value_name = "GROUP")]
+        group: String,
+    },
+    /// Change the settings of a group, also before it exists
+    #[command(after_help = "Examples:\n  \
+                            ouzel group alter mail -c ouzel.share.retry.backoff.ms=1000 -c ouzel.share.order=key\n  \
+                            ouzel group alter billing -c consumer.session.timeout.ms=60000")]
+    Alter(GroupAlterArgs),
     /// Move the committed offsets of a group without members; a dry run without --execute
     #[command(after_help = "Examples:\n  \
                             ouzel group reset-offsets billing --to-earliest --topic orders\n  \
@@ -36,7 +50,7 @@ pub(crate) struct GroupListArgs {
     /// reconciling
     #[arg(long = "state", value_name = "STATE")]
     pub(crate) states: Vec<String>,
-    /// Only groups of this kind, may be repeated: classic, consumer
+    /// Only groups of this kind, may be repeated: classic, consumer, share
     #[arg(long = "kind", value_name = "KIND")]
     pub(crate) kinds: Vec<String>,
 }
@@ -50,6 +64,17 @@ pub(crate) struct GroupNameArgs {
     /// Take the names as regular expressions that match whole names
     #[arg(short, long)]
     pub(crate) regex: bool,
+}
+
+/// `ouzel group alter`.
+#[derive(Debug, Args)]
+pub(crate) struct GroupAlterArgs {
+    /// Name of the group
+    #[arg(value_name = "GROUP")]
+    pub(crate) group: String,
+    /// Setting to change, may be repeated; an empty value restores the default
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair, required = true)]
+    pub(crate) configs: Vec<(String, String)>,
 }
 
 /// `ouzel group delete`.

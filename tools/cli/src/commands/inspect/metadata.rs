@@ -198,6 +198,7 @@ fn describe(record: &Record) -> String {
         Record::Moved(step) => step.to_string(),
         Record::PredecessorsForgotten => "the chunks of earlier clusters were taken over".to_owned(),
         Record::BucketOwnerSet { owner } => format!("owner id for the bucket set to {owner}"),
+        Record::GroupConfigured { group } => format!("settings of group {:?}: {}", group.id, group.settings),
         Record::TiersChanged { tiers } => format!("{} changed", counted(tiers.len(), "tier")),
         Record::AccessAltered { change } => describe_access(change),
     }

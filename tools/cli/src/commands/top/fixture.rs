@@ -42,6 +42,7 @@ pub(super) fn sample(at: Instant) -> Sample {
         members: 2,
         lag: Some(7.0),
         lag_seconds: Some(9.0),
+        jobs: None,
     };
     Sample {
         at,

@@ -1,7 +1,7 @@
 //! The values to show: numbers of the last sample, and rates since the sample before. `--json` prints the same values.
 //! Knows no screen.
 
-use ouzel_admin_api::{Bucket, Connection};
+use ouzel_admin_api::{Bucket, Connection, Jobs};
 use serde::Serialize;
 
 /// All values of one moment. A rate is `None` until there are two samples of the same process.
@@ -81,6 +81,7 @@ pub(super) struct GroupRow {
     pub(super) members: u64,
     pub(super) lag: Option<u64>,
     pub(super) lag_seconds: Option<f64>,
+    pub(super) jobs: Option<Jobs>,
     /// Change of the lag. It is negative if the group catches up.
     pub(super) lag_per_s: Option<f64>,
 }

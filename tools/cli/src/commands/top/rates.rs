@@ -96,6 +96,7 @@ fn group_row(name: &str, before: Option<&Group>, now: &Group, seconds: f64) -> G
         members: now.members,
         lag: now.lag.map(|lag| lag as u64),
         lag_seconds: now.lag_seconds,
+        jobs: now.jobs,
         lag_per_s: change.filter(|_| seconds > 0.0).map(|change| change / seconds),
     }
 }

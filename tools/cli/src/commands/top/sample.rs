@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ouzel_admin_api::{Bucket, NodeStatus, ShardLoad, ShardStatus};
+use ouzel_admin_api::{Bucket, Jobs, NodeStatus, ShardLoad, ShardStatus};
 
 use super::picture::TopicRow;
 
@@ -51,4 +51,5 @@ pub(super) struct Group {
     pub(super) members: u64,
     pub(super) lag: Option<f64>,
     pub(super) lag_seconds: Option<f64>,
+    pub(super) jobs: Option<Jobs>,
 }

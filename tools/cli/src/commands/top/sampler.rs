@@ -136,7 +136,7 @@ fn topic_row(summary: TopicSummary) -> TopicRow {
     TopicRow { topic, partitions, bytes_in_per_s, records_in_per_s, bytes_out_per_s, stored_bytes: bytes }
 }
 
-fn named_group(GroupSummary { listed, lag, lag_seconds, .. }: GroupSummary) -> (String, Group) {
+fn named_group(GroupSummary { listed, lag, lag_seconds, jobs, .. }: GroupSummary) -> (String, Group) {
     let ListedGroup { group, kind, state, members, .. } = listed;
-    (group, Group { state, kind, members: members as u64, lag: lag.map(|lag| lag as f64), lag_seconds })
+    (group, Group { state, kind, members: members as u64, lag: lag.map(|lag| lag as f64), lag_seconds, jobs })
 }

@@ -1,7 +1,7 @@
 //! The four lists: their columns, the order of these, and the format of the numbers. This module owns the column names,
 //! and knows neither the screen nor the source of the numbers. Pure.
 
-use ouzel_admin_api::Connection;
+use ouzel_admin_api::{Connection, Jobs};
 
 use super::grid::{Cell, Column, ColumnKind, Grid};
 use super::picture::{GroupRow, ShardRow, TopSnapshot, TopicRow};
@@ -45,6 +45,9 @@ impl Tab {
         match self {
             Tab::Shards => grid(&SHARDS, &picture.shards),
             Tab::Topics => grid(&TOPICS, &picture.topics),
+            Tab::Groups if picture.groups.iter().any(|group| group.jobs.is_some()) => {
+                grid(&[&GROUPS[..], &QUEUES].concat(), &picture.groups)
+            }
             Tab::Groups => grid(&GROUPS, &picture.groups),
             Tab::Connections => grid(&CONNECTIONS, picture.connections.iter().flatten()),
         }
@@ -112,6 +115,13 @@ static GROUPS: [ColumnSpec<GroupRow>; 7] = [
     }),
 ];
 
+/// The further columns of groups, if one of them is a share group.
+static QUEUES: [ColumnSpec<GroupRow>; 3] = [
+    (number("locked", 1), |row| job_count(row, |jobs| jobs.locked)),
+    (number("retried", 1), |row| job_count(row, |jobs| jobs.retried)),
+    (number("dead", 1), |row| job_count(row, |jobs| jobs.dead)),
+];
+
 static CONNECTIONS: [ColumnSpec<Connection>; 6] = [
     (words("peer", 0), |row| Cell::text(row.peer.as_str())),
     (words("client", 0), |row| Cell::text(row.client.as_deref().unwrap_or("-"))),
@@ -145,6 +155,10 @@ pub(super) fn percent(ratio: f64) -> String {
     format!("{:.0} %", ratio * 100.0)
 }
 
+fn job_count(row: &GroupRow, count: fn(Jobs) -> Option<u64>) -> Cell {
+    Cell::number(row.jobs.and_then(count), |count| count.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::fixture;
@@ -170,5 +184,14 @@ mod tests {
         assert_eq!(first, ["0", "1"]);
         let groups = Tab::Groups.grid(&picture);
         assert_eq!([&groups.rows[0][5].text, &groups.rows[0][6].text], ["9s", "-3.0"]);
+    }
+
+    #[test]
+    fn a_share_group_adds_the_columns_of_its_jobs() {
+        let mut picture = fixture::picture();
+        picture.groups[0].jobs = Some(Jobs { locked: Some(3), dead: Some(1), ..Jobs::default() });
+
+        let groups = Tab::Groups.grid(&picture);
+        assert_eq!(Vec::from_iter(groups.rows[0][GROUPS.len()..].iter().map(|cell| &*cell.text)), ["3", "-", "1"]);
     }
 }

@@ -14,7 +14,7 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&["zookeeper", "kraft.storage", "enable.kraft", "initial.controllers"], "ouzel keeps its metadata itself"),
     (&["cluster.id"], "a cluster chooses its own id"),
     (&["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"], "the value asks for no security"),
-    (&["share."], "this version has no share groups"),
+    (&["share."], "share groups are always on, and each group has its own settings"),
     (&["confluent."], "only Confluent Server has these features"),
     (
         &["offsets.topic.", "transaction.state.log."],

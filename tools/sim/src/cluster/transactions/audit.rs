@@ -6,6 +6,7 @@ use std::time::Duration;
 use ouzel_remote::Backup;
 
 use super::history::Read;
+use super::queues::Queue;
 use super::reader::{Reader, stable_offset};
 use super::test_cluster::{TransactionCluster, group_coordinator};
 use crate::cluster::nodes::Cluster;
@@ -15,7 +16,7 @@ use crate::cluster::{comparisons, events, restores, rot, tiers};
 const HANGING: Duration = Duration::from_secs(25);
 
 /// Ends the clients, and checks all promises. Call it without faults. Returns the hash of the trace.
-pub(super) fn finish(mut cluster: Cluster, test_cluster: Rc<TransactionCluster>) -> u64 {
+pub(super) fn finish(mut cluster: Cluster, test_cluster: Rc<TransactionCluster>, queue: Option<Queue>) -> u64 {
     cluster.clients.is_ending.set(true);
     cluster.settle();
     if events::counted(events::ROT) > 0 {
@@ -36,15 +37,24 @@ pub(super) fn finish(mut cluster: Cluster, test_cluster: Rc<TransactionCluster>)
         let (replicas, committed) = read_all(&mut cluster, &test_cluster);
         test_cluster.history.borrow().check(&replicas, committed);
     }
-    for backup in restores::draw_backups(&mut cluster) {
-        check_backup(&mut cluster, &test_cluster, backup);
+    // With a bucket, the last jobs come from the tier.
+    if let Some(queue) = &queue {
+        check_queue(&mut cluster, &test_cluster, queue);
     }
-    drop(test_cluster);
+    for backup in restores::draw_backups(&mut cluster) {
+        check_backup(&mut cluster, &test_cluster, queue.as_ref(), backup);
+    }
+    drop((test_cluster, queue));
     cluster.end()
 }
 
 /// Restores a backup, and checks all promises for the transactions up to its cut.
-pub(super) fn check_backup(cluster: &mut Cluster, test_cluster: &TransactionCluster, backup: Backup) {
+pub(super) fn check_backup(
+    cluster: &mut Cluster,
+    test_cluster: &TransactionCluster,
+    queue: Option<&Queue>,
+    backup: Backup,
+) {
     let has_topics = group_coordinator(&backup.image).is_some()
         && test_cluster.places.iter().all(|place| backup.image.partition(place.topic_id, place.index).is_some());
     let begun_at = restores::restore(cluster, backup);
@@ -56,6 +66,15 @@ pub(super) fn check_backup(cluster: &mut Cluster, test_cluster: &TransactionClus
     let (replicas, committed) = read_all(cluster, &restored);
     restored.history.borrow_mut().rewind(begun_at, &replicas);
     restored.history.borrow().check(&replicas, committed);
+    if let Some(queue) = queue.filter(|queue| queue.created_at < begun_at) {
+        check_queue(cluster, &restored, &queue.restored(&restored, begun_at));
+    }
+}
+
+fn check_queue(cluster: &mut Cluster, test_cluster: &Rc<TransactionCluster>, queue: &Queue) {
+    queue.drain(cluster);
+    let (replicas, _) = read_all(cluster, test_cluster);
+    queue.check(cluster, &replicas);
 }
 
 /// Returns a read of each whole replica, and the group's offset.

@@ -47,7 +47,7 @@ pub(in crate::cluster) fn commits_during_a_cut() {
     });
 
     for backup in back_up_slowly(&mut fixture) {
-        audit::check_backup(&mut fixture.cluster, &fixture.test_cluster, backup);
+        audit::check_backup(&mut fixture.cluster, &fixture.test_cluster, None, backup);
     }
     fixture.end();
 }

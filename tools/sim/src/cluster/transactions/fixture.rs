@@ -16,6 +16,7 @@ use rand::rngs::SmallRng;
 use super::audit;
 use super::history::Read;
 use super::producer::{Producer, Receiver, Refused, TransactionalId, exchange};
+use super::queues::Queue;
 use super::reader::Reader;
 use super::requests::{Request, Style};
 use super::test_cluster::{self, Place, TransactionCluster};
@@ -91,13 +92,18 @@ impl Fixture {
     }
 
     /// Ends all faults, and checks all promises.
-    pub(super) fn finish(mut self) {
+    pub(super) fn finish(self) {
+        self.finish_with(None);
+    }
+
+    /// Does the same as [`Self::finish`], and checks a queue too.
+    pub(super) fn finish_with(mut self, queue: Option<Queue>) {
         self.cluster.world.heal_links();
         (0..self.cluster.node_count()).for_each(|node| self.cluster.start(node));
         self.cluster.settle();
         let Self { cluster, test_cluster, producer, .. } = self;
         drop(producer);
-        audit::finish(cluster, test_cluster);
+        audit::finish(cluster, test_cluster, queue);
     }
 
     /// Ends a scenario that has destroyed its cluster.

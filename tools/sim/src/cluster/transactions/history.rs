@@ -99,6 +99,10 @@ impl History {
         self.writes.len() - 1
     }
 
+    pub(super) fn write_of(&self, value: Value) -> Write {
+        self.writes[value]
+    }
+
     /// Notes the offset of a record, from an acknowledgement or from a read.
     pub(super) fn note_offset(&mut self, place: usize, offset: u64, value: Value) {
         let write = self.writes[value];
@@ -142,23 +146,32 @@ impl History {
         self.logs[place].last_stable = self.logs[place].last_stable.max(last_stable);
     }
 
-    /// Notes the values that a consumer has got. A producer writes nothing after it has sent a commit, so a value of an
-    /// open transaction stands for both an aborted read (G1a) and an intermediate read (G1b).
+    /// Notes the values that a consumer has got.
     pub(super) fn note_read(&mut self, read: &Read) {
-        for (&offset, &value) in &read.values {
-            self.note_offset(read.place, offset, value);
-            let write = self.writes[value];
-            let fate = &mut self.transactions[write.transaction].fate;
-            match *fate {
-                KnownOutcome::Open => {
-                    panic!("intermediate read: {write:?} at offset {offset} is read before any commit")
-                }
-                KnownOutcome::Aborted => panic!("aborted read: {write:?} at offset {offset}"),
-                KnownOutcome::Unknown => *fate = KnownOutcome::Seen,
-                KnownOutcome::Seen | KnownOutcome::Committed => {}
-            }
-        }
+        read.values.iter().for_each(|(offset, value)| self.note_value(read.place, *offset, *value));
         self.reads.push(read.clone());
+    }
+
+    /// Notes that a rescue has given up all records of a place.
+    pub(super) fn note_loss(&mut self, place: usize) {
+        self.logs[place].values.clear();
+        self.logs[place].last_stable = 0;
+    }
+
+    /// Notes a value that a consumer has got. A producer writes nothing after it has sent a commit, so a value of an
+    /// open transaction stands for both an aborted read (G1a) and an intermediate read (G1b).
+    pub(super) fn note_value(&mut self, place: usize, offset: u64, value: Value) {
+        self.note_offset(place, offset, value);
+        let write = self.writes[value];
+        let fate = &mut self.transactions[write.transaction].fate;
+        match *fate {
+            KnownOutcome::Open => {
+                panic!("intermediate read: {write:?} at offset {offset} is read before any commit")
+            }
+            KnownOutcome::Aborted => panic!("aborted read: {write:?} at offset {offset}"),
+            KnownOutcome::Unknown => *fate = KnownOutcome::Seen,
+            KnownOutcome::Seen | KnownOutcome::Committed => {}
+        }
     }
 
     /// Checks all promises that need the final outcomes. `replicas` has one read of each whole replica, and `committed`

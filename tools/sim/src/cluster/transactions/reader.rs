@@ -7,8 +7,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use ouzel_protocol::native::{self, Api, FetchResult};
 use ouzel_protocol::{
-    AbortedRange, BatchFilter, DecodeLimits, DecodedBatch, ErrorCode, IsolationLevel, Magic, Offset, ProducerId,
-    batches, kafka,
+    AbortedRange, BatchFilter, DecodeLimits, DecodedBatch, ErrorCode, Headers, IsolationLevel, Magic, Offset,
+    ProducerId, batches, kafka,
 };
 
 use super::history::{Read, Value};
@@ -112,8 +112,7 @@ impl Reader {
             if filter.admits(&header) {
                 let batch = DecodedBatch::decode(bytes, &DecodeLimits::default()).expect("a batch is undamaged");
                 for record in batch.records().map(|record| record.expect("a record is undamaged")) {
-                    let value = record.headers.clone().next().and_then(|header| header.value?.try_into().ok());
-                    let value = Value::from_le_bytes(value.expect("a record has its value in a header"));
+                    let value = value_of(&record.headers).expect("a record has its value in a header");
                     values.extend((record.offset.0 >= offset).then_some((record.offset.0, value)));
                 }
             }
@@ -149,6 +148,11 @@ pub(super) async fn stable_offset(test_cluster: &TransactionCluster, connection:
             }
         }
     }
+}
+
+/// Returns the value in the headers of a record; `None` for a marker.
+pub(super) fn value_of(headers: &Headers<'_>) -> Option<Value> {
+    headers.clone().next()?.value?.try_into().ok().map(Value::from_le_bytes)
 }
 
 fn kafka_request(place: Place, offset: u64, max_wait_ms: u32, max_bytes: u32) -> Vec<u8> {

@@ -79,7 +79,8 @@ pub(super) fn group_coordinator(image: &MetadataImage) -> Option<Partition> {
     partition_of(image, OFFSETS_TOPIC, GROUP)
 }
 
-fn partition_of(image: &MetadataImage, topic: &str, key: &str) -> Option<Partition> {
+/// Returns the partition of an internal topic that has a key.
+pub(super) fn partition_of(image: &MetadataImage, topic: &str, key: &str) -> Option<Partition> {
     let topic = image.topic_named(topic)?;
     image.partition(topic.topic_id, partition_for(key, topic.partitions.len() as u32)).copied()
 }

@@ -1,0 +1,160 @@
+//! The settings of a group, and the rules that follow from them (decision 89). An unknown name is an error, and so is
+//! an illegal value. Never knows whether the group exists, or its kind. Pure.
+
+mod rules;
+mod start;
+mod table;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, LazyLock};
+
+use ouzel_protocol::holders::Holder;
+
+use crate::error::MetadataError;
+use crate::topic_config::{QUOTED_CHARS_MAX, Value, unknown_setting};
+
+pub use rules::{DeadLetterRules, GroupRules, Heartbeats, ShareRules};
+pub use start::ShareStart;
+pub use table::GroupSetting;
+
+/// The settings of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupSettings {
+    values: Values,
+    rules: GroupRules,
+}
+
+/// The entry of a group in the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct ConfiguredGroup {
+    pub id: Arc<str>,
+    pub holder: Holder,
+    pub settings: GroupSettings,
+}
+
+/// The values that somebody has set, by name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Values(BTreeMap<&'static str, Value>);
+
+impl GroupSettings {
+    /// Returns the settings of a group for which nobody has set a value.
+    pub fn unset() -> &'static Self {
+        static UNSET: LazyLock<GroupSettings> = LazyLock::new(|| GroupSettings::of(Values::default()));
+        &UNSET
+    }
+
+    /// Returns the settings after some changes. `None` removes a value, and succeeds for any name, as for topics.
+    pub fn changed<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<Self, MetadataError> {
+        let mut values = self.values.clone();
+        for (name, text) in changes {
+            match text {
+                Some(text) => values.set(name, text)?,
+                None => _ = values.0.remove(name),
+            }
+        }
+        Ok(Self::of(values))
+    }
+
+    /// Returns the rules that follow from these settings.
+    pub fn rules(&self) -> &GroupRules {
+        &self.rules
+    }
+
+    /// Returns a value, if somebody has set it.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.values.0.get(name).map(|value| value.text.as_str())
+    }
+
+    /// Returns the values that somebody has set, ordered by name.
+    pub fn values(&self) -> impl ExactSizeIterator<Item = (&'static str, &str)> {
+        self.values.0.iter().map(|(name, value)| (*name, value.text.as_str()))
+    }
+
+    /// Returns whether no value is set.
+    pub fn is_empty(&self) -> bool {
+        self.values.0.is_empty()
+    }
+
+    fn of(values: Values) -> Self {
+        Self { rules: GroupRules::of(&values), values }
+    }
+}
+
+impl fmt::Display for GroupSettings {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pairs: Vec<_> = self.values().map(|(name, text)| format!("{name}={text}")).collect();
+        if pairs.is_empty() { formatter.write_str("none") } else { formatter.write_str(&pairs.join(", ")) }
+    }
+}
+
+impl Values {
+    fn set(&mut self, name: &str, text: &str) -> Result<(), MetadataError> {
+        let names = GroupSetting::ALL.iter().map(|setting| setting.name);
+        let setting = GroupSetting::named(name).ok_or_else(|| unknown_setting("group", name, names))?;
+        let value = setting.domain.parse(text).ok_or_else(|| MetadataError::InvalidConfig {
+            key: setting.name,
+            value: text.chars().take(QUOTED_CHARS_MAX).collect(),
+            expected: setting.expected(),
+        })?;
+        self.0.insert(setting.name, value);
+        Ok(())
+    }
+
+    /// Returns the value of a setting, or its built-in default.
+    fn effective(&self, setting: &GroupSetting) -> Value {
+        let own = self.0.get(setting.name).cloned();
+        own.or_else(|| setting.domain.parse(setting.default)).expect("a default is legal")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(name: &str, text: &str) -> Result<GroupSettings, MetadataError> {
+        GroupSettings::unset().changed([(name, Some(text))])
+    }
+
+    #[test]
+    fn every_setting_has_a_legal_default_and_changes_a_rule_or_says_why_not() {
+        assert!(GroupSetting::ALL.is_sorted_by_key(|setting| setting.name));
+        let before = with(GroupSetting::DEAD_LETTER_TOPIC.name, "dlq.a").unwrap();
+        let candidates = ["true", "false", "3", "3000", "earliest", "read_committed", "key", "dlq.b"];
+        for GroupSetting { name, default, about, without_effect, .. } in GroupSetting::ALL {
+            assert!(about.ends_with('.') && about.len() < 130, "{name}");
+            assert_eq!(with(name, default).unwrap().get(name), Some(*default));
+
+            let mut others = candidates.into_iter().filter(|text| text != default);
+            let after = others.find_map(|text| before.changed([(*name, Some(text))]).ok()).expect(name);
+            assert_eq!(after.rules() == before.rules(), without_effect.is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn unknown_names_and_illegal_values_are_refused() {
+        for (name, text) in [
+            ("share.record.lock.duration.ms", "999"),
+            ("share.record.lock.duration.ms", "13h"),
+            ("share.delivery.count.limit", "1"),
+            ("share.delivery.count.limit", "101"),
+            ("share.partition.max.record.locks", "4001"),
+            ("share.auto.offset.reset", "none"),
+            ("errors.deadletterqueue.topic.name", "__consumer_offsets"),
+            ("errors.deadletterqueue.topic.name", "dlq.a/b"),
+            ("retention.ms", "1"),
+        ] {
+            assert!(with(name, text).is_err(), "{name}={text}");
+        }
+    }
+
+    #[test]
+    fn the_longest_backoff_is_never_below_the_first() {
+        let rules = with("ouzel.share.retry.backoff.ms", "2h").unwrap().rules().share;
+        assert_eq!((rules.backoff_ms, rules.backoff_ms_max), (7_200_000, 7_200_000));
+    }
+}

@@ -1,0 +1,127 @@
+//! The table of group settings: those of Kafka 4.4 for consumer groups and share groups, and ouzel's own. A new setting
+//! takes one row here, its rule in `rules.rs`, and a feature level. Constants only.
+
+use ouzel_protocol::check_topic_name;
+use ouzel_protocol::share::UNFINISHED_COUNT_MAX;
+
+use super::ShareStart;
+use crate::cluster_settings::ClusterKey;
+use crate::topic_config::{ConfigKind, Domain};
+
+/// One setting of groups.
+#[derive(Debug)]
+pub struct GroupSetting {
+    /// Name of the setting.
+    pub name: &'static str,
+    /// The built-in default.
+    pub default: &'static str,
+    /// The setting of the cluster that replaces the built-in default.
+    pub cluster_key: Option<ClusterKey>,
+    /// Its effect, in a sentence.
+    pub about: &'static str,
+    /// The reason why ouzel does not obey the setting.
+    pub(crate) without_effect: Option<&'static str>,
+    pub(super) domain: Domain,
+}
+
+impl GroupSetting {
+    /// Returns the setting with this name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        Self::ALL.iter().find(|setting| setting.name == name)
+    }
+
+    /// Returns the type of its values.
+    pub fn kind(&self) -> ConfigKind {
+        self.domain.kind()
+    }
+
+    /// Describes the legal values.
+    pub fn expected(&self) -> String {
+        self.domain.expected()
+    }
+
+    /// Returns a value as it is stored; `None` if it is not legal.
+    pub fn normalized(&self, text: &str) -> Option<String> {
+        self.domain.parse(text).map(|value| value.text)
+    }
+
+    const fn new(name: &'static str, default: &'static str, domain: Domain, about: &'static str) -> Self {
+        Self { name, default, cluster_key: None, about, without_effect: None, domain }
+    }
+}
+
+macro_rules! settings {
+    ($($id:ident = $name:literal, $default:literal, $domain:expr, $about:literal $(, $field:ident: $value:expr)?;)*) => {
+        impl GroupSetting {
+            $(
+                #[doc = $about]
+                pub const $id: Self = Self { $($field: Some($value),)? ..Self::new($name, $default, $domain, $about) };
+            )*
+
+            /// All settings, ordered by name.
+            pub const ALL: &'static [Self] = &[$(Self::$id),*];
+        }
+    };
+}
+
+const HOUR_MS: i64 = 3_600_000;
+const SESSIONS: Domain = Domain::Time(1_000, HOUR_MS / 2);
+const INTERVALS: Domain = Domain::Time(10, HOUR_MS / 2);
+const WAITS: Domain = Domain::Time(0, 7 * 24 * HOUR_MS);
+const STARTS: Domain =
+    Domain::Checked("latest, earliest, or a duration like by_duration:PT1H", |text| ShareStart::parse(text).is_some());
+const DEAD_LETTER_TOPICS: Domain = Domain::Checked("nothing, or the name of a topic that begins with `dlq.`", |name| {
+    name.is_empty() || (name.starts_with("dlq.") && check_topic_name(name).is_ok())
+});
+const OWN_SCHEDULE: &str = "ouzel chooses the time and the thread of an assignment itself";
+
+settings! {
+    CONSUMER_ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms", "1000", WAITS,
+        "Shortest time between two assignments of a consumer group in Kafka, in milliseconds.",
+        without_effect: OWN_SCHEDULE;
+    CONSUMER_OFFLOAD = "consumer.assignor.offload.enable", "true", Domain::Switch,
+        "Whether Kafka assigns the partitions of a consumer group on another thread.",
+        without_effect: OWN_SCHEDULE;
+    CONSUMER_HEARTBEAT = "consumer.heartbeat.interval.ms", "5000", INTERVALS,
+        "Longest time between two heartbeats of a member with group.protocol=consumer, in milliseconds.",
+        cluster_key: ClusterKey::ConsumerHeartbeatMs;
+    CONSUMER_SESSION = "consumer.session.timeout.ms", "45000", SESSIONS,
+        "Time without a heartbeat after which a member with group.protocol=consumer expires, in milliseconds.",
+        cluster_key: ClusterKey::ConsumerSessionMs;
+    DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable", "false", Domain::Switch,
+        "Whether a dead letter has the key and the value of its record.";
+    DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name", "", DEAD_LETTER_TOPICS,
+        "The topic that gets a dead letter for each record that is rejected or has no delivery left.";
+    DELAY = "ouzel.share.delay.ms", "0", WAITS,
+        "Age that a record must reach before its first delivery, in milliseconds.";
+    ORDER = "ouzel.share.order", "none", Domain::Word(&["none", "key"]),
+        "With key, a record is delivered only after all earlier records of its key have finished.";
+    BACKOFF_MAX = "ouzel.share.retry.backoff.max.ms", "900000", WAITS,
+        "The wait at which the back-off stops doubling, in milliseconds.";
+    BACKOFF = "ouzel.share.retry.backoff.ms", "0", WAITS,
+        "Wait after the first failed delivery of a record, in milliseconds. It doubles with each further one.";
+    SHARE_ASSIGNMENT_INTERVAL = "share.assignment.interval.ms", "1000", WAITS,
+        "Shortest time between two assignments of a share group in Kafka, in milliseconds.",
+        without_effect: OWN_SCHEDULE;
+    SHARE_OFFLOAD = "share.assignor.offload.enable", "true", Domain::Switch,
+        "Whether Kafka assigns the partitions of a share group on another thread.",
+        without_effect: OWN_SCHEDULE;
+    START = "share.auto.offset.reset", "latest", STARTS,
+        "The first record of a share group in a topic that is new to the group.";
+    DELIVERY_COUNT = "share.delivery.count.limit", "5", Domain::Number(2, 100),
+        "Largest number of deliveries of one record.";
+    SHARE_HEARTBEAT = "share.heartbeat.interval.ms", "5000", INTERVALS,
+        "Longest time between two heartbeats of a member of a share group, in milliseconds.",
+        cluster_key: ClusterKey::ConsumerHeartbeatMs;
+    ISOLATION = "share.isolation.level", "read_uncommitted", Domain::Word(&["read_uncommitted", "read_committed"]),
+        "Whether a share group also gets the records of open and of aborted transactions.";
+    LOCK_COUNT = "share.partition.max.record.locks", "2000", Domain::Number(100, UNFINISHED_COUNT_MAX as i64),
+        "Largest number of records in one partition that are locked, or wait for a retry or for their key.";
+    LOCK_DURATION = "share.record.lock.duration.ms", "30000", Domain::Time(1_000, 12 * HOUR_MS),
+        "Time in which a member must acknowledge a record or renew its lock, in milliseconds.";
+    RENEWAL = "share.renew.acknowledge.enable", "true", Domain::Switch,
+        "Whether a member may renew its locks.";
+    SHARE_SESSION = "share.session.timeout.ms", "45000", SESSIONS,
+        "Time without a heartbeat after which a member of a share group expires, in milliseconds.",
+        cluster_key: ClusterKey::ConsumerSessionMs;
+}

@@ -1,0 +1,168 @@
+//! The log as a share partition sees it: the next read, the records that a read shows, and the records that are gone.
+
+use std::ops::{ControlFlow, Range};
+
+use ouzel_broker_core::coordination::{Now, WallMs};
+use ouzel_protocol::Offset;
+
+use super::SharePartition;
+use crate::queue::runs::{Key, State, count_of};
+
+/// A batch that the leader has read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogBatch {
+    /// The offsets that the batch spans.
+    pub offsets: Range<Offset>,
+    /// The newest timestamp in the batch.
+    pub newest: WallMs,
+    /// The records that workers may get.
+    pub records: BatchRecords,
+}
+
+/// The records of a batch that workers may get. The other offsets of the batch finish without a delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchRecords {
+    /// A record at each offset. The keys were not read.
+    All,
+    /// No record: the batch is a marker, a placeholder batch, or aborted.
+    None,
+    /// These records, in ascending order.
+    Listed(Vec<ListedRecord>),
+    /// Records that the leader cannot unpack. Each offset counts as a record without a key.
+    Unreadable,
+}
+
+/// A record of an unpacked batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedRecord {
+    /// The record's offset.
+    pub offset: Offset,
+    /// The hash of the key, if the record has a key.
+    pub key_hash: Option<u64>,
+}
+
+impl SharePartition {
+    /// Returns the offset at which a fetch should read. `None` means that only another event can free a record.
+    pub fn next_read(&self) -> Option<Offset> {
+        let known = self.runs.iter().find(|(_, run)| run.is_ready() || (self.needs_keys() && run.key == Key::Unread));
+        let takes_more = self.room() > 0 && self.delayed_until.is_none();
+        known.map(|(offsets, _)| offsets.start).or(takes_more.then_some(self.read_end))
+    }
+
+    /// Returns whether a read must list the records with their keys.
+    pub fn needs_keys(&self) -> bool {
+        self.rules.is_ordered_by_key
+    }
+
+    /// Finishes the records that retention has deleted. An acquired record stays until its lock ends.
+    pub fn advance_log_start(&mut self, log_start: Offset, now: Now) {
+        if log_start > self.log_start {
+            self.log_start = log_start;
+            self.finish_deleted(now);
+        }
+    }
+
+    pub(super) fn finish_deleted(&mut self, now: Now) {
+        if self.start_offset() >= self.log_start {
+            return;
+        }
+        let count = self.note_absent(Offset::ZERO..self.log_start);
+        if count > 0 {
+            self.totals.expired_count = self.totals.expired_count.saturating_add(count);
+            self.totals.expired_at_ms = now.wall.0;
+        }
+        self.order_keys();
+    }
+
+    /// Takes in the batches of a read from `next` on. Breaks at the lock limit, and at a batch that is too young.
+    pub(super) fn note_read(&mut self, mut next: Offset, batches: &[LogBatch], now: Now) -> ControlFlow<()> {
+        for batch in batches {
+            let Range { start, end } = batch.offsets;
+            self.skip_to(&mut next, start);
+            if start >= self.read_end && batch.records != BatchRecords::None {
+                self.check_age(batch.newest, now)?;
+            }
+
+            match &batch.records {
+                BatchRecords::All => self.take_to(&mut next, end, Key::Unread)?,
+                BatchRecords::Unreadable => self.take_to(&mut next, end, Key::None)?,
+                BatchRecords::None => {}
+                BatchRecords::Listed(records) => {
+                    for record in records.iter().filter(|record| record.offset < end) {
+                        self.skip_to(&mut next, record.offset);
+                        self.take_to(&mut next, record.offset.next(), record.key_hash.map_or(Key::None, Key::Hash))?;
+                    }
+                }
+            }
+            self.skip_to(&mut next, end);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Breaks if a batch is younger than the group's delay. The wall clock may jump, so no wait exceeds the delay.
+    fn check_age(&mut self, newest: WallMs, now: Now) -> ControlFlow<()> {
+        let delay_ms = i64::from(self.rules.delay_ms);
+        let age_ms = now.wall.0.saturating_sub(newest.0).max(0);
+        if age_ms >= delay_ms {
+            return ControlFlow::Continue(());
+        }
+        let until = now.monotonic.after((delay_ms - age_ms) as u32);
+        self.delayed_until = Some(until);
+        self.deadline = self.deadline.min(until);
+        ControlFlow::Break(())
+    }
+
+    /// Advances `next` to `end` over records with this key. Breaks if not all of them fit.
+    fn take_to(&mut self, next: &mut Offset, end: Offset, key: Key) -> ControlFlow<()> {
+        if *next >= end {
+            return ControlFlow::Continue(());
+        }
+        let key = if self.needs_keys() { key } else { Key::Unread };
+        if key != Key::Unread && self.runs.within(*next..end).any(|(_, run)| run.key == Key::Unread) {
+            self.runs.within_mut(*next..end).for_each(|(_, run)| run.key = key);
+        }
+        *next = end;
+
+        let new = self.read_end..end.min(self.read_end + self.room());
+        if !new.is_empty() {
+            self.read_end = new.end;
+            self.runs.push(new, State::Available, 0, key);
+        }
+        if self.read_end < end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    /// Advances `next` to `end` over offsets without a record to deliver.
+    fn skip_to(&mut self, next: &mut Offset, end: Offset) {
+        if *next < end {
+            self.note_absent(*next..end);
+            *next = end;
+        }
+    }
+
+    /// Finishes those of the offsets that wait for a delivery, and returns their number.
+    fn note_absent(&mut self, offsets: Range<Offset>) -> u64 {
+        assert!(offsets.start <= self.read_end, "no unread record is skipped");
+        let mut count = self.runs.remove(offsets.clone(), |run| {
+            // No later read can show the key of a record that stays.
+            if run.key == Key::Unread {
+                run.key = Key::None;
+            }
+            matches!(run.state, State::Available | State::BackingOff { .. })
+        });
+        if offsets.end > self.read_end {
+            count += count_of(&(self.read_end..offsets.end));
+            self.read_end = offsets.end;
+            self.delayed_until = None;
+        }
+
+        if count > 0 {
+            self.stores.note_change();
+        }
+        count
+    }
+
+    /// Returns the number of further records that the lock limit allows (rule S8).
+    fn room(&self) -> u64 {
+        u64::from(self.rules.lock_count_max).saturating_sub(self.runs.record_count())
+    }
+}

@@ -1,0 +1,161 @@
+//! A share group (KIP-932) at its coordinator: the members, and the stored state of each partition that they read. The
+//! leaders of the partitions deliver the records, with [`queue`](crate::queue).
+//!
+//! Owns the state and its queries. The events are in `heartbeat`, `offsets` and `tickets`, and `loading` has the step
+//! from the log. Lives on the shard that owns the group's partition.
+//!
+//! Locks protect the records, so several members may read one partition, and nothing is revoked. For the same reason
+//! the assignment is not stored: a new coordinator makes its own. As in Kafka, the state of a partition never expires.
+
+mod assignment;
+mod describe;
+mod heartbeat;
+mod loading;
+mod offsets;
+mod record;
+mod subscription;
+mod table;
+mod tickets;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ouzel_broker_core::coordination::{MonotonicMs, Now};
+use ouzel_broker_core::heap_bytes;
+use ouzel_protocol::MetadataVersion;
+use ouzel_protocol::share::StoredShare;
+
+pub use describe::{ShareGroupDescription, ShareMemberDescription};
+pub use heartbeat::ShareCaller;
+pub use offsets::ShareStarts;
+pub use record::ShareRecord;
+pub use subscription::ShareSubscription;
+use table::ShareTable;
+pub use tickets::TicketError;
+
+use crate::config::GroupConfig;
+use crate::effects::Effects;
+use crate::ids::{Generation, GroupId, MemberId};
+use crate::limits::MEMBER_MAPS_BYTES;
+use crate::partition_set::{PartitionSet, TopicPartition};
+use crate::record::GroupRecord;
+use crate::room::MemoryHeadroom;
+use crate::topics::Topics;
+
+/// The time, settings, topics and room of an event.
+#[derive(Clone, Copy)]
+pub(crate) struct ShareContext<'a> {
+    pub(crate) now: Now,
+    pub(crate) config: &'a GroupConfig,
+    pub(crate) topics: &'a dyn Topics,
+    pub(crate) room: &'a MemoryHeadroom,
+}
+
+/// One share group.
+#[derive(Clone, Debug)]
+pub struct ShareGroup {
+    group_id: GroupId,
+    /// Counts the changes of members, subscriptions and assignments; 0 before the first record.
+    epoch: Generation,
+    members: BTreeMap<MemberId, Member>,
+    table: ShareTable,
+    /// Version of the metadata for which the assignment was made; `None` if the epoch has no assignment yet.
+    assigned: Option<MetadataVersion>,
+    /// Time at which the group wakes. No session ends earlier, and the first one may end much later.
+    wake_at: MonotonicMs,
+}
+
+#[derive(Clone, Debug)]
+struct Member {
+    subscription: Arc<ShareSubscription>,
+    /// The highest epoch that the member can know.
+    epoch: Generation,
+    partitions: PartitionSet,
+    session_ends: MonotonicMs,
+}
+
+impl ShareGroup {
+    /// Kafka's protocol type of share groups.
+    pub const PROTOCOL_TYPE: &str = "share";
+    /// Kafka's name of their only assignor.
+    pub const ASSIGNOR: &str = "simple";
+
+    pub(crate) fn new(group_id: GroupId) -> Self {
+        Self {
+            group_id,
+            epoch: Generation(0),
+            members: BTreeMap::new(),
+            table: ShareTable::default(),
+            assigned: None,
+            wake_at: MonotonicMs::NEVER,
+        }
+    }
+
+    /// Returns the number of members.
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the number of partitions that have a state.
+    pub fn partition_count(&self) -> usize {
+        self.table.len()
+    }
+
+    /// Returns the partitions that have a state, in ascending order.
+    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<StoredShare>)> {
+        self.table.partitions_after(None)
+    }
+
+    pub(crate) fn is_vacant(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Returns whether the log has a record of the group.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.epoch != Generation(0) || self.table.topics().next().is_some()
+    }
+
+    pub(crate) fn wake_at(&self) -> MonotonicMs {
+        self.wake_at
+    }
+
+    /// Returns the memory that stays when all members have left, in bytes.
+    pub(crate) fn own_bytes(&self) -> usize {
+        heap_bytes(size_of::<Self>()) + self.table.bytes()
+    }
+
+    /// Returns the memory of the members, in bytes.
+    pub(crate) fn member_bytes(&self) -> usize {
+        let members: usize = self.members.iter().map(|(id, member)| member.subscription.bytes(id.as_str())).sum();
+        if self.is_vacant() { 0 } else { MEMBER_MAPS_BYTES + members }
+    }
+
+    /// Frees the map of a group without members. An empty map keeps its first node otherwise.
+    pub(crate) fn shrink(&mut self) {
+        if self.is_vacant() {
+            self.members = BTreeMap::new();
+        }
+    }
+
+    /// Panics if the state contradicts itself. This is always our own bug, never a caller's fault.
+    pub(crate) fn assert_invariants(&self) {
+        self.table.assert_counted();
+        for member in self.members.values() {
+            assert!(self.wake_at <= member.session_ends, "no deadline passes unseen");
+            let have_state = member.partitions.iter().all(|at| self.table.get(at).is_some());
+            assert!(have_state || self.assigned.is_none(), "an assigned partition has its start (rule S6)");
+        }
+    }
+
+    /// Begins a new epoch. The next heartbeat makes its assignment.
+    fn bump(&mut self, effects: &mut Effects) {
+        // The epoch 0 stands for a join.
+        self.commit(ShareRecord::Group(Some(self.epoch.next().max(Generation(1)))), effects);
+    }
+
+    /// Changes the state and writes the change, so that a load cannot differ from the events.
+    fn commit(&mut self, record: ShareRecord, effects: &mut Effects) {
+        self.apply(record.clone());
+        effects.record(GroupRecord::Share { group_id: self.group_id.clone(), record });
+    }
+}

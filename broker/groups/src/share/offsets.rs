@@ -1,0 +1,139 @@
+//! The beginning and the end of a share partition's state: its start (rule S6), a reset and a deletion (rule S7). Lives
+//! on the shard that owns the group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ouzel_broker_core::ShareStart;
+use ouzel_protocol::peer::FoundOffset;
+use ouzel_protocol::share::{ShareState, StoredShare};
+use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
+
+use super::record::ShareRecord;
+use super::table::ShareTable;
+use super::{ShareContext, ShareGroup};
+use crate::effects::Effects;
+use crate::error::GroupError;
+use crate::ids::TopicName;
+use crate::limits::{SHARE_LOOKUP_COUNT_MAX, SHARE_PARTITION_COUNT_MAX};
+use crate::partition_set::TopicPartition;
+use crate::room::MemoryRequester;
+use crate::topics::{TopicView, Topics};
+
+/// Offsets at which a group starts to read, with the present epochs of their partitions.
+pub type ShareStarts = BTreeMap<TopicPartition, FoundOffset>;
+
+impl ShareGroup {
+    /// Replaces the state of partitions, all or none.
+    pub(crate) fn reset(
+        &mut self,
+        ctx: ShareContext<'_>,
+        starts: &ShareStarts,
+        effects: &mut Effects,
+    ) -> Result<(), GroupError> {
+        self.check_vacant()?;
+        if self.set_starts(ctx, starts, effects)? {
+            self.bump(effects);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_vacant(&self) -> Result<(), GroupError> {
+        if self.is_vacant() { Ok(()) } else { Err(GroupError::NonEmptyGroup) }
+    }
+
+    /// Removes the state of the topics that are gone. Returns these topics in ascending order.
+    pub(crate) fn remove_topics(&mut self, is_gone: impl Fn(TopicId) -> bool, effects: &mut Effects) -> Vec<TopicId> {
+        let gone: Vec<_> = self.table.topics().map(|(topic_id, _)| topic_id).filter(|id| is_gone(*id)).collect();
+        for &topic_id in &gone {
+            let partitions: Vec<_> = self.table.partitions_of(topic_id).collect();
+            partitions.into_iter().for_each(|at| self.commit(ShareRecord::Partition(at, None), effects));
+            self.commit(ShareRecord::Topic(topic_id, None), effects);
+        }
+        if !gone.is_empty() {
+            self.bump(effects);
+        }
+        gone
+    }
+
+    /// Returns some partitions without a state, and the positions of their starts. `drawn` selects them, so that
+    /// partitions without a leader do not keep the others waiting.
+    pub(super) fn lookups(
+        &self,
+        ctx: ShareContext<'_>,
+        names: &[TopicName],
+        drawn: u64,
+    ) -> Vec<(TopicPartition, OffsetSpec)> {
+        let mut unstarted: Vec<_> = self.unstarted(ctx.topics, names).collect();
+        let first = drawn as usize % unstarted.len().max(1);
+        unstarted.rotate_left(first);
+        unstarted.truncate(SHARE_LOOKUP_COUNT_MAX.min(SHARE_PARTITION_COUNT_MAX.saturating_sub(self.table.len())));
+        unstarted.into_iter().map(|at| (at, self.start_of(ctx, at))).collect()
+    }
+
+    /// Returns the partitions of these topics that have no state. Ends just above the limit of a group.
+    pub(super) fn unstarted(&self, topics: &dyn Topics, names: &[TopicName]) -> impl Iterator<Item = TopicPartition> {
+        let views = names.iter().filter_map(|name| topics.find(name.as_str()));
+        let incomplete =
+            views.filter(|view| self.table.partitions_of(view.topic_id).count() < view.partition_count as usize);
+        let partitions = incomplete.flat_map(|TopicView { topic_id, partition_count }| {
+            (0..partition_count).map(move |index| TopicPartition { topic_id, partition: PartitionIndex(index) })
+        });
+        partitions.filter(|at| self.table.get(*at).is_none()).take(SHARE_PARTITION_COUNT_MAX + 1)
+    }
+
+    /// Starts the partitions that no other request has started during the lookup. Returns whether there were any.
+    pub(super) fn add_starts(
+        &mut self,
+        ctx: ShareContext<'_>,
+        starts: &ShareStarts,
+        effects: &mut Effects,
+    ) -> Result<bool, GroupError> {
+        let mut starts = starts.clone();
+        starts.retain(|at, _| self.table.get(*at).is_none());
+        self.set_starts(ctx, &starts, effects)
+    }
+
+    fn start_of(&self, ctx: ShareContext<'_>, at: TopicPartition) -> OffsetSpec {
+        // Producers may write to an added partition before the group learns of it.
+        if self.table.first_count(at.topic_id).is_some_and(|count| at.partition.0 >= count) {
+            return OffsetSpec::Earliest;
+        }
+        match ctx.topics.group_rules(self.group_id.as_str()).share.start {
+            ShareStart::Latest => OffsetSpec::Latest,
+            ShareStart::Earliest => OffsetSpec::Earliest,
+            ShareStart::ByDuration { ms } => OffsetSpec::Timestamp(ctx.now.wall.0.saturating_sub_unsigned(ms).max(0)),
+        }
+    }
+
+    /// Gives partitions a new state without a ticket. Returns whether there were any.
+    fn set_starts(
+        &mut self,
+        ctx: ShareContext<'_>,
+        starts: &ShareStarts,
+        effects: &mut Effects,
+    ) -> Result<bool, GroupError> {
+        let new_count = starts.keys().filter(|at| self.table.get(**at).is_none()).count();
+        check_partition_count(self.table.len() + new_count)?;
+        // The last part of the memory is left for the growth of the states that exist.
+        ctx.room.grow_group(MemoryRequester::Newcomer, new_count * ShareTable::bytes_of(&ShareState::default()))?;
+
+        let record_count = effects.records.len();
+        for (&at, start) in starts {
+            // The topic may have been deleted during the lookup.
+            let Some(topic) = ctx.topics.name(at.topic_id).and_then(|name| ctx.topics.find(name)) else { continue };
+            if self.table.first_count(at.topic_id).is_none() {
+                self.commit(ShareRecord::Topic(at.topic_id, Some(topic.partition_count)), effects);
+            }
+            let state = ShareState::starting_at(start.offset, start.leader_epoch);
+            let stored = StoredShare { loader_epoch: start.leader_epoch, state, ..StoredShare::default() };
+            self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
+        }
+        Ok(effects.records.len() > record_count)
+    }
+}
+
+pub(super) fn check_partition_count(count: usize) -> Result<(), GroupError> {
+    let limit = SHARE_PARTITION_COUNT_MAX;
+    if count > limit { Err(GroupError::LimitReached { what: "partitions in one share group", limit }) } else { Ok(()) }
+}

@@ -1,0 +1,51 @@
+//! The records of a share group. Owns their fields; `protocol` has their bytes. Plain values, any core.
+
+use std::sync::Arc;
+
+use ouzel_protocol::TopicId;
+use ouzel_protocol::share::StoredShare;
+
+use super::subscription::ShareSubscription;
+use crate::ids::{Generation, MemberId};
+use crate::partition_set::TopicPartition;
+
+/// One record of a share group. `None` is a tombstone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShareRecord {
+    /// The epoch of the group.
+    Group(Option<Generation>),
+    /// The subscription of a member.
+    Member(MemberId, Option<Arc<ShareSubscription>>),
+    /// The number of partitions that a topic had when the group began to read it.
+    Topic(TopicId, Option<u32>),
+    /// The whole state of the group in one partition (rule S1).
+    Partition(TopicPartition, Option<Arc<StoredShare>>),
+}
+
+impl ShareRecord {
+    /// Returns whether the record removes its key.
+    pub fn is_tombstone(&self) -> bool {
+        matches!(self, Self::Group(None) | Self::Member(_, None) | Self::Topic(_, None) | Self::Partition(_, None))
+    }
+
+    /// Returns the tombstone for the key of this record.
+    pub(super) fn into_tombstone(self) -> Self {
+        match self {
+            Self::Group(_) => Self::Group(None),
+            Self::Member(member_id, _) => Self::Member(member_id, None),
+            Self::Topic(topic_id, _) => Self::Topic(topic_id, None),
+            Self::Partition(at, _) => Self::Partition(at, None),
+        }
+    }
+
+    /// Returns the number of small records that take as long to encode as this one.
+    pub(crate) fn weight(&self) -> usize {
+        const ROWS_PER_RECORD: usize = 8;
+        let row_count = match self {
+            Self::Member(_, Some(subscription)) => subscription.topics.len(),
+            Self::Partition(_, Some(stored)) => stored.state.unfinished.len(),
+            _ => 0,
+        };
+        1 + row_count / ROWS_PER_RECORD
+    }
+}

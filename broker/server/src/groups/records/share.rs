@@ -1,0 +1,78 @@
+//! Records of share groups: the step between the records of `ouzel_groups` and the fields that `protocol` writes.
+//! Decides nothing. Any core.
+
+use std::sync::Arc;
+
+use ouzel_groups::{Generation, GroupId, GroupRecord, ShareRecord, ShareSubscription, TopicName, TopicPartition};
+use ouzel_protocol::PartitionIndex;
+use ouzel_protocol::kafka::{
+    ConsumerGroupKey, ConsumerGroupMemberKey, ShareGroupMetadataValue, ShareMemberValue, SharePartitionKey,
+    SharePartitionValue, ShareTopicKey, ShareTopicValue, StoredGroupRecord,
+};
+
+/// Returns the stored form of a record.
+pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> StoredGroupRecord<'a> {
+    let group_id = group_id.as_str();
+    match record {
+        ShareRecord::Group(epoch) => StoredGroupRecord::ShareGroupMetadata(
+            ConsumerGroupKey { group_id },
+            epoch.map(|epoch| ShareGroupMetadataValue { epoch: epoch.0 }),
+        ),
+        ShareRecord::Member(member_id, subscription) => StoredGroupRecord::ShareMember(
+            ConsumerGroupMemberKey { group_id, member_id: member_id.as_str() },
+            subscription.as_deref().map(member_value),
+        ),
+        ShareRecord::Topic(topic_id, first_count) => StoredGroupRecord::ShareTopic(
+            ShareTopicKey { group_id, topic_id: *topic_id },
+            first_count.map(|count| ShareTopicValue { partition_count: count.cast_signed() }),
+        ),
+        ShareRecord::Partition(at, stored) => StoredGroupRecord::SharePartition(
+            SharePartitionKey { group_id, topic_id: at.topic_id, partition: at.partition.0.cast_signed() },
+            stored.as_deref().map(SharePartitionValue::from),
+        ),
+    }
+}
+
+/// Returns the record of a share group; `None` for another kind of record, or for one that contradicts itself.
+pub(super) fn meaning(stored: &StoredGroupRecord<'_>) -> Option<GroupRecord> {
+    let (group_id, record) = match stored {
+        StoredGroupRecord::ShareGroupMetadata(key, value) => {
+            (key.group_id, ShareRecord::Group(value.as_ref().map(|value| Generation(value.epoch))))
+        }
+        StoredGroupRecord::ShareMember(key, value) => {
+            (key.group_id, ShareRecord::Member(key.member_id.into(), value.as_ref().map(subscription)))
+        }
+        StoredGroupRecord::ShareTopic(key, value) => {
+            let first_count = value.as_ref().map(|value| value.partition_count.cast_unsigned());
+            (key.group_id, ShareRecord::Topic(key.topic_id, first_count))
+        }
+        StoredGroupRecord::SharePartition(key, value) => {
+            let partition = PartitionIndex(key.partition.try_into().ok()?);
+            let stored = match value {
+                Some(value) => Some(Arc::new(value.to_stored()?)),
+                None => None,
+            };
+            (key.group_id, ShareRecord::Partition(TopicPartition { topic_id: key.topic_id, partition }, stored))
+        }
+        _ => return None,
+    };
+    Some(GroupRecord::Share { group_id: group_id.into(), record })
+}
+
+fn member_value(subscription: &ShareSubscription) -> ShareMemberValue<'_> {
+    ShareMemberValue {
+        rack_id: subscription.rack_id.as_deref(),
+        client_id: &subscription.client_id,
+        client_host: &subscription.client_host,
+        subscribed_topic_names: subscription.topics.iter().map(TopicName::as_str).collect(),
+    }
+}
+
+fn subscription(value: &ShareMemberValue<'_>) -> Arc<ShareSubscription> {
+    Arc::new(ShareSubscription {
+        rack_id: value.rack_id.map(Arc::from),
+        client_id: value.client_id.into(),
+        client_host: value.client_host.into(),
+        topics: value.subscribed_topic_names.iter().map(TopicName::from).collect(),
+    })
+}

@@ -1,0 +1,101 @@
+//! The calls between the coordinator of a share group and the leaders of its partitions. A leader loads and stores its
+//! state (rules S2 and S3), and a coordinator looks up offsets (rule S6). Owns no state. Runs on any shard.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ouzel_groups::{Effects, GroupCoordinator, TicketError, TopicPartition};
+use ouzel_protocol::peer::{FoundOffset, LoadShareRequest, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
+use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec, PartitionId};
+use ouzel_runtime::{Instant, pace, timeout_at};
+
+use super::{Groups, errors};
+use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
+use crate::partitions::owner;
+use crate::requests::partition_requests::{LogPoint, OwnerResult};
+use crate::shard::leader_wait::LeaderWait;
+use crate::shard::owner_calls::{self, locate};
+use crate::shard::state::ShardState;
+
+/// Longest wait of one request for its lookups.
+const LOOKUP_WAIT: Duration = Duration::from_secs(3);
+
+/// Handles a leader's load at the coordinator of the partition `to`.
+pub(crate) async fn load(groups: &Rc<Groups>, to: PartitionId, request: LoadShareRequest) -> OwnerResult {
+    let drawn = groups.state.shard.random() as u64;
+    decide(groups, to, |groups| groups.load_share(&request, drawn)).await.map(OwnerResponse::ShareLoaded)
+}
+
+/// Handles a leader's store at the coordinator of the partition `to`.
+pub(crate) async fn store(groups: &Rc<Groups>, to: PartitionId, request: StoreShareRequest) -> OwnerResult {
+    decide(groups, to, |groups| groups.store_share(&request)).await.map(|()| OwnerResponse::Done)
+}
+
+/// Looks up offsets at their leaders, for a request that has begun its lookups at `begun`. Leaves out the partitions
+/// whose leaders do not respond in time. Cancel-safe.
+pub(crate) async fn look_up(
+    groups: &Groups,
+    wanted: impl IntoIterator<Item = (TopicPartition, OffsetSpec)>,
+    begun: Instant,
+) -> BTreeMap<TopicPartition, FoundOffset> {
+    let state = &groups.state;
+    let lookups = wanted.into_iter().map(|(at, spec)| async move {
+        let _turn = groups.shared.lookups.acquire(1).await;
+        let to = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
+        match owner_calls::call(state, OwnerCall { to, request: OwnerRequest::FindOffset(spec) }).await {
+            Ok(OwnerResponse::OffsetFound(found)) => Some((at, found)),
+            _ => None,
+        }
+    });
+
+    let mut lookups = stream::iter(lookups).buffer_unordered(OFFSET_LOOKUP_COUNT_MAX / 2);
+    let mut found = BTreeMap::new();
+    let deadline = begun + LOOKUP_WAIT;
+    while state.shard.now() < deadline
+        && let Ok(Some(outcome)) = timeout_at(&state.shard, deadline, lookups.next()).await
+    {
+        found.extend(outcome);
+        pace().await;
+    }
+    found
+}
+
+/// Handles a lookup at the leader of the partition `to`. If no record is young enough, the result is the log's end.
+pub(crate) async fn find_offset(state: &ShardState, to: PartitionId, spec: OffsetSpec) -> OwnerResult {
+    let (at, _) = locate(state, to)?;
+    let leader_wait = LeaderWait::begin(state);
+    let find = async |spec| {
+        let request = [(at, LogPoint::Spec(spec))];
+        let outcome = owner::offsets(state, (leader_wait, IsolationLevel::ReadUncommitted), &request).await[0];
+        let found = outcome.offset.map(|offset| FoundOffset { offset, leader_epoch: outcome.current_epoch });
+        if outcome.error.is_none() { Ok(found) } else { Err(outcome.error) }
+    };
+
+    // The end is read first. A later one would skip the records that arrive during the search.
+    let end = find(OffsetSpec::Latest).await?;
+    let found = if spec == OffsetSpec::Latest { None } else { find(spec).await? };
+    Ok(OwnerResponse::OffsetFound(found.or(end).expect("a log has an end")))
+}
+
+/// Handles the event of a leader's call, and returns its outcome when no other coordinator can contradict it.
+async fn decide<R>(
+    groups: &Rc<Groups>,
+    to: PartitionId,
+    event: impl FnOnce(&mut GroupCoordinator) -> (Result<R, TicketError>, Effects),
+) -> Result<R, ErrorCode> {
+    let leader_wait = LeaderWait::begin(&groups.state);
+    let coordinator = groups.open(leader_wait, locate(&groups.state, to)?.0).await?;
+    let decided = coordinator.commit(|groups, _| {
+        let (outcome, effects) = event(groups);
+        ((outcome, !effects.records.is_empty()), effects)
+    });
+    let (outcome, has_written) = decided.await?;
+
+    // Without a record, no majority has shown that this coordinator has no successor (rule G22).
+    if !has_written {
+        coordinator.confirm(leader_wait).await?;
+    }
+    outcome.map_err(errors::of_ticket)
+}

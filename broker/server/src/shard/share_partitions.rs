@@ -1,0 +1,219 @@
+//! The share partitions that this shard leads, with one entry for each group and partition that a session uses. Holds
+//! the state; `share_partitions/` acts on it. Lives on every shard.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ouzel_broker_core::Partition;
+use ouzel_groups::GroupId;
+use ouzel_groups::queue::{LockOwner, Receipt, SharePartition};
+use ouzel_runtime::Instant;
+use ouzel_runtime::sync::{Notify, Semaphore};
+
+use crate::memory::fair_semaphore::FairSemaphore;
+use crate::memory::state_memory::EntryCharge;
+use crate::requests::partition_requests::PartitionRef;
+
+/// Loads of one principal that a shard has in flight. Stores share their queues.
+const LOAD_COUNT_MAX: usize = 64;
+/// Batches of dead letters of one principal that a shard has in flight.
+const DEAD_LETTER_BATCH_COUNT_MAX: usize = 4;
+/// Memory of one session in a share partition, in bytes.
+const SESSION_BYTES: usize = 40;
+/// Step in which the charge of a share partition changes, in bytes. Each change takes a lock of the node.
+const CHARGE_STEP_BYTES: usize = 4 * 1024;
+/// The size that a read assumes for a record until the first delivery, in bytes.
+const FIRST_RECORD_BYTES: usize = 1024;
+
+/// See the module.
+pub(crate) struct SharePartitions {
+    by_group: RefCell<BTreeMap<GroupId, BTreeMap<PartitionRef, Rc<LedShare>>>>,
+    /// Limits the loads in flight.
+    pub(crate) loads: FairSemaphore,
+    /// Limits the memory of dead letters.
+    pub(crate) dead_letter_batches: FairSemaphore,
+}
+
+/// One group in one partition, under one ticket and during one leader epoch. It loads, serves, and ends for good.
+pub(crate) struct LedShare {
+    pub(crate) group: GroupId,
+    pub(crate) at: PartitionRef,
+    pub(crate) partition: Partition,
+    /// Signals each change, and the end.
+    pub(crate) changed: Notify,
+    /// One permit. The fetch that reads holds it, so that no two fetches read the same records.
+    pub(crate) reading: Semaphore,
+    /// One permit. The first of the parked fetches holds it, and only that fetch looks for records.
+    pub(crate) parked: Semaphore,
+    /// The time until which a woken fetch is expected to read. No other fetch is woken meanwhile.
+    pub(crate) expects_fetch_until: Cell<Option<Instant>>,
+    /// The bytes of the log that the last delivery needed for each record.
+    pub(crate) record_bytes: Cell<usize>,
+    /// `None` during the load.
+    machine: RefCell<Option<SharePartition>>,
+    /// The sessions, each with the check of the ticket that precedes its first delivery (rule S7).
+    sessions: RefCell<BTreeMap<LockOwner, Receipt>>,
+    /// Signals the load, each store, and the end.
+    stored: Notify,
+    has_ended: Cell<bool>,
+    charge: EntryCharge,
+}
+
+impl SharePartitions {
+    pub(crate) fn new() -> Self {
+        Self {
+            by_group: RefCell::default(),
+            loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
+            dead_letter_batches: FairSemaphore::new(DEAD_LETTER_BATCH_COUNT_MAX, DEAD_LETTER_BATCH_COUNT_MAX / 2),
+        }
+    }
+
+    pub(crate) fn find(&self, group: &str, at: PartitionRef) -> Option<Rc<LedShare>> {
+        self.by_group.borrow().get(group)?.get(&at).cloned()
+    }
+
+    pub(crate) fn of_group(&self, group: &str) -> Vec<Rc<LedShare>> {
+        self.by_group.borrow().get(group).into_iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Rc<LedShare>> {
+        self.by_group.borrow().values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// Adds a share partition, and ends that of an earlier leader epoch.
+    pub(crate) fn insert(&self, share: &Rc<LedShare>) {
+        if let Some(earlier) = self.find(share.group.as_str(), share.at) {
+            self.end(&earlier);
+        }
+        self.by_group.borrow_mut().entry(share.group.clone()).or_default().insert(share.at, Rc::clone(share));
+    }
+
+    /// Removes a share partition with its locks (rule S5), and wakes its requests. A second call has no effect.
+    pub(crate) fn end(&self, share: &LedShare) {
+        if share.has_ended.replace(true) {
+            return;
+        }
+        share.wake_all();
+
+        let mut by_group = self.by_group.borrow_mut();
+        let of_group = by_group.get_mut(&share.group).expect("a share partition is listed until it ends");
+        of_group.remove(&share.at);
+        if of_group.is_empty() {
+            by_group.remove(&share.group);
+        }
+    }
+}
+
+impl LedShare {
+    /// Memory of an entry and its task, without sessions and records, in bytes.
+    pub(crate) const BYTES: usize = 6 * 1024;
+
+    pub(crate) fn new(group: &GroupId, at: PartitionRef, partition: Partition, charge: EntryCharge) -> Self {
+        Self {
+            group: group.clone(),
+            at,
+            partition,
+            changed: Notify::new(),
+            reading: Semaphore::new(1),
+            parked: Semaphore::new(1),
+            expects_fetch_until: Cell::new(None),
+            record_bytes: Cell::new(FIRST_RECORD_BYTES),
+            machine: RefCell::new(None),
+            sessions: RefCell::default(),
+            stored: Notify::new(),
+            has_ended: Cell::new(false),
+            charge,
+        }
+    }
+
+    /// Returns whether the entry belongs to the leader epoch of `partition`.
+    pub(crate) fn is_in_epoch(&self, partition: Partition) -> bool {
+        self.partition.leader_epoch == partition.leader_epoch
+    }
+
+    /// Reads the state machine. Returns `None` during the load, and after the end.
+    pub(crate) fn view<R>(&self, read: impl FnOnce(&SharePartition) -> R) -> Option<R> {
+        self.machine.borrow().as_ref().filter(|_| !self.has_ended.get()).map(read)
+    }
+
+    /// Changes the state machine. Returns `None` during the load, and after the end.
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
+        let result = self.machine.borrow_mut().as_mut().filter(|_| !self.has_ended.get()).map(change);
+        self.note_change();
+        result
+    }
+
+    /// Waits until a condition holds for a loaded share partition. Returns false if it has ended. Cancel-safe.
+    pub(crate) async fn until(&self, holds: impl Fn(&SharePartition) -> bool) -> bool {
+        while self.view(&holds) == Some(false) {
+            self.changed.notified().await;
+        }
+        !self.has_ended.get()
+    }
+
+    /// Waits for the load, and for the store of a receipt. Returns false if the end comes first. Cancel-safe.
+    pub(crate) async fn confirms(&self, receipt: Receipt) -> bool {
+        while !self.is_confirmed(receipt) && !self.has_ended.get() {
+            self.stored.notified().await;
+        }
+        self.is_confirmed(receipt)
+    }
+
+    /// Returns whether the state is loaded, and the store of a receipt is durable.
+    pub(crate) fn is_confirmed(&self, receipt: Receipt) -> bool {
+        self.machine.borrow().as_ref().is_some_and(|machine| machine.is_confirmed(receipt))
+    }
+
+    pub(crate) fn note_loaded(&self, machine: SharePartition) {
+        self.machine.replace(Some(machine));
+        self.wake_all();
+    }
+
+    pub(crate) fn note_stored(&self) {
+        self.update(SharePartition::stored);
+        self.stored.notify_all();
+    }
+
+    /// Adds a session if it is new, and returns its check of the ticket. Returns `None` if there is no memory.
+    pub(crate) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
+        if self.ticket_check(owner).is_none() && self.may_grow() {
+            // A load is a check too.
+            let check = self.update(SharePartition::check_ticket).unwrap_or_default();
+            self.sessions.borrow_mut().insert(owner, check);
+        }
+        self.ticket_check(owner)
+    }
+
+    /// Returns the check of the ticket that a session waits for, if the share partition has that session.
+    pub(crate) fn ticket_check(&self, owner: LockOwner) -> Option<Receipt> {
+        self.sessions.borrow().get(&owner).copied()
+    }
+
+    /// Returns whether the share partition had the session. The caller releases its locks.
+    pub(crate) fn remove_session(&self, owner: LockOwner) -> bool {
+        self.sessions.borrow_mut().remove(&owner).is_some()
+    }
+
+    /// Returns whether no session uses the share partition, and all its work is stored (rule S7).
+    pub(crate) fn is_unused(&self) -> bool {
+        let is_done = |machine: &SharePartition| machine.is_settled() && !machine.has_dead_letters();
+        self.sessions.borrow().is_empty() && self.view(is_done).unwrap_or(true)
+    }
+
+    /// Returns whether the holder of the entry has memory for more sessions and records.
+    pub(crate) fn may_grow(&self) -> bool {
+        self.charge.admits(CHARGE_STEP_BYTES)
+    }
+
+    fn wake_all(&self) {
+        self.note_change();
+        self.stored.notify_all();
+    }
+
+    fn note_change(&self) {
+        let bytes = self.view(SharePartition::bytes).unwrap_or(0) + self.sessions.borrow().len() * SESSION_BYTES;
+        self.charge.set((Self::BYTES + self.group.as_str().len() + bytes).next_multiple_of(CHARGE_STEP_BYTES));
+        self.changed.notify_all();
+    }
+}

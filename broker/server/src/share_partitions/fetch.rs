@@ -1,0 +1,137 @@
+//! The long poll of a share session. It waits for the quota and for memory before it acquires, and ends with its first
+//! records, so no lock runs while it waits. Runs on the connection's shard.
+
+use std::pin::pin;
+
+use futures_util::future::{select, select_all};
+use ouzel_broker_core::access::Resource;
+use ouzel_protocol::access::Operation;
+use ouzel_protocol::{ErrorCode, ShardIndex};
+use ouzel_runtime::sync::Permit;
+use ouzel_runtime::{Instant, remote_oneshot, timeout_at};
+
+use super::acquire::{Attempt, Delivery, Demand, Pass};
+use super::waiting::{self, Wait};
+use super::worker::{CallKind, Worker};
+use crate::connection::Connection;
+use crate::connection::throttle::FetchTurn;
+use crate::memory::fair_semaphore::FairPermit;
+use crate::net::connection_error::ConnectionError;
+use crate::partitions::fetch::{disk_turn, first_batch_bytes, reserve_records, trim};
+use crate::partitions::owners::{by_shard, routes};
+use crate::requests::paced::Paced;
+use crate::requests::partition_requests::PartitionRef;
+
+/// The result of a fetch.
+#[derive(Default)]
+pub(crate) struct Fetched {
+    /// The partitions that have records or an error.
+    pub(crate) results: Vec<(PartitionRef, Result<Delivery, ErrorCode>)>,
+    /// The memory of the records.
+    pub(crate) permits: Option<(Permit, FairPermit)>,
+    /// The turn at the quota. Keep it until the records are paid for.
+    pub(crate) turn: Option<FetchTurn>,
+}
+
+/// The events for which a fetch waits, by owner.
+type Waits = Vec<(ShardIndex, Vec<(PartitionRef, Wait)>)>;
+
+/// Acquires records in the first `partitions` that have some. Waits for them until the deadline, or until the
+/// connection, the broker or the client's right to the group ends.
+pub(crate) async fn collect(
+    connection: &Connection,
+    worker: &Worker,
+    partitions: &[PartitionRef],
+    (demand, deadline): (Demand, Instant),
+) -> Result<Fetched, ConnectionError> {
+    let state = &connection.state;
+    loop {
+        let turn = connection.fetch_turn(deadline).await?;
+        let quota_bytes = connection.fetch_bytes_max();
+        if quota_bytes == 0 || connection.ended.is_set() || state.stopping.is_set() || !may_read(connection, worker)? {
+            return Ok(Fetched::default());
+        }
+
+        let bytes = demand.bytes.min(state.memory.record_bytes_fair()).min(quota_bytes);
+        let (fetched, waits) = acquire(connection, worker, partitions, Demand { bytes, ..demand }).await?;
+        if !fetched.results.is_empty() || waits.is_empty() || state.shard.now() >= deadline {
+            return Ok(Fetched { turn, ..fetched });
+        }
+
+        drop((fetched, turn));
+        if timeout_at(&state.shard, deadline, park(connection, worker, waits)).await.is_err() {
+            return Ok(Fetched::default());
+        }
+    }
+}
+
+/// Returns whether the client still has its login, and its right to the group (rule Q3).
+pub(crate) fn may_read(connection: &Connection, worker: &Worker) -> Result<bool, ConnectionError> {
+    connection.gate.check_login()?;
+    Ok(connection.gate.authorizer().check(Operation::Read, Resource::group(worker.group.as_str())).is_ok())
+}
+
+/// Makes one pass over the partitions, and begins with the owner of the first.
+async fn acquire(
+    connection: &Connection,
+    worker: &Worker,
+    partitions: &[PartitionRef],
+    demand: Demand,
+) -> Result<(Fetched, Waits), ConnectionError> {
+    let state = &connection.state;
+    let mut routes = routes(state, partitions.iter().copied()).await;
+    let _among_few = disk_turn(connection).await?;
+    let permits = reserve_records(connection, demand.bytes.max(first_batch_bytes(state, &routes))).await?;
+
+    let mut results = Vec::new();
+    let checked = routes.iter_mut().zip(partitions).for_each_paced(|(route, at)| {
+        if let Err(denial) = connection.gate.check_topic(Operation::Read, at.topic_id) {
+            *route = Err(denial);
+        }
+        results.extend(route.as_ref().err().map(|error| (*at, Err(*error))));
+    });
+    checked.await;
+
+    let mut pass = Pass::begin(state, demand);
+    let mut waits = Waits::new();
+    for (shard, indices) in by_shard(&routes) {
+        if pass.is_complete(state) {
+            break;
+        }
+        let of_shard = || indices.iter().map(|index| partitions[*index]);
+        let own = of_shard().collect();
+        let visited = worker.call(state, (shard, CallKind::Short), move |owner, worker| pass.visit(owner, worker, own));
+        let Ok((continued, attempts)) = visited.await else {
+            results.extend(of_shard().map(|at| (at, Err(ErrorCode::ShardUnavailable))));
+            continue;
+        };
+        pass = continued;
+
+        let mut events = Vec::new();
+        for (at, attempt) in of_shard().zip(attempts) {
+            match attempt {
+                Attempt::Delivered(delivery) => results.push((at, Ok(delivery))),
+                Attempt::Failed(error) => results.push((at, Err(error))),
+                Attempt::Empty(wait) => events.push((at, wait)),
+            }
+        }
+        waits.push((shard, events));
+    }
+
+    connection.reads_disk.set(pass.is_from_disk);
+    Ok((Fetched { results, permits: Some(trim(permits, pass.used_bytes)), turn: None }, waits))
+}
+
+/// Waits at all owners for the first event, or for the end of the connection or of the broker. Cancel-safe.
+async fn park(connection: &Connection, worker: &Worker, waits: Waits) {
+    let state = &connection.state;
+    let at_owners = waits.into_iter().map(|(shard, events)| {
+        Box::pin(async move {
+            let (_staying, left) = remote_oneshot::channel();
+            let park = move |owner, worker| waiting::park(owner, worker, events, left);
+            // If the other shard has ended, the next pass reports that.
+            let _ = worker.call(state, (shard, CallKind::Parked), park).await;
+        })
+    });
+    select(select(pin!(connection.ended.wait()), pin!(state.stopping.wait())), select_all(at_owners)).await;
+}

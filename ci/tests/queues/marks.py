@@ -1,0 +1,9 @@
+"""The markers that select the broker of a test."""
+import pytest
+
+shares_the_broker = pytest.mark.xdist_group("queues")
+
+
+def own_broker(**arguments):
+    """Returns the marker of a test whose `broker` is not shared. The arguments are those of `launch.started`."""
+    return pytest.mark.parametrize("broker", [arguments], ids=["own-broker"], indirect=True)

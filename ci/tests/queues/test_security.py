@@ -1,0 +1,101 @@
+"""ACLs and quotas of running sessions. ci/tests/security compares the permissions of single requests with Kafka's."""
+import time
+
+import pytest
+
+from harness import queues
+from harness.connections import acl, log_in
+from harness.queues import ACCEPT, DEAD_LETTERS, Session, jobs_of, records_of, values
+from harness.security.deployment import Deployment
+from harness.transactions import errors
+from harness.transactions.client import error_of, eventually, fresh
+
+pytestmark = pytest.mark.xdist_group("queues-security")
+
+
+@pytest.fixture(scope="module")
+def broker(module_testbed):
+    deployment = module_testbed.enter_context(Deployment(module_testbed.binary, module_testbed.directory, module_testbed.installed))
+    return deployment.node(shards=2)
+
+
+@pytest.fixture
+def client(client, broker):
+    client.connect = lambda _: log_in(broker)
+    return client
+
+
+@pytest.fixture
+def admin(client):
+    return client.at(client.any_node())
+
+
+@pytest.fixture
+def user(admin, queue):
+    """A user who may work on the queue."""
+    name = fresh("user")
+    admin.add_users(name)
+    admin.grant(acl(name, "Read", "Topic", queue.topic), acl(name, "Read", "Group", queue.group))
+    return name
+
+
+@pytest.mark.parametrize(("kept", "denial"), [("Group", errors.TOPIC_AUTHORIZATION_FAILED), ("Topic", errors.GROUP_AUTHORIZATION_FAILED)])
+def test_a_revoked_permission_stops_a_running_session(broker, admin, queue, user, kept, denial):
+    queue.add("before")
+    session, waiting = (queue.session(connection=log_in(broker, user)) for _ in range(2))
+    session.take()
+    waiting.post("ShareFetch", MaxWaitMs=5000)
+
+    admin.revoke(user)
+    admin.grant(acl(user, "Read", kept, "*"))
+    assert eventually(denial, lambda: error_of(session.fetch(Topics=[]))) == denial
+    queue.add("secret")
+
+    assert records_of(waiting.receive("ShareFetch")) == records_of(session.fetch()) == []
+    assert session.acknowledge((0, 0, ACCEPT)) == error_of(session.fetch((0, 0, ACCEPT))) == denial
+    assert queue.progress() == (0, 2)
+
+
+def test_the_id_of_another_member_does_not_give_its_locks(broker, queue, user):
+    queue.add("a")
+    session = queue.session()
+    jobs = session.take()
+
+    impostor = Session(queue, connection=log_in(broker, user))
+    impostor.member_id = session.member_id
+    assert impostor.acknowledge((0, 0, ACCEPT), ShareSessionEpoch=session.epoch) == errors.SHARE_SESSION_NOT_FOUND
+    assert impostor.poll() == []
+    assert impostor.acknowledge((0, 0, ACCEPT)) == errors.INVALID_RECORD_STATE
+    session.settle(jobs)
+
+
+@pytest.mark.parametrize(("api", "version"), [("AlterConfigs", 2), ("IncrementalAlterConfigs", 1)])
+def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin, queue, user, api, version):
+    topic = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
+    with log_in(broker, user) as connection:
+        name_topic = lambda: error_of(connection.request(api, version, **queues.settings_fields(queue.group, {DEAD_LETTERS: topic})))
+        assert name_topic() == errors.GROUP_AUTHORIZATION_FAILED
+
+        for permission, expected in [(("AlterConfigs", "Group", queue.group), errors.TOPIC_AUTHORIZATION_FAILED), (("Write", "Topic", topic), errors.NONE)]:
+            admin.grant(acl(user, *permission))
+            assert eventually(expected, name_topic) == expected
+
+
+def test_a_throttled_worker_holds_no_lock_while_it_waits(broker, queue, user):
+    broker.run("quota", "set", "--user", user, "--consume", "10KiB")
+    queue.add("x" * 40_960)
+    throttled, began = queue.session(connection=log_in(broker, user)), time.monotonic()
+    jobs = throttled.take()
+
+    queue.add("next")
+    while not (later := jobs_of(throttled.fetch())):
+        assert time.monotonic() - began < 60
+    assert time.monotonic() - began > 2, "the response counts as consumed bytes"
+    throttled.settle(jobs + later)
+
+    # The worker pays for this job for more than a minute.
+    queue.add("x" * 800_000)
+    throttled.take()
+    queue.add("for another worker")
+    throttled.post("ShareFetch", MaxWaitMs=30_000)
+    assert values(queue.session().take()) == ["for another worker"]

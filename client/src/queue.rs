@@ -1,0 +1,216 @@
+//! The public interface to work on a queue, as a member of a share group.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `member` | Sends the heartbeats. |
+//! | `routes` | Sorts the assigned partitions by node. |
+//! | `link` | Fetches, acknowledges and renews at one node, with one session after another. |
+//! | `session` | Writes the requests of a share session, and reads their responses. |
+//! | `locks` | Keeps the jobs of a session, and decides on its next acknowledgements. |
+//! | `job` | Carries a record to the program, and its outcome back. |
+
+mod job;
+mod link;
+mod locks;
+mod member;
+mod routes;
+mod session;
+
+use std::collections::{HashSet, VecDeque};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+
+use self::job::LockedRecord;
+pub use self::job::{Confirmation, Job};
+use self::link::{Arrival, Link, Plan};
+use self::member::Member;
+use self::routes::Routes;
+use crate::cluster::Cluster;
+use crate::config::invalid;
+use crate::error::ClientError;
+use crate::group_calls::check_group_id;
+use crate::group_consumer::Assignment;
+
+/// A worker of a share group. Any number of workers read the same partition, and each record is a [`Job`] that is
+/// locked for one of them. Each job is delivered at least once.
+///
+/// A worker locks jobs only during a call for jobs. That call goes to all nodes with partitions of the worker. If
+/// several nodes deliver, the other jobs stay locked for the next calls. Restarts of a broker and new leaders only
+/// cause a wait, and another delivery of the running jobs.
+///
+/// The start, the attempts, their back-off, the order and dead letters are settings of the group, at the broker.
+///
+/// # As a `Stream`
+/// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. The stream ends after the error
+/// that ends the membership, and continues after all others.
+pub struct Queue {
+    plan: watch::Sender<Plan>,
+    arrivals: mpsc::UnboundedReceiver<Arrival>,
+    arrived: VecDeque<LockedRecord>,
+    /// The error that has ended the membership.
+    failure: Option<ClientError>,
+    task: JoinHandle<()>,
+    /// The task leaves the group when this sender is dropped.
+    open: oneshot::Sender<()>,
+}
+
+impl std::fmt::Debug for Queue {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Queue").finish_non_exhaustive()
+    }
+}
+
+impl Queue {
+    pub(crate) async fn join(cluster: Arc<Cluster>, group: &str, topics: Vec<String>) -> Result<Queue, ClientError> {
+        check_group_id(group)?;
+        if topics.is_empty() {
+            return Err(invalid("topics", "expected at least one"));
+        }
+        for topic in &topics {
+            cluster.fresh_topic(topic).await?;
+        }
+
+        let patience = cluster.config.operation_timeout;
+        let member = Member::join(cluster, group, topics).await?;
+        let mut assignment = member.assignment();
+        let plan = watch::Sender::new(Plan::default());
+        // Each arrival responds to a call for jobs, which bounds the channel.
+        let (inbox, arrivals) = mpsc::unbounded_channel();
+        let (open, closed) = oneshot::channel();
+        let task = tokio::spawn(run(member, plan.clone(), inbox, closed));
+
+        // The coordinator fixes the start of a partition before it assigns the partition.
+        let _ = timeout(patience, assignment.wait_for(|assignment| !assignment.is_empty())).await;
+        Ok(Queue { plan, arrivals, arrived: VecDeque::new(), failure: None, task, open })
+    }
+
+    /// Waits for the next job. Cancel-safe: a job that arrives later stays locked for the next call.
+    ///
+    /// # Errors
+    /// If an ACL is missing, or a batch cannot be read. Later calls try again, unless the coordinator has refused the
+    /// member.
+    pub async fn recv(&mut self) -> Result<Job, ClientError> {
+        poll_fn(|context| self.poll_job(context, 1)).await
+    }
+
+    /// Waits for the next job, and returns up to `jobs_max`. They take one request, so this call is faster for short
+    /// jobs. Otherwise like [`recv`](Self::recv).
+    ///
+    /// # Errors
+    /// As for [`recv`](Self::recv).
+    pub async fn poll(&mut self, jobs_max: usize) -> Result<Vec<Job>, ClientError> {
+        let jobs_max = jobs_max.max(1);
+        let mut jobs = vec![poll_fn(|context| self.poll_job(context, jobs_max)).await?];
+        jobs.extend(std::iter::from_fn(|| self.pop()).take(jobs_max - 1));
+        Ok(jobs)
+    }
+
+    /// Sends the last acknowledgements, releases all other jobs, and leaves the group. Dropping the queue does the
+    /// same, but a program that then exits may end before the requests are sent.
+    pub async fn close(self) {
+        drop(self.open);
+        // If the task panicked, the panic was already reported.
+        let _ = self.task.await;
+    }
+
+    fn poll_job(&mut self, context: &mut Context<'_>, jobs_max: usize) -> Poll<Result<Job, ClientError>> {
+        loop {
+            if let Some(failure) = &self.failure {
+                return Poll::Ready(Err(failure.clone()));
+            }
+            if let Some(job) = self.pop() {
+                return Poll::Ready(Ok(job));
+            }
+
+            // Links deliver under the same lock, so the plan never wants jobs that have just arrived.
+            let mut arrival = Poll::Pending;
+            self.plan.send_if_modified(|plan| {
+                arrival = self.arrivals.poll_recv(context);
+                plan.want(if arrival.is_pending() && self.arrivals.is_empty() { jobs_max } else { 0 })
+            });
+            match ready!(arrival).expect("the task of a queue reports its failure before it ends") {
+                Arrival::Records(records) => self.arrived.extend(records),
+                Arrival::Error(error) => return Poll::Ready(Err(error)),
+                Arrival::Failure(error) => self.failure = Some(error),
+            }
+        }
+    }
+
+    /// Returns the next job that has arrived, and has not lost its lock since then.
+    fn pop(&mut self) -> Option<Job> {
+        std::iter::from_fn(|| self.arrived.pop_front()).map(Job::new).find(Job::is_locked)
+    }
+}
+
+impl Stream for Queue {
+    type Item = Result<Job, ClientError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.failure.is_some() {
+            return Poll::Ready(None);
+        }
+        self.poll_job(context, 1).map(Some)
+    }
+}
+
+/// Keeps the membership and a link to each leader, until the queue is closed.
+async fn run(
+    mut member: Member,
+    plan: watch::Sender<Plan>,
+    inbox: mpsc::UnboundedSender<Arrival>,
+    closed: oneshot::Receiver<()>,
+) {
+    let identity = Arc::clone(&member.identity);
+    let mut links = JoinSet::new();
+    let mut linked = HashSet::new();
+    let routing = follow_leaders(&identity.cluster, member.assignment(), |routes| {
+        for node in routes.by_node.keys().filter(|node| linked.insert(**node)) {
+            links.spawn(Link::new(Arc::clone(&identity), *node, plan.clone(), inbox.clone()).run());
+        }
+        plan.send_modify(|plan| plan.routes = routes);
+    });
+    tokio::select! {
+        _ = closed => {}
+        failure = member.stay() => drop(inbox.send(Arrival::Failure(failure))),
+        () = routing => unreachable!("it follows for ever"),
+    }
+
+    plan.send_modify(|plan| plan.is_closed = true);
+    links.join_all().await;
+    member.leave().await;
+}
+
+/// Passes the routes to `publish` whenever the assignment or the metadata changes. Never returns.
+async fn follow_leaders(
+    cluster: &Cluster,
+    mut assignment: watch::Receiver<Assignment>,
+    mut publish: impl FnMut(Routes),
+) {
+    let mut images = cluster.images();
+    loop {
+        let routes = Routes::new(&assignment.borrow_and_update(), &images.borrow_and_update());
+        let leaderless = routes.leaderless.clone();
+        publish(routes);
+
+        let look_up = async {
+            sleep(cluster.config.backoff_max).await;
+            for topic in &leaderless {
+                if let Err(error) = cluster.fresh_topic(topic).await {
+                    tracing::debug!(%topic, %error, "metadata not refreshed");
+                }
+            }
+        };
+        tokio::select! {
+            _ = assignment.changed() => {}
+            _ = images.changed() => {}
+            () = look_up, if !leaderless.is_empty() => {}
+        }
+    }
+}

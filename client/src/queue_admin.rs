@@ -1,0 +1,133 @@
+//! Requests to describe share groups, and to look up and move their start offsets. `group_admin.rs` chooses between
+//! these requests and those for consumer groups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ouzel_protocol::kafka::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterShareOffsetsPartition, AlterShareOffsetsTopic,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
+    DescribedShareMember, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use ouzel_protocol::{AssignedTopic, ErrorCode, GroupDescription, MemberDescription, MemberEpoch, Offset};
+
+use crate::admin::Admin;
+use crate::control::{code_of, index_of, version};
+use crate::error::ClientError;
+use crate::group_calls::{check_group, check_group_id, partition_at};
+use crate::topic_partition::TopicPartition;
+
+/// The `kind` of a share group, in lists and descriptions.
+pub const SHARE_GROUP_KIND: &str = "Share";
+
+/// The position of a share group in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueuePosition {
+    /// The first unfinished offset. Later ones may have finished.
+    pub start: Offset,
+    /// The number of unfinished offsets; `None` while the partition has no leader.
+    pub lag: Option<u64>,
+}
+
+impl Admin {
+    /// Returns the positions of a share group. Cancel-safe.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn queue_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, QueuePosition>, ClientError> {
+        check_group_id(group)?;
+        self.cluster().retried(|| self.ask_for_positions(group)).await
+    }
+
+    async fn ask_for_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, QueuePosition>, ClientError> {
+        let groups = [DescribeShareOffsetsGroup { group_id: group, topics: None }].into();
+        let request = DescribeShareGroupOffsetsRequest { groups };
+        let response = self.cluster().ask_coordinator(group, version::DESCRIBE_SHARE_GROUP_OFFSETS, &request).await?;
+        let result = response.only(&response.decode::<DescribeShareGroupOffsetsResponse<'_>>()?.groups)?;
+        check_group(group, result.error_code, result.error_message)?;
+
+        let mut positions = BTreeMap::new();
+        for topic in &result.topics {
+            let name: Arc<str> = topic.topic_name.into();
+            for partition in &topic.partitions {
+                let Ok(start) = u64::try_from(partition.start_offset) else { continue };
+                let at = TopicPartition::new(Arc::clone(&name), partition_at(partition.partition_index));
+                positions.insert(at, QueuePosition { start: Offset(start), lag: partition.lag.try_into().ok() });
+            }
+        }
+        Ok(positions)
+    }
+
+    /// Describes a share group. Returns `None` if there is none, or if the broker is too old to have one.
+    pub(crate) async fn find_queue(&self, group: &str) -> Result<Option<GroupDescription>, ClientError> {
+        let is_absent = |code| matches!(code, ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion);
+        match self.ask_for_queue(group).await {
+            Err(error) if error.code().is_some_and(is_absent) => Ok(None),
+            described => described.map(Some),
+        }
+    }
+
+    async fn ask_for_queue(&self, group: &str) -> Result<GroupDescription, ClientError> {
+        let request = ShareGroupDescribeRequest { group_ids: [group].into(), ..Default::default() };
+        let response = self.cluster().ask_coordinator(group, version::SHARE_GROUP_DESCRIBE, &request).await?;
+        let result = response.only(&response.decode::<ShareGroupDescribeResponse<'_>>()?.groups)?;
+        check_group(group, result.error_code, result.error_message)?;
+
+        Ok(GroupDescription {
+            kind: SHARE_GROUP_KIND.to_owned(),
+            state: result.group_state.to_owned(),
+            protocol_type: "share".to_owned(),
+            assignor: result.assignor_name.to_owned(),
+            epoch: Some(MemberEpoch(result.group_epoch)),
+            assignment_epoch: Some(MemberEpoch(result.assignment_epoch)),
+            members: result.members.iter().map(|member| share_member(&member)).collect(),
+        })
+    }
+
+    /// Moves start offsets of a share group without members.
+    pub(crate) async fn reset_queue(
+        &self,
+        group: &str,
+        starts: &[(TopicPartition, Offset)],
+    ) -> Result<(), ClientError> {
+        let to_partition = |(at, start): &(TopicPartition, Offset)| AlterShareOffsetsPartition {
+            partition_index: index_of(at.partition),
+            start_offset: i64::try_from(start.0).unwrap_or(i64::MAX),
+        };
+        let topics = starts.chunk_by(|(a, _), (b, _)| a.topic == b.topic).map(|starts| AlterShareOffsetsTopic {
+            topic_name: &starts[0].0.topic,
+            partitions: starts.iter().map(to_partition).collect(),
+        });
+        let request = AlterShareGroupOffsetsRequest { group_id: group, topics: topics.collect() };
+        let response = self.cluster().ask_coordinator(group, version::ALTER_SHARE_GROUP_OFFSETS, &request).await?;
+        let response: AlterShareGroupOffsetsResponse<'_> = response.decode()?;
+        check_group(group, response.error_code, response.error_message)?;
+
+        for topic in &response.responses {
+            if let Some(refused) = topic.partitions.iter().find(|result| !result.error_code.is_none()) {
+                return Err(ClientError::Partition {
+                    topic: topic.topic_name.to_owned(),
+                    partition: partition_at(refused.partition_index),
+                    code: code_of(refused.error_code),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn share_member(member: &DescribedShareMember<'_>) -> MemberDescription {
+    let topics = member.assignment.topic_partitions.iter();
+    let assignment: Vec<_> = topics.map(|topic| AssignedTopic::new(topic.topic_name, &topic.partitions)).collect();
+    MemberDescription {
+        member_id: member.member_id.to_owned(),
+        instance_id: None,
+        client_id: member.client_id.to_owned(),
+        host: member.client_host.to_owned(),
+        epoch: Some(MemberEpoch(member.member_epoch)),
+        topics: member.subscribed_topic_names.iter().map(str::to_owned).collect(),
+        pattern: None,
+        target: assignment.clone(),
+        assignment,
+    }
+}

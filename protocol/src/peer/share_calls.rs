@@ -1,0 +1,126 @@
+//! The bodies of the calls between the leader of a partition and the coordinator of a share group. They need feature
+//! level 11.
+
+use crate::ids::{LeaderEpoch, Offset};
+use crate::limits::BATCH_BYTES_MAX;
+use crate::native::table::structures;
+use crate::native::{DecodeError, Field, Reader};
+use crate::offset_spec::OffsetSpec;
+use crate::share::{ShareKey, ShareSequence, ShareState, ShareTicket};
+
+structures! {
+    /// A leader's request for the state of a share partition. It fences all earlier writers (rule S2).
+    LoadShareRequest {
+        key: ShareKey;
+        leader_epoch: LeaderEpoch;
+    }
+
+    /// The response to a [`LoadShareRequest`].
+    LoadedShare {
+        ticket: ShareTicket;
+        state: ShareState;
+    }
+
+    /// The whole new state of a share partition (rule S3). With the present sequence, it only checks the ticket.
+    StoreShareRequest {
+        key: ShareKey;
+        ticket: ShareTicket;
+        sequence: ShareSequence;
+        state: ShareState;
+    }
+
+    /// An offset of a partition.
+    #[derive(Copy)]
+    FoundOffset {
+        offset: Offset;
+        /// The present epoch of the partition.
+        leader_epoch: LeaderEpoch;
+    }
+}
+
+/// One batch of dead letters, in Kafka's dialect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetterBatch(pub Vec<u8>);
+
+/// A `u32` length and the bytes.
+impl Field for DeadLetterBatch {
+    const BYTES_MIN: usize = 4;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let length = reader.length(what, BATCH_BYTES_MAX)?;
+        Ok(Self(reader.take(what, length)?.to_vec()))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.len().write(out);
+        out.extend_from_slice(&self.0);
+    }
+}
+
+/// The `i64` of Kafka's ListOffsets.
+impl Field for OffsetSpec {
+    const BYTES_MIN: usize = 8;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let number = reader.read(what)?;
+        let named = [Self::Latest, Self::Earliest, Self::MaxTimestamp];
+        Ok(named.into_iter().find(|spec| spec.to_kafka() == number).unwrap_or(Self::Timestamp(number)))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.to_kafka().write(out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::native::testing::check_golden;
+    use crate::peer::{OwnerCall, OwnerRequest, OwnerResponse};
+    use crate::share::{DeadCause, ShareTotals, UnfinishedRun};
+    use crate::{PartitionId, PartitionIndex, TopicId};
+
+    const KEY: &str = "0100 67 02000000000000000000000000000000 03000000";
+    const TICKET: &str = "0a00000000000000";
+    const STATE: &str = "04000000 0900000000000000 01000000 0500000000000000 02000000 0300 0600000000000000 01 02 \
+                         0100000000000000 0200000000000000 0300000000000000";
+
+    fn state() -> ShareState {
+        let archiving = Some(DeadCause::Exhausted);
+        let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, delivery_count: 3, due_ms: 6, archiving };
+        let totals = ShareTotals { dead_count: 1, expired_count: 2, expired_at_ms: 3 };
+        ShareState { leader_epoch: LeaderEpoch(4), next_offset: Offset(9), unfinished: vec![run], totals }
+    }
+
+    #[test]
+    fn calls_have_their_golden_bytes() {
+        let key = ShareKey { group: "g".into(), topic_id: TopicId(2), partition: PartitionIndex(3) };
+        let ticket = ShareTicket(10);
+        let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4) };
+        let store = StoreShareRequest { key, ticket, sequence: ShareSequence(11), state: state() };
+        for (request, golden) in [
+            (OwnerRequest::LoadShare(load), format!("08 {KEY} 04000000")),
+            (OwnerRequest::StoreShare(store), format!("09 {KEY} {TICKET} 0b00000000000000 {STATE}")),
+            (OwnerRequest::FindOffset(OffsetSpec::Earliest), "0a feffffffffffffff".into()),
+            (OwnerRequest::FindOffset(OffsetSpec::Timestamp(7)), "0a 0700000000000000".into()),
+            (OwnerRequest::AppendDeadLetters(DeadLetterBatch(vec![1, 2])), "0b 02000000 0102".into()),
+        ] {
+            let call = OwnerCall { to: PartitionId(1), request };
+            check_golden(&call, &format!("0100000000000000 {golden}"), OwnerCall::encode, OwnerCall::decode);
+        }
+    }
+
+    #[test]
+    fn responses_have_their_golden_bytes() {
+        let loaded = LoadedShare { ticket: ShareTicket(10), state: state() };
+        let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
+        for (response, golden) in [
+            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 {TICKET} {STATE}")),
+            (OwnerResponse::OffsetFound(found), "08 0900000000000000 04000000".into()),
+            (OwnerResponse::Done, "09".into()),
+        ] {
+            let encode = |response: &OwnerResponse, out: &mut Vec<u8>| out.extend(response.encode());
+            check_golden(&response, &golden, encode, OwnerResponse::decode);
+        }
+    }
+}

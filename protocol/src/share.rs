@@ -1,0 +1,173 @@
+//! The values that the leader of a partition and the coordinator of a share group exchange. A *share partition* is the
+//! state of one group in one partition. Owns the values and their invariant. Never decides on a delivery. Any core.
+
+pub use crate::ids::{ShareSequence, ShareTicket};
+
+use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::native::table::structures;
+use crate::native::{DecodeError, Field, Reader};
+use crate::peer::choices;
+
+/// The highest limit of a group for the unfinished records of a share partition (rule S8).
+pub const UNFINISHED_COUNT_MAX: u32 = 4000;
+
+/// A member's verdict on a record, with its number on Kafka's wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
+#[repr(u8)]
+pub enum AcknowledgeType {
+    /// The offset has no record.
+    Gap = 0,
+    /// The record was processed.
+    Accept = 1,
+    /// The record needs another attempt.
+    Release = 2,
+    /// The record cannot be processed.
+    Reject = 3,
+    /// The member needs more time.
+    Renew = 4,
+}
+
+choices! {
+    /// The reason why a record becomes a dead letter.
+    #[derive(Copy)]
+    DeadCause {
+        /// A member has rejected the record.
+        1: Rejected;
+        /// The record has reached the limit of deliveries.
+        2: Exhausted;
+    }
+}
+
+structures! {
+    /// The name of a share partition.
+    #[derive(Hash, PartialOrd, Ord)]
+    ShareKey {
+        group: String;
+        topic_id: TopicId;
+        partition: PartitionIndex;
+    }
+
+    /// The durable state of a share partition. It has no locks (rule S5).
+    #[derive(Default)]
+    ShareState {
+        /// The epoch of the log that the offsets refer to. A later leader cuts the state at the end of this epoch.
+        leader_epoch: LeaderEpoch;
+        /// The first offset that was never delivered.
+        next_offset: Offset;
+        /// The unfinished records below `next_offset`, in ascending order.
+        unfinished: Vec<UnfinishedRun>;
+        totals: ShareTotals;
+    }
+
+    /// Consecutive unfinished records in the same state.
+    #[derive(Copy, Default)]
+    UnfinishedRun {
+        first_offset: Offset;
+        record_count: u32;
+        delivery_count: u16;
+        /// The earliest time of the next delivery, in ms of the wall clock; 0 for any time.
+        due_ms: i64;
+        /// Set if the records only wait for their dead letters.
+        archiving: Option<DeadCause>;
+    }
+
+    /// The records that have finished without an acceptance, since the last reset of a share partition.
+    #[derive(Copy, Default)]
+    ShareTotals {
+        /// Records that were rejected, or have reached the limit of deliveries.
+        dead_count: u64;
+        /// Unfinished offsets that the log start has passed.
+        expired_count: u64;
+        /// The time at which `expired_count` last rose, in ms of the wall clock; 0 for never.
+        expired_at_ms: i64;
+    }
+}
+
+/// A share partition as its coordinator stores it (rule S1).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StoredShare {
+    /// The ticket of the last load.
+    pub ticket: ShareTicket,
+    /// The sequence of the last store under the ticket.
+    pub sequence: ShareSequence,
+    /// The leader epoch of the last load. A load with a lower one is refused (rule S2).
+    pub loader_epoch: LeaderEpoch,
+    /// The state of the last store. A load does not change it.
+    pub state: ShareState,
+}
+
+impl ShareState {
+    /// Returns the state of a group that begins to read at `offset`.
+    #[must_use]
+    pub fn starting_at(offset: Offset, leader_epoch: LeaderEpoch) -> Self {
+        Self { leader_epoch, next_offset: offset, ..Self::default() }
+    }
+
+    /// Returns the first unfinished offset.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        self.unfinished.first().map_or(self.next_offset, |run| run.first_offset)
+    }
+
+    /// Returns the number of unfinished records below `next_offset`.
+    #[must_use]
+    pub fn unfinished_count(&self) -> u64 {
+        self.unfinished.iter().map(|run| u64::from(run.record_count)).sum()
+    }
+
+    /// Returns the number of unfinished offsets in a log that ends at `end`.
+    #[must_use]
+    pub fn lag(&self, end: Offset) -> u64 {
+        self.unfinished_count() + end.0.saturating_sub(self.next_offset.0)
+    }
+
+    /// Returns whether the runs have records, ascend without an overlap, and stay within `next_offset` and within their
+    /// limit. Check each state that comes from a disk or a peer.
+    #[must_use]
+    pub fn is_sound(&self) -> bool {
+        let end = self.unfinished.iter().try_fold(Offset::ZERO, |end, run| {
+            (run.record_count > 0 && (end..=Offset::MAX).contains(&run.first_offset)).then(|| run.end_offset())
+        });
+        self.unfinished_count() <= u64::from(UNFINISHED_COUNT_MAX)
+            && end.is_some_and(|end| (end..=Offset::MAX).contains(&self.next_offset))
+    }
+}
+
+impl UnfinishedRun {
+    /// Returns the offset after the last record.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.first_offset + u64::from(self.record_count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(runs: &[(u64, u32)], next_offset: u64) -> ShareState {
+        let run = |&(first, record_count): &(u64, u32)| UnfinishedRun {
+            first_offset: Offset(first),
+            record_count,
+            ..UnfinishedRun::default()
+        };
+        let unfinished = runs.iter().map(run).collect();
+        ShareState { unfinished, ..ShareState::starting_at(Offset(next_offset), LeaderEpoch(0)) }
+    }
+
+    #[test]
+    fn the_lag_leaves_out_finished_records_behind_the_start() {
+        let state = state(&[(3, 1), (7, 2)], 10);
+        assert_eq!((state.start_offset(), state.lag(Offset(15)), state.lag(Offset(9))), (Offset(3), 8, 3));
+    }
+
+    #[test]
+    fn only_ascending_runs_below_the_next_offset_are_sound() {
+        assert!(state(&[], 0).is_sound() && state(&[(3, 4), (7, 3)], 10).is_sound());
+        for runs in [&[(3, 0)][..], &[(3, 5), (7, 1)], &[(7, 1), (3, 1)], &[(9, 2)], &[(u64::MAX, 1)]] {
+            assert!(!state(runs, 10).is_sound(), "{runs:?}");
+        }
+        let too_many: Vec<_> = (0..=u64::from(UNFINISHED_COUNT_MAX)).map(|offset| (offset, 1)).collect();
+        assert!(!state(&too_many, 10_000).is_sound() && !state(&[], u64::MAX).is_sound());
+    }
+}
