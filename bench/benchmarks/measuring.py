@@ -105,10 +105,15 @@ def kernel_workers():
 
 def kernel_worker_times():
     """Returns the CPU seconds of each of the kernel's workers."""
+    return thread_times("/proc", "kworker/")
+
+
+def thread_times(parent, prefixes):
+    """Returns the CPU seconds of each thread in a directory of /proc whose name has one of the prefixes."""
     times = {}
-    for directory in glob.glob("/proc/[0-9]*"):
+    for directory in glob.glob(f"{parent}/[0-9]*"):
         with contextlib.suppress(OSError), open(f"{directory}/comm") as name, open(f"{directory}/schedstat") as stat:
-            if name.read().startswith("kworker/"):
+            if name.read().startswith(prefixes):
                 times[directory] = int(stat.read().split()[0]) / 1e9
     return times
 

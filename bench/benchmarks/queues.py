@@ -1,37 +1,62 @@
 """Starts ouzel and Apache Kafka on one core, and runs `ouzel bench run queue` against both from another core.
 
-Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka does not. An unmeasured run warms the JVM up.
-Further flags go to `ouzel bench run`, like --report FILE or --locks 4000. Exits with 1 if a job is lost or repeated.
+Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka does not. Unmeasured turns come first, until
+the JVM has compiled its code. Further flags go to `ouzel bench run`, like --report FILE or --locks 4000. Exits with 1 if a
+job is lost or repeated.
 """
 import contextlib
 import os
 import subprocess
+import sys
 
 from benchmarks import measuring
 from benchmarks.compare import ERRORS, servers
+
+# A broker is warm once its compilers take less than this share of its CPU time in a turn.
+COMPILER_SHARE_MAX = 0.05
+WARM_UP_TURN_COUNT_MAX = 12
 
 
 def main():
     asked, flags = measuring.parser("bench/queues", __doc__).parse_known_args()
     try:
         with measuring.prepared(asked) as machine, contextlib.ExitStack() as stack:
-            command = [machine.binary, "bench", "run", "queue", *targets(machine, stack), *flags]
-            if asked.quick:
-                command += ["--seconds", "1"]
-            else:
-                measuring.run([*command, "--rounds", 2], core=measuring.GENERATOR_CORE)
+            command = [machine.binary, "bench", "run", "queue", *flags]
+            targets = []
+            for name, server in started(machine, stack):
+                target = ["--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}"]
+                targets += target
+                if not asked.quick:
+                    warm_up(name, server, command + target)
 
-            command += ["--rounds", str(asked.rounds), *(["--json"] if asked.json else [])]
+            command += [*targets, "--rounds", str(asked.rounds)]
+            command += ["--seconds", "1"] * asked.quick + ["--json"] * asked.json
             return subprocess.run(command, preexec_fn=measuring.pinned(measuring.GENERATOR_CORE), check=False).returncode
     except ERRORS as error:
         raise SystemExit(f"bench/queues: {error}") from error
 
 
-def targets(machine, stack):
-    """Starts both brokers, which `stack` ends. Yields the flags that name them."""
+def started(machine, stack):
+    """Starts both brokers, which `stack` ends. Yields each with its name."""
     for name, modes in (("ouzel", servers.ouzel), ("kafka", servers.kafka)):
         server = next(modes(machine, os.path.join(machine.directory, name))).server
         stack.callback(server.kill)
         if not server.runs():
             server.start()
-        yield from ("--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}")
+        yield name, server
+
+
+def warm_up(name, server, command):
+    """Runs turns until the broker is warm. On one core, a JVM needs minutes for that."""
+    def compiler_s():
+        return sum(measuring.thread_times(f"/proc/{server.process.pid}/task", ("C1 Compiler", "C2 Compiler")).values())
+
+    for _ in range(WARM_UP_TURN_COUNT_MAX):
+        compiler_before_s, before_s = compiler_s(), server.cpu_s()
+        measuring.run([*command, "--rounds", 1], core=measuring.GENERATOR_CORE)
+        cpu_s = server.cpu_s() - before_s
+        share = (compiler_s() - compiler_before_s) / cpu_s
+        print(f"warm-up of {name}: {cpu_s:.1f} s of CPU, {share:.0%} of it in compilers", file=sys.stderr)
+        if share < COMPILER_SHARE_MAX:
+            return
+    print(f"warning: {name} still compiles, so its figures are too poor; raise --seconds", file=sys.stderr)

@@ -16,7 +16,7 @@ use super::client::{Client, Role, TICK};
 use crate::stamps::{Finding, Position};
 
 /// Largest response, as in Kafka's consumer.
-pub(crate) const FETCH_BYTES: i32 = 50 * 1024 * 1024;
+const FETCH_BYTES: i32 = 50 * 1024 * 1024;
 /// Largest part of a response for one partition, as in Kafka's consumer.
 const PARTITION_BYTES: i32 = 1024 * 1024;
 /// Longest wait of a fetch for records. A partition with a new leader joins the next fetch.

@@ -1,6 +1,7 @@
 //! The HTML report: one file with tables and plots, without scripts or links to other files. Pure.
 
 use chrono::DateTime;
+use ouzel_protocol::units::counted;
 
 use super::plot::{COLORS, Line, Plot, Scale, escaped};
 use super::results::{Comparison, Summary, Table, WorkloadResult};
@@ -17,6 +18,10 @@ const METHOD: &str = "The targets took turns in each round, and each turn had a 
     rounds, with their range in brackets. Percentiles cover the records of all rounds. A plot over time has one line \
     for each round. MB are 1,000,000 bytes of record values.";
 
+const QUEUE_METHOD: &str = "<p>Only the workers are measured, and all targets have the same lock limit. ouzel syncs \
+    each acceptance before it confirms it. Apache Kafka does that only with flush.messages=1 on its topic \
+    __share_group_state. The CPU time leaves out the threads of the kernel.</p>\n";
+
 /// Returns the report as a page.
 pub fn page(comparison: &Comparison) -> String {
     let names: Vec<String> = comparison.targets.iter().map(|target| target.name.clone()).collect();
@@ -27,8 +32,9 @@ pub fn page(comparison: &Comparison) -> String {
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
          <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}</h1>\n\
-         <p>Started {started} UTC, with ouzel bench {} on {} cores. {METHOD}</p>\n",
-        comparison.version, comparison.generator_cores
+         <p>Started {started} UTC, with ouzel bench {} on {}. {METHOD}</p>\n",
+        comparison.version,
+        counted(comparison.generator_cores, "core")
     );
     let cancelled = comparison.cancelled.then(|| "The run was interrupted, so turns are missing.".to_owned());
     html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
@@ -41,6 +47,7 @@ pub fn page(comparison: &Comparison) -> String {
             result.load.line(result.workload),
             escaped(&configs)
         );
+        html.extend(result.load.workers.map(|_| QUEUE_METHOD));
         html += &notes(result.notes().into_iter());
         html += &table(&result.table());
         html += &format!(

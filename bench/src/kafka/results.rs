@@ -70,6 +70,7 @@ pub(crate) struct Summary {
     records_per_s: Option<Spread>,
     mb_per_s: Option<f64>,
     catch_up_mb_per_s: Option<Spread>,
+    jobs: Option<Spread>,
     jobs_per_s: Option<Spread>,
     broker_cpu_us_per_job: Option<Spread>,
     ack: Option<Percentiles>,
@@ -191,6 +192,7 @@ impl WorkloadResult {
         row(&rate, &|summary| Some(summary.records_per_s?.text(whole)));
         row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
         row("catch-up MB/s", &|summary| Some(summary.catch_up_mb_per_s?.text(|mb| format!("{mb:.1}"))));
+        row("jobs in a turn", &|summary| Some(summary.jobs?.text(whole)));
         row("jobs/s", &|summary| Some(summary.jobs_per_s?.text(whole)));
         row("broker CPU for each job", &|summary| {
             Some(summary.broker_cpu_us_per_job?.text(|us| format!("{us:.2} us")))
@@ -255,6 +257,7 @@ impl Summary {
             records_per_s,
             mb_per_s: records_per_s.map(|rate| rounded(load.megabytes(rate.median), 3)),
             catch_up_mb_per_s: Spread::of(results.iter().filter_map(|turn| turn.catch_up_mb_per_s)),
+            jobs: Spread::of(results.iter().filter_map(|turn| turn.jobs.map(|_| turn.counts.received as f64))),
             jobs_per_s: Spread::of(results.iter().filter_map(|turn| Some(turn.jobs?.jobs_per_s))),
             broker_cpu_us_per_job: Spread::of(results.iter().filter_map(|turn| turn.jobs?.broker_cpu_us_per_job)),
             ack: Percentiles::of(&ack_latencies),

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::ledger::Ledger;
 use crate::kafka::client::TurnState;
-use crate::kafka::consumer::{FETCH_BYTES, WAIT_MS_MAX};
+use crate::kafka::consumer::WAIT_MS_MAX;
 use crate::stamps::parse_stamp;
 
 /// A member of the share group, which has the name of the topic.
@@ -68,6 +68,9 @@ impl Worker<'_, '_> {
         let mut connection = Connection::open(&layout.nodes[leader], self.stage.security).await?;
 
         let max_records = i32::try_from(self.stage.load.shape().records).unwrap_or(i32::MAX);
+        // Kafka reads the header of each batch within this limit, even if it delivers only the first.
+        let max_bytes =
+            i32::try_from(2 * self.stage.load.batch_bytes.max(self.stage.load.record_bytes)).unwrap_or(i32::MAX);
         let mut jobs = Vec::new();
         for share_session_epoch in share_session_epoch::OPEN..i32::MAX {
             let request = ShareFetchRequest {
@@ -76,7 +79,7 @@ impl Worker<'_, '_> {
                 share_session_epoch,
                 max_wait_ms: WAIT_MS_MAX,
                 min_bytes: 1,
-                max_bytes: FETCH_BYTES,
+                max_bytes,
                 max_records,
                 batch_size: max_records,
                 topics: self.acceptance(layout.topic_id, &jobs),
