@@ -63,8 +63,8 @@ class Client:
         for record in records:
             producer.produce(topic, **record, on_delivery=lambda error, sent: outcomes.append(error.name() if error else sent.offset()))
             producer.poll(0)
-        producer.flush(WITHIN_S)
-        return outcomes
+        unsent_count = producer.flush(WITHIN_S)
+        return outcomes + ["_TIMED_OUT"] * unsent_count
 
     def produce(self, topic, records, **settings):
         """Produces records. Returns the errors."""

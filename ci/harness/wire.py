@@ -105,12 +105,12 @@ class Refused(Exception):
 
 
 class Client:
-    def __init__(self, address, within_s=WITHIN_MS / 1000):
-        """Connects to an address, or to the first of a list."""
+    def __init__(self, address, within_s=WITHIN_MS / 1000, login=None):
+        """Connects to an address, or to the first of a list. The default login is that of this process."""
         host, _, port = address.partition(",")[0].rpartition(":")
         self.socket = socket.create_connection((host, int(port)), timeout=within_s)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if login := logins.current():
+        if login := login or logins.current():
             self.secure(host, login)
 
     def secure(self, host, login):

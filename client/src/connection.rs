@@ -50,7 +50,7 @@ struct Inner {
     address: Address,
     hello: HelloResponse,
     /// See [`OpenStream::replace_at`].
-    replace_at: Option<Instant>,
+    replace_at: Mutex<Option<Instant>>,
     outgoing: mpsc::Sender<Outgoing>,
     in_flight: Arc<InFlight>,
     reader: AbortHandle,
@@ -183,6 +183,7 @@ impl Connection {
             #[cfg(feature = "tls")]
             tls @ Stream::Tls(_) => spawn_tasks(tokio::io::split(tls), unread, queue, &in_flight),
         };
+        let replace_at = Mutex::new(replace_at);
         Ok(Connection { inner: Arc::new(Inner { address, hello, replace_at, outgoing, in_flight, reader }) })
     }
 
@@ -202,8 +203,11 @@ impl Connection {
     /// still get their responses, but new requests belong on a new connection.
     #[must_use]
     pub fn is_ended(&self) -> bool {
-        self.inner.in_flight.state.lock().ended.is_some()
-            || self.inner.replace_at.is_some_and(|at| at <= Instant::now())
+        self.inner.in_flight.state.lock().ended.is_some() || self.is_login_ending()
+    }
+
+    fn is_login_ending(&self) -> bool {
+        self.inner.replace_at.lock().is_some_and(|at| at <= Instant::now())
     }
 
     /// Appends batches. With acks 0 there is no response: returns `None` once the request was written.

@@ -59,6 +59,7 @@ pub(crate) mod version {
     /// Returns the lag.
     pub(crate) const DESCRIBE_SHARE_GROUP_OFFSETS: i16 = 1;
     pub(crate) const ALTER_SHARE_GROUP_OFFSETS: i16 = 0;
+    pub(crate) const DELETE_SHARE_GROUP_OFFSETS: i16 = 0;
     pub(crate) const SHARE_GROUP_HEARTBEAT: i16 = 1;
     /// Fetches an exact number of records, acknowledges, and renews locks.
     pub(crate) const SHARE_SESSION: i16 = 2;
@@ -212,6 +213,10 @@ mod tests {
             (ApiKey::ConsumerGroupHeartbeat, version::CONSUMER_GROUP_HEARTBEAT),
             (ApiKey::ConsumerGroupDescribe, version::CONSUMER_GROUP_DESCRIBE),
             (ApiKey::ShareGroupHeartbeat, version::SHARE_GROUP_HEARTBEAT),
+            (ApiKey::ShareGroupDescribe, version::SHARE_GROUP_DESCRIBE),
+            (ApiKey::DescribeShareGroupOffsets, version::DESCRIBE_SHARE_GROUP_OFFSETS),
+            (ApiKey::AlterShareGroupOffsets, version::ALTER_SHARE_GROUP_OFFSETS),
+            (ApiKey::DeleteShareGroupOffsets, version::DELETE_SHARE_GROUP_OFFSETS),
             (ApiKey::ShareFetch, version::SHARE_SESSION),
             (ApiKey::ShareAcknowledge, version::SHARE_SESSION),
             (ApiKey::SaslHandshake, version::SASL_HANDSHAKE),

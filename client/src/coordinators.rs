@@ -3,10 +3,10 @@
 
 use ouzel_protocol::kafka::{
     AlterShareGroupOffsetsResponse, ApiKey, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse,
-    DeleteGroupsResponse, DescribeGroupsResponse, DescribeShareGroupOffsetsResponse, DescribeTransactionsResponse,
-    EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdResponse, KafkaError, Message,
-    OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatResponse, TxnOffsetCommitResponse, coordinator_type,
+    DeleteGroupsResponse, DeleteShareGroupOffsetsResponse, DescribeGroupsResponse, DescribeShareGroupOffsetsResponse,
+    DescribeTransactionsResponse, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    InitProducerIdResponse, KafkaError, Message, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
+    ShareGroupDescribeResponse, ShareGroupHeartbeatResponse, TxnOffsetCommitResponse, coordinator_type,
 };
 
 use crate::address::Address;
@@ -76,6 +76,7 @@ fn is_misdirected(api: ApiKey, response: &ControlResponse) -> Result<bool, Clien
             response.only(&response.decode::<DescribeShareGroupOffsetsResponse<'_>>()?.groups)?.error_code
         }
         ApiKey::AlterShareGroupOffsets => response.decode::<AlterShareGroupOffsetsResponse<'_>>()?.error_code,
+        ApiKey::DeleteShareGroupOffsets => response.decode::<DeleteShareGroupOffsetsResponse<'_>>()?.error_code,
         ApiKey::DescribeGroups => response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?.error_code,
         ApiKey::DeleteGroups => response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?.error_code,
         ApiKey::OffsetFetch => response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code,

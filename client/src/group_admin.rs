@@ -299,6 +299,8 @@ impl Admin {
 
     /// Deletes the committed offsets of partitions that no member reads. The request is sent only once: see [`Admin`].
     ///
+    /// A share group must have no members, and loses its state only in whole topics: name all their partitions.
+    ///
     /// # Errors
     /// If the group does not exist, a member reads one of the topics ([`ErrorCode::GroupSubscribedToTopic`]), a topic
     /// does not exist, or the broker cannot be reached.
@@ -312,6 +314,10 @@ impl Admin {
         let request = OffsetDeleteRequest { group_id: group, topics: topics.collect() };
         let response = self.cluster().ask_coordinator(group, version::OFFSET_DELETE, &request).await?;
         let response: OffsetDeleteResponse<'_> = response.decode()?;
+        if response.error_code == KafkaError::GROUP_ID_NOT_FOUND && self.find_queue(group).await?.is_some() {
+            return self.delete_queue_offsets(group, partitions).await;
+        }
+
         check_group(group, response.error_code, None)?;
         let codes = response.topics.iter().flat_map(|topic| topic.partitions.iter().collect::<Vec<_>>());
         let refused = partitions.iter().zip(codes).find(|(_, result)| !result.error_code.is_none());

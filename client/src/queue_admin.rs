@@ -1,17 +1,19 @@
-//! Requests to describe share groups, and to look up and move their start offsets. `group_admin.rs` chooses between
-//! these requests and those for consumer groups.
+//! Requests to describe share groups, and to look up, move and delete their start offsets. `group_admin.rs` chooses
+//! between these requests and those for consumer groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ouzel_protocol::kafka::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterShareOffsetsPartition, AlterShareOffsetsTopic,
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteShareOffsetsTopic,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
     DescribedShareMember, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 use ouzel_protocol::{AssignedTopic, ErrorCode, GroupDescription, MemberDescription, MemberEpoch, Offset};
 
-use crate::admin::Admin;
+use crate::admin::{Admin, check_topic};
+use crate::config::invalid;
 use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::{check_group, check_group_id, partition_at};
@@ -113,6 +115,31 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the state of a share group without members. Kafka's request covers whole topics.
+    pub(crate) async fn delete_queue_offsets(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<(), ClientError> {
+        let named = BTreeSet::from_iter(partitions);
+        let topics = BTreeSet::from_iter(partitions.iter().map(|at| &*at.topic));
+        let positions = self.queue_positions(group).await?;
+        if let Some(at) = positions.keys().find(|at| topics.contains(&*at.topic) && !named.contains(at)) {
+            let problem = format!("share group {group} can lose its offsets only in all partitions of {}", at.topic);
+            return Err(invalid("partitions", problem));
+        }
+
+        let topics = topics.into_iter().map(|topic_name| DeleteShareOffsetsTopic { topic_name }).collect();
+        let request = DeleteShareGroupOffsetsRequest { group_id: group, topics };
+        let response = self.cluster().ask_coordinator(group, version::DELETE_SHARE_GROUP_OFFSETS, &request).await?;
+        let response: DeleteShareGroupOffsetsResponse<'_> = response.decode()?;
+        check_group(group, response.error_code, response.error_message)?;
+        response
+            .responses
+            .iter()
+            .try_for_each(|topic| check_topic(topic.topic_name, topic.error_code, topic.error_message))
     }
 }
 

@@ -1,10 +1,13 @@
-//! Groups, their lag and their jobs, and resets of their offsets.
+//! Groups, their lag, jobs and settings, and resets of their offsets.
+
+use std::collections::BTreeMap;
 
 use ouzel_protocol::{AssignedTopic, MemberDescription};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::missing::Missing;
+use crate::topics::ResourceSetting;
 
 /// The groups that one node coordinates.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
@@ -162,6 +165,29 @@ pub struct GroupOffset {
     /// The age of the first unread batch.
     pub lag_seconds: Option<f64>,
     pub member: Option<String>,
+}
+
+/// The settings of a group.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupSettings {
+    pub group: String,
+    pub settings: Vec<ResourceSetting>,
+}
+
+/// A change of a group's settings. Null returns a setting to its default.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct GroupChange {
+    pub configs: BTreeMap<String, Option<String>>,
+}
+
+/// The response to the change of a group.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct GroupChanged {
+    pub group: String,
+    pub changed: bool,
+    pub shortfall: String,
+    pub warnings: Option<BTreeMap<String, String>>,
 }
 
 /// A request to move the offsets of a group.

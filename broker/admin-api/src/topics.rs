@@ -95,12 +95,12 @@ pub struct Partition {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicSettings {
     pub topic: String,
-    pub settings: Vec<TopicSetting>,
+    pub settings: Vec<ResourceSetting>,
 }
 
-/// A setting, with the default that holds unless the topic overrides it.
+/// A setting, with the default that holds unless the topic or the group overrides it.
 #[derive(Debug, Serialize, JsonSchema)]
-pub struct TopicSetting {
+pub struct ResourceSetting {
     pub key: &'static str,
     pub value: String,
     pub source: &'static str,

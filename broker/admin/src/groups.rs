@@ -122,7 +122,7 @@ async fn remote_commits(client: &Client, group_id: &str, kind: &str) -> Result<V
         topic: TopicName::from(&*at.topic),
         partition: at.partition,
         offset,
-        share: lag.map(|lag| Box::new(ShareProgress::with_lag(offset, lag))),
+        share: lag.map(ShareProgress::Lag),
     };
 
     if kind == SHARE_GROUP_KIND {

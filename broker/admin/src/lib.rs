@@ -18,6 +18,7 @@ mod connections;
 mod console;
 mod fetch;
 mod gate;
+mod group_settings;
 mod group_summaries;
 mod groups;
 mod guard;

@@ -24,7 +24,9 @@ pub fn preset(role: Preset, principal: &str, topics: &[Pattern], groups: &[Patte
     let [on_topics, on_groups, on_cluster]: [&[Operation]; 3] = match role {
         Preset::Producer => [&[Write, Describe, Create], &[], &[]],
         Preset::Consumer => [&[Read, Describe], &[Read], &[]],
-        Preset::Reader => [&[Read, Describe, DescribeConfigs], &[Describe], &[Describe, DescribeConfigs]],
+        Preset::Reader => {
+            [&[Read, Describe, DescribeConfigs], &[Describe, DescribeConfigs], &[Describe, DescribeConfigs]]
+        }
     };
     let cluster = [(PatternType::Literal, CLUSTER_NAME.to_owned())];
     let mut acls = Vec::new();

@@ -14,9 +14,9 @@ use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, N
 use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
-    Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, group_summaries,
-    groups, guard, health, history, lag_history, log_level, maintenance, metrics, moves, openapi, quotas, records,
-    security, session, topics, traffic, transactions, usage, verifications,
+    Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, group_settings,
+    group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics, moves, openapi,
+    quotas, records, security, session, topics, traffic, transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -81,6 +81,8 @@ fn api() -> Routes {
         .add(GET, "/groups", Filtered, groups::list)
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
         .add(GET, "/groups/{group}/history", Group(Describe), lag_history::of_group)
+        .add(GET, "/groups/{group}/settings", Group(DescribeConfigs), group_settings::list)
+        .add(PATCH, "/groups/{group}", Group(AlterConfigs), group_settings::change)
         .add(DELETE, "/groups/{group}", Group(Delete), changes::delete_group)
         .add(POST, "/groups/{group}/reset", Group(Read), changes::reset_group)
         .add(GET, "/transactions", Filtered, transactions::list)

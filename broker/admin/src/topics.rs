@@ -115,7 +115,7 @@ pub(super) async fn settings(
             ConfigOrigin::Cluster => "cluster",
             ConfigOrigin::Topic => "topic",
         };
-        Some(api::TopicSetting {
+        Some(api::ResourceSetting {
             key: setting.name,
             value: value.to_owned(),
             source,

@@ -55,9 +55,8 @@ pub enum MetadataError {
          cluster upgrade`"
     )]
     LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
-    /// There is no such setting. `known` has the settings that share a word with the requested name, or all
-    /// settings if none does.
-    #[error("unknown {subject} config {key:?}: known keys are {known}")]
+    /// There is no such setting. `known` has the most similar settings.
+    #[error("unknown {subject} config {key:?}: the nearest keys are {known}")]
     UnknownConfig { subject: &'static str, key: String, known: String },
     #[error("{key} cannot be set while the cluster runs: it is a node setting or an unknown key")]
     FixedSetting { key: String },

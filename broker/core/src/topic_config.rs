@@ -10,6 +10,7 @@ mod tiering;
 mod value;
 mod warnings;
 
+use std::cmp::Reverse;
 use std::sync::{Arc, LazyLock};
 
 use ouzel_protocol::{Codec, Durability};
@@ -27,8 +28,10 @@ use settings::SETTINGS;
 use tiering::LocalLimit;
 use warnings::WarningContext;
 
-/// Longest part of an illegal value that an error repeats, in characters.
+/// Longest part of an unknown name or an illegal value that an error repeats, in characters.
 pub(crate) const QUOTED_CHARS_MAX: usize = 100;
+/// Number of settings that the error for an unknown name suggests.
+const SUGGESTION_COUNT: usize = 3;
 
 /// The only setting that clients may change in an internal topic.
 pub(crate) const ACCEPT_LOSS: &str = "ouzel.accept.loss";
@@ -379,18 +382,21 @@ impl TopicConfig {
     }
 }
 
-/// Builds the error for an unknown name. It lists the settings that share a word with the name, or all settings.
+/// Builds the error for an unknown name. It suggests the settings that share the most triples of letters with it.
 pub(crate) fn unknown_setting(
     subject: &'static str,
     key: &str,
-    names: impl Iterator<Item = &'static str> + Clone,
+    names: impl Iterator<Item = &'static str>,
 ) -> MetadataError {
-    let shares_word = |name: &&str| key.split('.').any(|word| name.split('.').any(|other| other == word));
-    let mut known: Vec<&str> = names.clone().filter(shares_word).collect();
-    if known.is_empty() {
-        known = names.collect();
-    }
-    MetadataError::UnknownConfig { subject, key: key.to_owned(), known: known.join(", ") }
+    let key: String = key.chars().take(QUOTED_CHARS_MAX).collect();
+    let mut triples = Vec::from_iter(key.as_bytes().windows(3));
+    triples.sort_unstable();
+    let shared_count = |name: &str| name.as_bytes().windows(3).filter(|own| triples.binary_search(own).is_ok()).count();
+
+    let mut known = Vec::from_iter(names);
+    known.sort_by_cached_key(|name| (Reverse(shared_count(name)), name.len()));
+    known.truncate(SUGGESTION_COUNT);
+    MetadataError::UnknownConfig { subject, key, known: known.join(", ") }
 }
 
 #[cfg(test)]
@@ -523,8 +529,8 @@ mod tests {
         );
         assert_eq!(
             refusal("retention.hours", "1"),
-            "unknown topic config \"retention.hours\": known keys are delete.retention.ms, local.retention.bytes, \
-             local.retention.ms, retention.bytes, retention.ms"
+            "unknown topic config \"retention.hours\": the nearest keys are delete.retention.ms, retention.ms, \
+             retention.bytes"
         );
     }
 

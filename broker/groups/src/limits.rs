@@ -94,6 +94,10 @@ pub const SHARE_PARTITION_COUNT_MAX: usize = 10_000;
 pub const SHARE_SUBSCRIBED_COUNT_MAX: usize = 8_192;
 /// Number of partitions whose starts one heartbeat of a share group looks up.
 pub const SHARE_LOOKUP_COUNT_MAX: usize = 512;
+/// The lock limit of a share partition while its coordinator or its leader lacks memory (rule S13).
+pub const TIGHT_LOCK_COUNT_MAX: u32 = 32;
+/// Deliveries beyond a group's limit after which even the orderly close of a session ends a record (rule S14).
+pub const RETURN_COUNT_MAX: u16 = 20;
 
 // The record of a group has the metadata of all members for one protocol, and their assignments. It must fit one batch.
 const _: () = assert!(GROUP_METADATA_BYTES_MAX + GROUP_ASSIGNMENT_BYTES_MAX < BATCH_BYTES_MAX);

@@ -66,6 +66,11 @@ impl MemoryHeadroom {
         self.refused.get()
     }
 
+    /// Returns whether a group that exists could grow by this much.
+    pub(crate) fn admits_growth(&self, bytes: usize) -> bool {
+        self.groups.admits(MemoryRequester::Resident, bytes)
+    }
+
     /// Grants more memory for a group or its offsets.
     pub(crate) fn grow_group(&self, claimant: MemoryRequester, bytes: usize) -> Result<(), GroupError> {
         self.grant(&self.groups, StateKind::Groups, claimant, bytes)

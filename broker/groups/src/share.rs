@@ -71,6 +71,10 @@ struct Member {
     /// The highest epoch that the member can know.
     epoch: Generation,
     partitions: PartitionSet,
+    /// Whether a limit kept a partition of its topics from starting, at its last heartbeat.
+    lacks_partitions: bool,
+    /// Set once each of its topics has had a state, or was certainly absent. Any further topic is new (rule S6).
+    has_all_old_topics: bool,
     session_ends: MonotonicMs,
 }
 
@@ -104,6 +108,11 @@ impl ShareGroup {
     /// Returns the partitions that have a state, in ascending order.
     pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<StoredShare>)> {
         self.table.partitions_after(None)
+    }
+
+    /// Returns whether the limit of partitions or of memory keeps a subscribed partition from its start.
+    pub fn lacks_partitions(&self) -> bool {
+        self.members.values().any(|member| member.lacks_partitions)
     }
 
     pub(crate) fn is_vacant(&self) -> bool {

@@ -7,6 +7,7 @@ pub(crate) mod comparisons;
 pub(crate) mod config_warnings;
 pub(crate) mod controller;
 pub(crate) mod controller_messages;
+pub(crate) mod excerpts;
 pub(crate) mod forming;
 pub(crate) mod large_reads;
 pub(crate) mod leader_wait;

@@ -8,6 +8,7 @@ pub(crate) mod acknowledge;
 pub(crate) mod acquire;
 pub(crate) mod batches;
 pub(crate) mod dead_letters;
+mod excerpting;
 pub(crate) mod fetch;
 mod keeper;
 mod waiting;

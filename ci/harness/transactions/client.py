@@ -135,6 +135,10 @@ class Client:
         self.wait_for_partitions(name, partitions)
         return name
 
+    def look_up(self, topic):
+        """Learns the id of a topic that another client has created."""
+        self.topic_ids[topic] = only(self.must(self.any_node, "Metadata", 12, Topics=[{"Name": topic}]), "TopicId")
+
     def delete(self, topic):
         self.must(self.any_node, "DeleteTopics", 5, TopicNames=[topic], TimeoutMs=wire.WITHIN_MS)
         self.wait_for_partitions(topic, 0)

@@ -75,7 +75,8 @@ def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, brows
     ouzel(console, "group", "reset-offsets", "payroll", "--topic", "salaries", "--to-earliest", "--execute")
     browser.see("Quotas", "#nav")
     for hash_, text in (("topics/salaries", "Shown"), ("topics/salaries/partitions", "End offset"), ("topics/salaries/settings", "retention.ms"),
-                        ("groups/payroll", "Assignor"), ("configuration", "num.partitions"), ("access", "SCRAM"), ("quotas", "user batch")):
+                        ("groups/payroll", "Assignor"), ("groups/payroll/settings", "ouzel.share.order"),
+                        ("configuration", "num.partitions"), ("access", "SCRAM"), ("quotas", "user batch")):
         assert offered(console, hash_, text) == [], hash_
 
     ouzel(console, "acl", "add", "--user", USER, "--operation", "alter-configs", "--cluster")

@@ -3,8 +3,10 @@ import contextlib
 
 import pytest
 
-from harness.queues import REJECT, Queue
+from harness.queues import ATTEMPTS, REJECT, Queue
 from harness.transactions.client import Client
+
+from .console import ENTER
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
@@ -14,7 +16,7 @@ def broker(module_testbed):
     return module_testbed.ouzel()
 
 
-def test_the_pages_of_groups_have_the_jobs(console, broker):
+def test_the_pages_of_groups_have_the_jobs(console, browser, broker):
     with contextlib.closing(Client(broker.bootstrap)) as client, contextlib.closing(Queue(client, client.create())) as queue:
         queue.start().add(*"abcdef")
         session = queue.session()
@@ -23,5 +25,25 @@ def test_the_pages_of_groups_have_the_jobs(console, broker):
         console.page("groups", "Queues")
         for column, count in ("Waiting", "3"), ("Locked", "2"), ("Dead", "1"):
             console.cells("Queues", column, [count])
+        browser.screenshot("queues")
         console.page(f"groups/{queue.group}", "Blocked by key", "First unfinished")
         console.total_lag("5")
+        browser.screenshot("queue")
+
+        browser.click(".tabs a[href$=settings]")
+        browser.see(ATTEMPTS)
+
+
+def test_a_setting_is_refused_changed_and_restored_before_its_group_exists(console, browser):
+    button = f"button[aria-label='Change {ATTEMPTS}']"
+    console.page("groups/mail/settings", ATTEMPTS)
+
+    browser.click(button)
+    browser.type("#setting-value", "0" + ENTER)
+    browser.see("was not changed", "dialog")
+    browser.type("#setting-value", "7" + ENTER)
+    browser.see("7\tgroup\t5", f"tr:has({button})")
+
+    browser.click(button)
+    browser.click("#setting-default")
+    browser.see("5\tdefault\t5", f"tr:has({button})")

@@ -257,6 +257,7 @@ def test_the_plots_show_earlier_traffic_and_have_labels(console, browser):
 def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browser):
     pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}/partitions",
              "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
+             "group-settings": f"groups/{GROUP}/settings",
              "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
              "cluster": "cluster", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
     wide, unnamed = [], []

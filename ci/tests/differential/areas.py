@@ -228,8 +228,9 @@ class ConsumerGroups(Sequence):
 class GroupSettings(Sequence):
     VALUES = {queues.START: ["earliest", "none", "by_duration:PT1H", "by_duration:P1DT1.5S", "by_duration:1h", "by_duration:-PT1H", "by_duration"],
               queues.LOCK_MS: [0, 1000, 15_000, 60_000, 60_001, "x"], queues.ATTEMPTS: [0, 2, 10, 100], queues.LOCKS: [99, 100, 4000, 4001],
-              queues.ISOLATION: ["read_committed", "other"], "share.renew.acknowledge.enable": ["false", "1"],
-              "share.heartbeat.interval.ms": [0, 15_000], "unknown": [1]}
+              queues.ISOLATION: ["read_committed", "other"], queues.RENEWS: ["false", "1"],
+              "share.heartbeat.interval.ms": [0, 1000, 15_000], queues.DEAD_LETTERS: ["", "dlq.absent", "other", "__internal"],
+              queues.COPIES_RECORDS: ["true"], "streams.num.standby.replicas": [1], "unknown": [1]}
     GROUP = {"ResourceType": queues.GROUP_RESOURCE, "ResourceName": "$"}
     boundaries = {"IncrementalAlterConfigs": {
         "Value": [None, *({"Name": name, "Value": str(value)} for name, values in VALUES.items() for value in values)],
@@ -259,7 +260,9 @@ class ShareGroups(Sequence):
         "ListGroups": {"StatesFilter": [["Stable"], ["Empty"]], "TypesFilter": [["Share"], ["consumer"]]},
     }
     scripts = [["ShareGroupHeartbeat", "AlterShareGroupOffsets", "DeleteShareGroupOffsets", "DeleteGroups", "OffsetCommit", "DescribeGroups",
-                "ConsumerGroupDescribe", ("ShareGroupHeartbeat", "MemberEpoch", -1), "DeleteShareGroupOffsets", "DeleteGroups"]]
+                "ConsumerGroupDescribe", ("ShareGroupHeartbeat", "MemberEpoch", -1), "DeleteShareGroupOffsets", "DeleteGroups"],
+               ["ShareGroupHeartbeat", ("ShareGroupHeartbeat", "MemberEpoch", 1)],
+               *([("AlterShareGroupOffsets", "StartOffset", offset)] for offset in (-1, 3))]
 
     def begin(self):
         super().begin()

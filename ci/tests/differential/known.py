@@ -89,9 +89,20 @@ KNOWN = [
           "the epoch fences the member in any version", [code("OffsetCommit", 0, 35)]),
     Known("the pattern of a member that has none", "empty", "null", "null is the default of that field",
           [r"ConsumerGroupDescribe~: Groups.Members.SubscribedTopicRegex is None, not ''"]),
-    Known("a lock outside 15 to 60 s, or more than 10 deliveries", "`INVALID_CONFIG`", "is accepted", "long jobs and back-off need them",
+    Known("a lock outside 15 to 60 s, more than 10 deliveries, or faster heartbeats", "`INVALID_CONFIG`, by default", "are accepted",
+          "no setting of the broker narrows [the ranges](../reference/group-settings.md)",
           [code(f"IncrementalAlterConfigs Name=share.{setting}", 0, 40)
-           for setting in ("record.lock.duration.ms Value=(1000|60001)", "delivery.count.limit Value=100")]),
+           for setting in ("record.lock.duration.ms Value=(1000|60001)", "delivery.count.limit Value=100", "heartbeat.interval.ms Value=1000")]),
+    Known("the settings `streams.*` of a group", "are stored", "`INVALID_CONFIG`", "ouzel has no groups of that protocol",
+          [code("IncrementalAlterConfigs Name=streams.num.standby.replicas Value=1", 40, 0),
+           SETTING + "streams.num.standby.replicas is None, not present"]),
+    Known("a topic for dead letters without the prefix `dlq.`", "is stored", "`INVALID_CONFIG`", "the mistake shows before the first job dies",
+          [code("IncrementalAlterConfigs Name=errors.deadletterqueue.topic.name Value=other", 40, 0)]),
+    Known("an old epoch of a member of a share group", "`FENCED_MEMBER_EPOCH`", "gets the present assignment", "locks protect the jobs",
+          [code("ShareGroupHeartbeat MemberEpoch=1", 0, 110)]),
+    Known("a reset of a share group beyond the end, or below 0", "is stored", "sets the end, or gets `INVALID_REQUEST`", "no later job is skipped",
+          [r"AlterShareGroupOffsets StartOffset=3, then DescribeShareGroupOffsets: \S+.(StartOffset is 2, not 3|Lag is 0, not -1)",
+           code("AlterShareGroupOffsets StartOffset=-1", 42, 0)], diverges=True),
     Known("InitProducerId of the producer of an open transaction", "raises the epoch by 1", "raises it by 2",
           "the abort has an epoch of its own, and clients take any epoch", [r"InitProducerId~: ProducerEpoch is \d+, not \d+"], diverges=True),
     Known("InitProducerId with a wrong epoch", "is refused, but aborts the open transaction", "is only refused",
@@ -132,7 +143,8 @@ KNOWN = [
     Known("some malformed requests", "`UNKNOWN_SERVER_ERROR`, or a closed connection", "a specific result", "a client can report the cause",
           [code(r"(Create|Describe|Delete)Acls \w+=(0|99|8|16)", 42, "disconnect"), code(r"CreateAcls \w+=[12]", 42, -1),
            code("DescribeTopicPartitions Name=''", 17, -1), code("Produce Attributes=5", 76, -1), code("JoinGroup Twice=Protocols", 0, -1),
-           code("OffsetFetch MemberId=None", 25, -1), code("IncrementalAlterConfigs ConfigOperation=4", 42, -1)]),
+           code("OffsetFetch MemberId=None", 25, -1), code("IncrementalAlterConfigs ConfigOperation=4", 42, -1),
+           code(r"ShareAcknowledge TopicId=\w+", 0, -1)]),
 ]
 
 

@@ -22,6 +22,8 @@ KAFKA_SETTINGS = {
     "group.consumer.max.session.timeout.ms": 600_000,
     "group.consumer.assignment.interval.ms": 0,
     "group.consumer.assignor.offload.enable": "false",
+    "group.share.session.timeout.ms": 600_000,
+    "group.share.max.session.timeout.ms": 600_000,
     "group.share.assignment.interval.ms": 0,
     "group.share.assignor.offload.enable": "false",
     "offsets.retention.check.interval.ms": 3_600_000,

@@ -6,8 +6,9 @@ import pathlib
 
 import pytest
 
-from harness import command, schemas
+from harness import command, queues, schemas
 from harness.options import only_if
+from harness.transactions.client import Client
 from tests.differential import areas, known, sequence, sides
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("differential")]
@@ -77,8 +78,33 @@ def test_a_wrong_state_behind_a_right_response_is_found(testbed, kafka):
     assert any(line.endswith("CommittedOffset is 8, not 7") for line in unlisted(sequence.run(Commits, kafka, ouzel, SEED)))
 
 
+@pytest.mark.parametrize("attempts", [2, 3, 4, 5, 10])
+def test_a_failing_batch_returns_in_the_same_parts(testbed, kafka, attempts):
+    def deliveries(address):
+        session = new_session(address, {queues.ATTEMPTS: attempts})
+        return [session.settle(queues.jobs_of(session.delivery()), queues.RELEASE) for _ in range(attempts)]
+    assert deliveries(testbed.ouzel().bootstrap) == deliveries(kafka.address)
+
+
+def test_a_disabled_renewal_gets_the_same_error(testbed, kafka):
+    def error(address):
+        session = new_session(address, {queues.RENEWS: "false"})
+        session.take()
+        return session.acknowledge((0, 0, queues.RENEW), IsRenewAck=True)
+    assert error(testbed.ouzel().bootstrap) == error(kafka.address) != 0
+
+
+def new_session(address, settings):
+    """Returns a session of a new queue that has one batch."""
+    client = Client(address)
+    queue = queues.Queue(client, client.create()).start({queues.LOCK_MS: 60_000, **settings})
+    queue.add(*["job"] * 64)
+    return queue.session()
+
+
 def test_kafka_has_the_defaults_that_the_page_implies(kafka):
     expected = {"log.flush.interval.messages": str(areas.LONG_MAX), "log.flush.interval.ms": None, "min.insync.replicas": "1",
-                "unclean.leader.election.enable": "false", "replica.selector.class": None, "connections.max.reauth.ms": "0"}
+                "unclean.leader.election.enable": "false", "replica.selector.class": None, "connections.max.reauth.ms": "0",
+                "group.share.max.share.sessions": "2000"}
     response = kafka.request("DescribeConfigs", 4, {"Resources": [{"ResourceType": 4, "ResourceName": "0", "ConfigurationKeys": list(expected)}]})
     assert dict(zip(schemas.values(response, "Name"), schemas.values(response, "Value"))) == expected

@@ -10,7 +10,7 @@ SETTINGS = {"log.retention.check.interval.ms": 100}
 # By default Kafka looks for records to compact every 15 s and for records to delete every 5 min, and creates 50
 # partitions for committed offsets.
 KAFKA_SETTINGS = {"log.cleaner.backoff.ms": 200, "log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 200,
-                  "offsets.topic.num.partitions": 4}
+                  "offsets.topic.num.partitions": 4, "share.coordinator.state.topic.num.partitions": 1}
 
 
 @pytest.fixture

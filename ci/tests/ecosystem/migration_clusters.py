@@ -36,7 +36,7 @@ class Migration:
             "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": f"{logins.JAVA_PACKAGE}.scram.ScramLoginModule required;",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": f"User:ANONYMOUS;User:{MIRROR}",
-            "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 1,
+            "offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1,
             "group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 200}
         with open(apache.config, "a") as config:
             config.writelines(f"{name}={value}\n" for name, value in (secured | settings).items())

@@ -11,8 +11,11 @@ import pytest
 from harness import kafka
 from harness.mirror import BROKER_SETTINGS, COMPACTED, GROUP, TOPIC
 from harness.options import only_if
+from harness.queues import Queue
 from harness.results import until
 from harness.security.deployment import Deployment
+from harness.transactions import errors
+from harness.transactions.client import Client
 
 from .migration_clusters import Migration, add_acl, delete_acls, delete_records
 from .migration_guide import AUDIT, PAYMENTS, RETENTION_MS, follow
@@ -116,8 +119,8 @@ def expect(move, fact, findings, *words, **rest):
 def plant_topic(move, topic, of_kafka, of_ouzel, **config):
     for client, sent in ((move.source, of_kafka), (move.target, of_ouzel)):
         client.create(topic, **config)
-        if errors := client.produce(topic, sent, **{"enable.idempotence": True}):
-            raise RuntimeError(f"topic {topic} refuses a record: {errors[0]}")
+        if refusals := client.produce(topic, sent, **{"enable.idempotence": True}):
+            raise RuntimeError(f"topic {topic} refuses a record: {refusals[0]}")
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.fact)
@@ -187,6 +190,14 @@ def test_the_check_finds_clients_that_still_use_kafka(move):
     expect(move, "a consumer still runs", ["activity: has members at Kafka"])
     expect(move, "its group is left out", [], "--skip-group", GROUP)
     consumer.close()
+
+
+def test_the_check_finds_a_share_group(move):
+    queue = Queue(Client(move.source.bootstrap), TOPIC)
+    assert queue.try_reset(0) == errors.NONE
+    expect(move, "Kafka has a share group", ["position: is a share group"])
+    expect(move, "it is left out", [], "--skip-group", queue.group)
+    assert queue.try_delete() == errors.NONE
 
 
 def test_the_check_finds_different_denials(move):

@@ -4,7 +4,9 @@ import re
 import pytest
 
 from harness.mirror import COMPACTED, GROUP, HEARTBEATS, JARS, TOPIC, Cluster, MirrorMaker, without_repetitions
+from harness.queues import LOCK_MS, Queue
 from harness.results import until
+from harness.transactions.client import Client
 
 pytestmark = pytest.mark.full
 
@@ -76,11 +78,20 @@ def check_group(a, b):
     assert repeated <= repeated_max, f"the group reads at most {repeated_max} records again"
 
 
+def start_queue(cluster, topic):
+    """Returns a share group at the beginning of a topic."""
+    client = Client(cluster.kafka.bootstrap)
+    client.look_up(topic)
+    return Queue(client, topic, "workers").start({LOCK_MS: 60_000})
+
+
 def test_two_clusters_copy_each_other_when_mirror_maker_or_a_broker_is_killed(testbed, new_kafka):
     jars = testbed.installed.jars(*JARS)
     a, b = Cluster("A", new_kafka(), 3), Cluster("B", new_kafka(), 2)
     mirror = MirrorMaker(both_ways([a, b]), jars, testbed.directory)
     assert a.produce() + b.produce() == []
+    worker = start_queue(a, TOPIC).session()
+    accepted = worker.settle(worker.take())
     testbed.start(mirror.program)
 
     copied = [a.copied(b), b.copied(a)]
@@ -91,6 +102,7 @@ def test_two_clusters_copy_each_other_when_mirror_maker_or_a_broker_is_killed(te
     assert until(directions, mirror.without_access_rules, 30) == directions, "MirrorMaker finds that there is no access control"
     check_settings(a, b)
     check_group(a, b)
+    assert start_queue(b, f"A.{TOPIC}").session().take() == accepted, "the jobs of a queue are copied, and its state is not"
 
     a.add_partition()
     assert a.produce() == []

@@ -4,7 +4,7 @@ import time
 import pytest
 
 from harness import schemas
-from harness.queues import ACCEPT, ATTEMPTS, GAP, LOCK_MS, REJECT, RELEASE, RENEW, jobs_of, topic_rows
+from harness.queues import ACCEPT, ATTEMPTS, GAP, LOCK_MS, REJECT, RELEASE, RENEW, RENEWS, jobs_of, topic_rows
 from harness.transactions import records
 from harness.transactions.client import error_of, only
 from harness.transactions.errors import INVALID_RECORD_STATE, INVALID_REQUEST, NONE
@@ -86,6 +86,16 @@ def test_an_acknowledgement_below_the_start_offset_succeeds_without_an_effect(qu
     assert session.poll() == []
 
 
+def test_a_lock_from_before_a_new_load_has_ended_and_is_no_invalid_request(queue):
+    queue.add(*"abc")
+    session = queue.session()
+    session.take(3)
+
+    assert queue.try_reset(0) == NONE
+    assert queue.session().take() == [(0, 1, "a")]
+    assert session.acknowledge((2, 2, ACCEPT)) == INVALID_RECORD_STATE
+
+
 def test_an_expired_lock_frees_its_record_for_another_member(new_queue):
     queue = new_queue({LOCK_MS: 1000})
     queue.add("a")
@@ -120,7 +130,7 @@ def test_a_fetch_that_renews_must_ask_for_nothing(queue, field):
 
 
 def test_a_group_can_forbid_renewals(new_queue):
-    queue = new_queue({"share.renew.acknowledge.enable": "false"})
+    queue = new_queue({RENEWS: "false"})
     queue.add("a")
     session = queue.session()
     jobs = session.take()

@@ -5,7 +5,6 @@ from harness import tiered_topic
 from harness.backups import Backups
 from harness.queues import ACCEPT, ORDER, RELEASE, values
 from harness.transactions import errors
-from harness.transactions.client import only
 
 
 @pytest.fixture
@@ -22,7 +21,7 @@ def test_jobs_and_their_retries_come_from_the_bucket(broker, client, new_queue):
     topic = tiered_topic.TieredTopic(broker)
     numbers = topic.produce(4)
     topic.wait_until_tiered()
-    client.topic_ids[topic.name] = only(client.must(client.any_node, "Metadata", 12, Topics=[{"Name": topic.name}]), "TopicId")
+    client.look_up(topic.name)
 
     queue = new_queue(topic=topic.name)
     assert queue.progress() == (0, len(numbers))

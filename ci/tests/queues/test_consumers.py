@@ -10,7 +10,7 @@ from .workers import CONFLUENT, JAVA, Workers
 
 pytestmark = shares_the_broker
 
-JOB_COUNT, KEY_COUNT = 100_000, 20
+JOB_COUNT, BURST_COUNT, KEY_COUNT = 100_000, 25_000, 20
 
 
 def numbered(numbers):
@@ -42,7 +42,8 @@ def test_twenty_workers_get_each_job_once_while_one_job_stays_locked(testbed, qu
         workers.start(library, 10)
 
     offsets = range(1, JOB_COUNT + 1)
-    workers.produce(numbered(offsets))
+    for first in range(0, JOB_COUNT, BURST_COUNT):
+        workers.produce(numbered(offsets[first:][:BURST_COUNT]))
     workers.wait_for((0, 1), queue.progress)
     slow.settle(held)
     queue.expect_finished()

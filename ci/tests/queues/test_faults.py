@@ -1,4 +1,4 @@
-"""Queues across restarts, new leaders and coordinators, moves, repairs, rescues and upgrades."""
+"""Queues across restarts, new leaders and coordinators, moves, repairs, rescues, recoveries and upgrades."""
 import pathlib
 import shutil
 import time
@@ -6,6 +6,7 @@ import time
 import pytest
 
 from harness import older, queues
+from harness.program import execute
 from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, ORDER, REJECT, RELEASE, Queue, Session, jobs_of, values
 from harness.transactions import errors, launch
 from harness.transactions.client import Client, error_of, eventually, fresh, only
@@ -125,20 +126,34 @@ def test_a_repair_costs_no_job_and_no_attempt(broker, queue):
     broker.order("verify", queue.topic)
 
 
+def rescue(cluster, lost, _):
+    placement.kill(cluster, lost)
+    shutil.rmtree(lost.data)
+    cluster.let_leave(lost)
+    cluster.rescue(lost.id)
+
+
+def recover(cluster, _, survivor):
+    cluster.kill()
+    execute(survivor.binary, "cluster", "recover", "--data-dir", survivor.data, "--accept-loss")
+    survivor.join([])
+    survivor.start()
+
+
 @pytest.mark.slow
 @own_broker(count=3)
-def test_new_jobs_at_the_offsets_of_finished_ones_are_delivered_after_a_rescue(broker, client, queue):
-    lost, _ = placement.separate(broker, queue, replica_count=1)
+@pytest.mark.parametrize("lose_records", [rescue, recover])
+def test_new_jobs_at_the_offsets_of_finished_ones_are_delivered_after_a_loss(broker, client, queue, lose_records):
+    lost, survivor = placement.separate(broker, queue, replica_count=1)
+    settings = queue.settings()
     queue.add(*"old")
     session = queue.session()
     session.settle(session.take(3))
 
-    placement.kill(broker, lost)
-    shutil.rmtree(lost.data)
-    broker.let_leave(lost)
-    client.addresses.remove(lost.bootstrap)
-    broker.rescue(lost.id)
+    lose_records(broker, lost, survivor)
+    client.addresses = [survivor.bootstrap]
 
+    assert queue.settings() == settings
     assert queue.add(*"newer") == 0
     assert queue.session().take(5) == [(offset, 1, value) for offset, value in enumerate("newer")]
 

@@ -6,7 +6,7 @@ import pytest
 from harness import schemas
 from harness.queues import ACCEPT, ATTEMPTS, BACKOFF_MS, DELAY_MS, ISOLATION, LOCK_MS, LOCKS, ORDER, START, Member, Queue, values
 from harness.transactions import errors, records
-from harness.transactions.client import error_of, eventually
+from harness.transactions.client import error_of, eventually, fresh
 
 from .marks import shares_the_broker
 
@@ -32,7 +32,8 @@ def test_a_bad_heartbeat_gets_its_error_and_the_member_stays(queue):
 def test_a_share_group_refuses_the_requests_of_consumer_groups(queue):
     joined = queue.ask("JoinGroup", 5, SessionTimeoutMs=30_000, RebalanceTimeoutMs=30_000, ProtocolType="consumer", Protocols=[{"Name": "range"}])
     assert error_of(joined) == errors.INCONSISTENT_GROUP_PROTOCOL
-    assert error_of(queue.ask("OffsetCommit", 9, Topics=[{"Name": queue.topic, "Partitions": [{}]}])) == errors.GROUP_ID_NOT_FOUND
+    for version in (8, 9):
+        assert error_of(queue.ask("OffsetCommit", version, Topics=[{"Name": queue.topic, "Partitions": [{}]}])) == errors.GROUP_ID_NOT_FOUND
     assert error_of(queue.ask("ConsumerGroupHeartbeat", 1, **CONSUMER)) == errors.GROUP_ID_NOT_FOUND
     assert error_of(queue.ask("ConsumerGroupDescribe", 1, GroupIds=[queue.group])) == errors.GROUP_ID_NOT_FOUND
     assert queue.progress() == (0, 0)
@@ -88,6 +89,25 @@ def test_an_added_partition_starts_at_its_beginning(client, new_queue):
 
     assert eventually([0, 1], queue.join().partitions) == [0, 1]
     assert queue.session(partition=1).take() == [(0, 1, "a")]
+
+
+def test_a_topic_that_is_created_under_a_member_starts_at_its_beginning(client):
+    queue = Queue(client, fresh("later"))
+    member = Member(queue)
+    assert member.partitions() == []
+
+    for job in ("created", "created again"):
+        client.create(name=queue.topic)
+        queue.add(job)
+        assert eventually([0], member.partitions) == [0]
+        assert queue.progress() == (0, 1), job
+        client.delete(queue.topic)
+
+
+def test_a_reset_below_the_log_starts_at_its_first_job(client, queue):
+    queue.add(*"abc")
+    client.delete_records(queue.topic, 2)
+    assert (queue.try_reset(0), queue.progress()) == (errors.NONE, (2, 1))
 
 
 def test_a_group_with_members_keeps_its_offsets(queue):

@@ -1,12 +1,15 @@
 """Queues with many groups, with full tables, and on a full disk."""
 import os
+import pathlib
 import re
 import resource
 
 import pytest
 
 from harness import brokers, full_disk, wire
-from harness.queues import ACCEPT, Queue, Session, topic_rows
+from harness.connections import acl, log_in
+from harness.queues import ACCEPT, LOCK_MS, LOCKS, RENEW, Queue, Session, topic_rows
+from harness.security.deployment import Deployment
 from harness.transactions import errors
 from harness.transactions.client import Client, error_of, eventually
 
@@ -51,12 +54,61 @@ def test_sessions_beyond_their_memory_are_refused_until_one_ends(queue):
         return Session(queue).fetch(Topics=topic_rows(queue.topic_id, dict.fromkeys(range(1, 100), [])))["ErrorCode"]
     resident = queue.session()
     resident.poll()
-    assert {try_open() for _ in range(10)} == {errors.NONE, errors.SHARE_SESSION_LIMIT_REACHED}
+    assert {try_open() for _ in range(20)} == {errors.NONE, errors.SHARE_SESSION_LIMIT_REACHED}
 
     queue.add("a")
     resident.settle(resident.take())
     queue.close()
     assert eventually(errors.NONE, try_open) == errors.NONE
+
+
+def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(testbed):
+    def is_refused(user, count):
+        topics = topic_rows(queue.topic_id, dict.fromkeys(range(1, count), []))
+        return Session(queue, connection=log_in(broker, user)).fetch(Topics=topics)["ErrorCode"] == errors.SHARE_SESSION_LIMIT_REACHED
+    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1, settings=SMALL)
+    client = Client(broker.bootstrap)
+    client.connect = lambda _: log_in(broker)
+    queue, admin = Queue(client, client.create()).start(), client.at(client.any_node())
+    testbed.callback(queue.close)
+
+    for user in ("first", "second"):
+        admin.add_users(user)
+        admin.grant(acl(user, "Read", "Group", queue.group))
+        for count in (256, 64, 16, 4, 1):
+            assert any(is_refused(user, count) for _ in range(20))
+
+    queue.add("a")
+    assert queue.session().take() == [(0, 1, "a")]
+    assert eventually(True, lambda: "member_memory, and User:first" in broker.run("cluster", "status", "--admin", broker.admin))
+
+
+@pytest.mark.slow
+@own_broker(settings={"connections.max.idle.ms": 1000})
+def test_a_connection_is_idle_only_after_its_locks(broker, new_queue):
+    queue = new_queue({LOCK_MS: 5000})
+    queue.add("long")
+    session = queue.session()
+    jobs = session.take()
+
+    for _ in range(6):
+        with wire.Client(broker.bootstrap) as idle:
+            idle.request("ApiVersions", 0)
+            assert idle.socket.recv(1) == b""
+        session.settle(jobs, RENEW)
+    assert session.connection.socket.recv(1) == b""
+
+
+@own_broker(shards=1, settings=SMALL)
+def test_fetch_sessions_leave_memory_for_a_worker(testbed, broker, queue):
+    def opens(count):
+        topics = [{"Topic": queue.topic, "Partitions": [{"Partition": index} for index in range(count)]}]
+        return testbed.enter_context(wire.Client(broker.bootstrap)).request("Fetch", 7, ReplicaId=-1, SessionEpoch=0, Topics=topics)["SessionId"]
+    for count in (512, 32, 1):
+        assert not all(opens(count) for _ in range(100))
+
+    queue.add("a")
+    assert queue.session().take() == [(0, 1, "a")]
 
 
 @own_broker(shards=1, settings=SMALL)
@@ -78,6 +130,33 @@ def test_a_queue_goes_on_when_other_queues_fill_the_memory_of_groups(broker, cli
 
 
 @pytest.mark.slow
+@own_broker(shards=1, settings=SMALL)
+def test_a_queue_whose_state_does_not_fit_has_fewer_jobs_in_progress_until_there_is_room(client, new_queue):
+    def scatters(session):
+        error = session.acknowledge(*((offset, offset, ACCEPT) for offset in range(1, 4000, 2)))
+        session.disconnect()
+        return error == errors.NONE
+    topic = client.create()
+    client.append(topic, *["job"] * 4000)
+    sessions = [new_queue({LOCKS: 4000}, topic).session() for _ in range(95)]
+    for session in sessions:
+        session.take(4000)
+    queue = next(session.queue for session in sessions if not scatters(session))
+
+    session = queue.session()
+    for first in range(0, 320, 32):
+        jobs = session.take(32) + session.poll(MaxWaitMs=0)
+        assert [job.offset for job in jobs] == [*range(first, first + 32)]
+        session.settle(jobs[1::2])
+        session.settle(jobs[::2])
+
+    assert {other.queue.try_delete() for other in sessions if other.queue is not queue} == {errors.NONE}
+    session.settle(session.take())
+    session.settle(session.take(4000 - 321))
+    queue.expect_finished()
+
+
+@pytest.mark.slow
 def test_a_full_disk_confirms_no_acknowledgement_and_loses_no_job(testbed):
     mount = testbed.volume(96 << 20).mount
     broker = brokers.Ouzel(testbed.binary, testbed.mkdir("broker"), settings={"journal.bytes.max": "8MiB", "memory.bytes.max": "64MiB"})
@@ -94,6 +173,7 @@ def test_a_full_disk_confirms_no_acknowledgement_and_loses_no_job(testbed):
         while True:
             producer.send(request)
     assert session.acknowledge((0, 0, ACCEPT)) == errors.REQUEST_TIMED_OUT
+    assert eventually(True, lambda: "its state cannot be stored" in pathlib.Path(broker.log).read_text())
 
     os.remove(filler)
     assert eventually((1, 1), queue.progress) == (1, 1)

@@ -3,7 +3,7 @@ import time
 
 import pytest
 
-from harness import kafka, queues
+from harness import kafka, queues, schemas
 from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, CLOSING, DEAD_LETTERS, DELAY_MS, LOCKS, ORDER, REJECT, RELEASE, values
 from harness.transactions import errors
 from harness.transactions.client import fresh
@@ -58,6 +58,15 @@ def test_the_orderly_close_of_a_session_causes_no_wait(new_queue):
     assert values(queue.session().take()) == ["held"]
 
 
+def test_workers_that_close_after_one_job_lose_no_other_one(queue):
+    queue.add(*["job"] * 10)
+    for offset in range(10):
+        session = queue.session()
+        session.take(10 - offset)
+        assert session.acknowledge((offset, offset, queues.ACCEPT), ShareSessionEpoch=CLOSING) == errors.NONE
+        assert queue.progress() == (offset + 1, 9 - offset)
+
+
 def test_a_delayed_job_arrives_once_it_is_old_enough(new_queue):
     queue = new_queue({DELAY_MS: 500})
     session, produced = queue.session(), time.monotonic()
@@ -110,6 +119,20 @@ def test_a_dead_letter_leaves_out_a_record_that_is_too_large(client, new_queue, 
 
     queue.expect_finished()
     assert client.values(dead_letters) == [None, "small"]
+
+
+def test_the_letter_of_a_compressed_job_is_compressed(broker, client, new_queue, dead_letters):
+    queue = new_queue({DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"}, client.create(config={"compression.type": "zstd"}))
+    queue.add("x" * 900_000)
+    session = queue.session()
+    assert any(any(schemas.values(session.fetch(MaxWaitMs=3000), "AcquiredRecords")) for _ in range(10))
+    assert session.acknowledge((0, 0, REJECT)) == errors.NONE
+    queue.expect_finished()
+
+    topics = [{"Topic": dead_letters, "Partitions": [{"PartitionMaxBytes": 1 << 20}]}]
+    [stored] = schemas.values(client.must(client.leader(dead_letters, 0), "Fetch", 11, Topics=topics), "Records")
+    assert 0 < len(stored) < 10_000
+    assert [one.value() for one in kafka.Client(broker.bootstrap).messages(dead_letters)[0]] == [b"x" * 900_000]
 
 
 def test_a_dead_letter_waits_for_a_topic_that_takes_it(client, new_queue, dead_letters):

@@ -1,4 +1,5 @@
 """ACLs and quotas of running sessions. ci/tests/security compares the permissions of single requests with Kafka's."""
+import json
 import time
 
 import pytest
@@ -9,6 +10,7 @@ from harness.queues import ACCEPT, DEAD_LETTERS, Session, jobs_of, records_of, v
 from harness.security.deployment import Deployment
 from harness.transactions import errors
 from harness.transactions.client import error_of, eventually, fresh
+from tests.security import routes
 
 pytestmark = pytest.mark.xdist_group("queues-security")
 
@@ -81,6 +83,17 @@ def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin
             assert eventually(expected, name_topic) == expected
 
 
+def test_the_http_api_needs_write_on_the_topic_for_dead_letters_too(broker, admin, queue, user):
+    def name_topic():
+        change = routes.Route("PATCH", "/groups/{group}", "", {"configs": {DEAD_LETTERS: "dlq.absent"}}, {"group": queue.group})
+        status, body = routes.send(broker, change, user)
+        return status, list(json.loads(body).get("warnings") or [])
+
+    for permission, expected in [(("AlterConfigs", "Group", queue.group), (routes.FORBIDDEN, [])), (("Write", "Topic", "dlq.absent"), (200, [DEAD_LETTERS]))]:
+        admin.grant(acl(user, *permission))
+        assert name_topic() == expected
+
+
 def test_a_throttled_worker_holds_no_lock_while_it_waits(broker, queue, user):
     broker.run("quota", "set", "--user", user, "--consume", "10KiB")
     queue.add("x" * 40_960)
@@ -99,3 +112,23 @@ def test_a_throttled_worker_holds_no_lock_while_it_waits(broker, queue, user):
     queue.add("for another worker")
     throttled.post("ShareFetch", MaxWaitMs=30_000)
     assert values(queue.session().take()) == ["for another worker"]
+
+
+def test_dead_letters_count_as_bytes_that_the_worker_produces(broker, client, queue, user):
+    def reject(bytes_count):
+        queue.add("x" * bytes_count)
+        session.settle(session.take(), queues.REJECT)
+    letters = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
+    queue.configure({DEAD_LETTERS: letters, queues.COPIES_RECORDS: "true"})
+    broker.run("quota", "set", "--user", user, "--produce", "10KiB")
+    session = queue.session(connection=log_in(broker, user))
+
+    # The second letter waits for a second, and the third for more than a minute.
+    for bytes_count in (20_480, 900_000):
+        reject(bytes_count)
+        queue.expect_finished()
+    reject(1)
+    assert (session.poll(MaxWaitMs=1000), queue.progress()) == ([], (2, 1))
+
+    broker.run("quota", "delete", "--user", user)
+    assert eventually((3, 0), lambda: session.poll() or queue.progress()) == (3, 0)

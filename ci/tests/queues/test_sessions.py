@@ -127,10 +127,30 @@ def test_the_mode_decides_whether_a_fetch_gets_whole_batches(queue):
     assert len(records_of(response)) == 3, "the batch is thinned"
 
 
+@pytest.mark.parametrize("limit", ["MaxBytes", "MaxRecords"])
+def test_a_fetch_with_a_limit_of_zero_only_acknowledges(queue, limit):
+    queue.add(*"ab")
+    session = queue.session()
+    session.take()
+
+    assert jobs_of(session.fetch((0, 0, ACCEPT), MaxWaitMs=ENDLESS_MS, **{limit: 0})) == []
+    assert queue.progress() == (1, 1)
+    assert queue.session().take() == [(1, 1, "b")]
+
+
 def test_a_batch_of_the_native_dialect_arrives_in_that_of_kafka(broker, queue):
     broker.run("produce", queue.topic, lines="a\nb\nc\nd\n")
     session = queue.session()
     assert values(session.take(1) + session.take(3)) == [*"abcd"]
+
+
+def test_jobs_that_the_conversion_leaves_for_a_later_response_keep_their_attempt(broker, queue):
+    # In Kafka's dialect, such a record stays uncompressed. A response has room for one.
+    for _ in range(3):
+        broker.run("produce", queue.topic, "--compression", "zstd", lines="0" * (1 << 20))
+    session = queue.session()
+    for offset in range(3):
+        assert [job[:2] for job in jobs_of(session.delivery())] == [(offset, 1)]
 
 
 def test_a_session_gets_records_only_once_its_group_has_a_start(testbed, client):

@@ -243,7 +243,8 @@ CASES = [
     Case("DescribeGroups", "", "Describe Group", lambda _: {"Groups": [GROUP], "IncludeAuthorizedOperations": True}, RIGHTS),
     Case("ConsumerGroupDescribe", "", "Describe Group, Describe Topic", lambda s: {"GroupIds": [s.assigned()], "IncludeAuthorizedOperations": True},
          RIGHTS),
-    Case("ShareGroupHeartbeat", "", "Read Group, Describe Topic", lambda s: s.joining(SubscribedTopicNames=[TOPIC])),
+    # Kafka's first response has an assignment only if the group has its start offsets.
+    Case("ShareGroupHeartbeat", "", "Read Group, Describe Topic", lambda s: s.joining(GroupId=s.queue(), SubscribedTopicNames=[TOPIC])),
     Case("ShareGroupDescribe", "", "Describe Group, Describe Topic",
          lambda s: {"GroupIds": [s.assigned("ShareGroupHeartbeat")], "IncludeAuthorizedOperations": True}, RIGHTS),
     Case("ShareFetch", "", "Read Group, Read Topic", lambda s: share_request(s, queues.OPENING)),

@@ -311,8 +311,10 @@ def share_acknowledge(scope):
     yield from new_queue(scope, group, "plain", {})
     count = min(scope.row_count_max // 4, elements_max("ShareAcknowledge"))
     cases = {"alternating types": {0: [(0, 3999, *[queues.ACCEPT, queues.RELEASE] * 2000)]}, "the longest range": {0: [(0, 2**63 - 2, queues.ACCEPT)]},
-             "many ranges": {0: [(offset, offset, queues.RELEASE) for offset in range(count)]},
-             "many partitions": dict.fromkeys(range(count // 2), [(0, 0, queues.ACCEPT)])}
+             "the most ranges": {0: [(offset, offset, queues.RELEASE) for offset in range(1, 4000, 2)]},
+             "too many ranges": {0: [(offset, offset, queues.RELEASE) for offset in range(count)]},
+             "the most partitions": dict.fromkeys(range(16_384), [(0, 0, queues.ACCEPT)]),
+             "too many partitions": dict.fromkeys(range(count // 2), [(0, 0, queues.ACCEPT)])}
     for name, partitions in cases.items():
         yield in_turn(f"ShareAcknowledge: {name}", [in_session("ShareFetch", scope, group, "plain", 0, {0: []}),
                                                     in_session("ShareAcknowledge", scope, group, "plain", 1, partitions)])
@@ -335,7 +337,17 @@ def in_turn(name, requests):
 def delete_topics(scope):
     yield written("CreateTopics", "the most partitions", Topics=[{"Name": scope.prefix + "widest", "NumPartitions": 10_000, "ReplicationFactor": -1}])
     yield written("Metadata", "all topics", Topics=None)
+    yield from widest_queue(scope.prefix + "widest")
     yield written("DeleteTopics", "the most partitions", TopicNames=[scope.prefix + "widest"], TimeoutMs=60_000)
+
+
+def widest_queue(name):
+    topics = [{"TopicName": name, "Partitions": [{"PartitionIndex": index} for index in range(10_000)]}]
+    yield written("AlterShareGroupOffsets", "the most partitions", GroupId=name, Topics=topics)
+    for epoch in (0, -1):
+        yield written("ShareGroupHeartbeat", "the most partitions", GroupId=name, MemberId="member", MemberEpoch=epoch, SubscribedTopicNames=[name])
+    yield written("DescribeShareGroupOffsets", "the most partitions", Groups=[{"GroupId": name, "Topics": None}])
+    yield written("DeleteShareGroupOffsets", "the most partitions", GroupId=name, Topics=topics)
 
 
 BY_HAND = {"Produce": produce, "Fetch": fetch, "ListOffsets": list_offsets, "ApiVersions": api_versions, "JoinGroup": join_group,

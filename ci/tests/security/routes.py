@@ -56,6 +56,8 @@ ROUTES = [
     Route("GET", "/topics/{topic}/partitions/{partition}/records", "Read Topic"),
     Route("GET", "/groups/{group}", "Describe Group"),
     Route("GET", "/groups/{group}/history", "Describe Group"),
+    Route("GET", "/groups/{group}/settings", "DescribeConfigs Group"),
+    Route("PATCH", "/groups/{group}", "AlterConfigs Group", {"configs": {"ouzel.share.order": None}}),
     Route("GET", "/cluster/topics", ""),
     Route("POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}),
     Route("DELETE", "/groups/{group}", "Delete Group", names={"group": f"{GROUP}-absent"}),

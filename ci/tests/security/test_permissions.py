@@ -25,8 +25,8 @@ DIFFERENCES = {
     # The first response has the new topic. Kafka's client must ask again.
     ("Metadata", "creation"): (TOPIC_DENIED, {"errors": []}),
 }
-# Kafka's denial has the name of the topic if the user may describe it. ouzel's never has.
-DISCREET = {("DeleteTopics", "by id")}
+# Kafka's denial has the name or the id of the topic if the user may describe it. ouzel's never has.
+DISCREET = {("DeleteTopics", "by id"), ("AlterShareGroupOffsets", "")}
 NEEDS = [case.needs for case in CASES] + [route.needs for route in routes.ROUTES] + [NATIVE_SETTINGS]
 EVERYBODY = sorted({user for needs in NEEDS for user in users.of(needs)})
 

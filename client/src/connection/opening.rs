@@ -59,7 +59,8 @@ impl OpenStream {
         }
         let (hello, opening) = in_time(address, config, greet()).await?;
         if hello.features & FEATURE_LOGIN_REQUIRED != 0 {
-            return Err(opening.failed("the broker requires authentication, and this client has no credentials"));
+            let reason = "the broker requires authentication, and this client has no credentials".to_owned();
+            return Err(ClientError::Login { address: address.clone(), reason });
         }
         Ok(OpenStream { stream: opening.stream, hello, replace_at: None, unread: opening.unread })
     }
@@ -156,7 +157,7 @@ impl<'a> Opening<'a> {
         self.framing = Framing::Kafka { authenticate_version: 0 };
         // Every broker has version 0.
         let body = self.control(0, &ApiVersionsRequest::default()).await?;
-        let response: ApiVersionsResponse<'_> = self.decode(&body, 0)?;
+        let response: ApiVersionsResponse<'_> = decoded(self.address, &body, 0)?;
         if !response.error_code.is_none() {
             return Err(self.bad(format!("ApiVersions is refused: {}", response.error_code)));
         }
@@ -189,9 +190,7 @@ impl<'a> Opening<'a> {
     }
 
     async fn control<'m>(&mut self, version: i16, request: &impl Message<'m>) -> Result<Bytes, ClientError> {
-        let mut body = Vec::new();
-        let encoded = encode_control(&mut body, version, &self.config.name, request);
-        encoded.map_err(|error| invalid("login", error.to_string()))?;
+        let body = encoded(self.config, version, request)?;
         match self.framing {
             Framing::Native => self.call(Api::Control, "login", |out| out.extend(body)).await,
             Framing::Kafka { .. } => self.call_kafka(&body).await,
@@ -262,17 +261,20 @@ impl<'a> Opening<'a> {
         })
     }
 
-    fn decode<'m, M: Message<'m>>(&self, body: &'m Bytes, version: i16) -> Result<M, ClientError> {
-        decode_control_response(body, version).map_err(|error| self.bad(error.to_string()))
-    }
-
     fn bad(&self, problem: String) -> ClientError {
         ClientError::Protocol { address: self.address.clone(), problem }
     }
+}
 
-    fn failed(&self, reason: impl ToString) -> ClientError {
-        ClientError::Login { address: self.address.clone(), reason: reason.to_string() }
-    }
+fn encoded<'m>(config: &ClientConfig, version: i16, request: &impl Message<'m>) -> Result<Vec<u8>, ClientError> {
+    let mut body = Vec::new();
+    encode_control(&mut body, version, &config.name, request).map_err(|error| invalid("login", error.to_string()))?;
+    Ok(body)
+}
+
+fn decoded<'m, M: Message<'m>>(address: &Address, body: &'m Bytes, version: i16) -> Result<M, ClientError> {
+    decode_control_response(body, version)
+        .map_err(|error| ClientError::Protocol { address: address.clone(), problem: error.to_string() })
 }
 
 #[cfg(all(test, feature = "tls"))]

@@ -29,6 +29,8 @@ pub struct Confirmation {
     at: TopicPartition,
     offset: Offset,
     verdict: oneshot::Receiver<ErrorCode>,
+    /// Taken by the first poll, which tells the link that the program waits.
+    locks: Option<Arc<SharedLocks>>,
 }
 
 /// A job that the program has not taken yet. The end of its session releases it, which causes no back-off.
@@ -40,7 +42,7 @@ pub(super) struct LockedRecord {
 }
 
 /// The state that a link shares with its jobs.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct SharedLocks {
     pub(super) table: Mutex<Locks>,
     /// Wakes the link when there may be an acknowledgement to send.
@@ -81,7 +83,12 @@ impl Job {
     fn acknowledge(self, kind: AcknowledgeType) -> Confirmation {
         let (waiter, verdict) = oneshot::channel();
         self.finish(kind, Some(waiter));
-        Confirmation { at: self.topic_partition(), offset: self.offset, verdict }
+        Confirmation {
+            at: self.topic_partition(),
+            offset: self.offset,
+            verdict,
+            locks: Some(Arc::clone(&self.0.locks)),
+        }
     }
 
     /// Passes an outcome to the link. Only the first outcome of a job counts.
@@ -115,6 +122,11 @@ impl Future for Confirmation {
     type Output = Result<(), ClientError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if let Some(locks) = self.locks.take() {
+            locks.table.lock().is_urgent = true;
+            locks.changed.notify_one();
+        }
+
         // Without a verdict, the session or the lock has ended.
         let code = ready!(Pin::new(&mut self.verdict).poll(context)).unwrap_or(ErrorCode::InvalidRecordState);
         if code.is_none() {

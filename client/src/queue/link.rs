@@ -1,5 +1,8 @@
 //! The task that serves a queue at one node. Acknowledgements and fetches take turns. They never share a request,
 //! because the confirmation would then wait for the next job.
+//!
+//! Each request with outcomes waits for a sync. So while single jobs follow each other quickly, the link *gathers*
+//! their acceptances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +22,8 @@ use crate::error::ClientError;
 const WAIT_MIN: Duration = Duration::from_millis(5);
 /// Longest wait of a fetch for a job, and so of `close` for that fetch.
 const WAIT_MAX: Duration = Duration::from_millis(500);
+/// Time after a request with acknowledgements for which further acceptances may wait.
+const GATHERING_TIME: Duration = Duration::from_millis(5);
 /// Longest time between two renewals. They also keep the connection from being idle, and reveal its end.
 const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
@@ -52,6 +57,11 @@ pub(super) struct Link {
     acquired_at: Instant,
     /// A time before the start or the last renewal of each lock.
     renewed_at: Instant,
+    /// The arrival of the newest verdicts.
+    acknowledged_at: Instant,
+    /// Whether the last fetch has wanted one job, and has got it for its first attempt. A job that has failed before
+    /// must not share the fate of the next one.
+    may_gather: bool,
     /// Failures since the last fetch without one.
     failures: u32,
 }
@@ -77,7 +87,18 @@ impl Link {
         inbox: mpsc::UnboundedSender<Arrival>,
     ) -> Link {
         let now = Instant::now();
-        Link { identity, node, plan, inbox, locks: Arc::default(), acquired_at: now, renewed_at: now, failures: 0 }
+        Link {
+            identity,
+            node,
+            plan,
+            inbox,
+            locks: Arc::default(),
+            acquired_at: now,
+            renewed_at: now,
+            acknowledged_at: now,
+            may_gather: false,
+            failures: 0,
+        }
     }
 
     /// Opens a session whenever the program waits for jobs and has none at this node. Returns after the close.
@@ -110,22 +131,24 @@ impl Link {
                 self.renewed_at = Instant::now();
                 self.locks.table.lock().renew();
             }
-            let has_sent = self.acknowledge(&mut session).await?;
+            let gathering_end = self.gathering_end();
+            let has_sent = gathering_end.is_none() && self.acknowledge(&mut session).await?;
 
             let is_busy = self.locks.table.lock().is_busy();
-            let is_draining = session.is_ending() || !plans.borrow().routes.by_node.contains_key(&self.node);
-            let fetch = plans.borrow().fetch_at(self.node).filter(|_| !is_draining);
+            let is_draining = !plans.borrow().routes.by_node.contains_key(&self.node);
+            let fetch = plans.borrow().fetch_at(self.node);
             if let Some((route, jobs_max)) = fetch {
                 // Acknowledgements wait for the fetch, so its wait is a small part of the time of any running job.
                 let wait = if is_busy { (self.acquired_at.elapsed() / 4).min(interval / 2) } else { WAIT_MAX };
-                self.fetch(&mut session, &route, jobs_max, wait.clamp(WAIT_MIN, WAIT_MAX)).await?;
+                let wait = if gathering_end.is_some() { Duration::ZERO } else { wait.clamp(WAIT_MIN, WAIT_MAX) };
+                self.fetch(&mut session, &route, jobs_max, wait).await?;
             } else if is_draining && !is_busy {
                 break;
             } else if !has_sent {
                 tokio::select! {
                     _ = plans.changed() => {}
                     () = self.locks.changed.notified() => {}
-                    () = sleep_until(self.renewed_at + interval), if is_busy => {}
+                    () = sleep_until(gathering_end.unwrap_or(self.renewed_at + interval)), if is_busy => {}
                 }
             }
         }
@@ -134,14 +157,21 @@ impl Link {
         session.close().await
     }
 
+    /// Returns the time until which the unsent acknowledgements may wait for more.
+    fn gathering_end(&self) -> Option<Instant> {
+        let end = self.acknowledged_at + GATHERING_TIME;
+        (self.may_gather && Instant::now() < end && !self.locks.table.lock().is_urgent).then_some(end)
+    }
+
     /// Sends the next acknowledgements. Returns whether there were any.
-    async fn acknowledge(&self, session: &mut Session) -> Result<bool, ClientError> {
+    async fn acknowledge(&mut self, session: &mut Session) -> Result<bool, ClientError> {
         let unsent = self.locks.table.lock().take_unsent();
         if unsent.is_empty() {
             return Ok(false);
         }
 
         let verdicts = session.acknowledge(&unsent).await?;
+        self.acknowledged_at = Instant::now();
         let mut table = self.locks.table.lock();
         for ((partition, sent), code) in unsent.into_iter().zip(verdicts) {
             table.settle(partition, sent, code);
@@ -163,6 +193,7 @@ impl Link {
             errors.extend(self.lock(fetched, &mut records).err());
         }
 
+        self.may_gather = jobs_max == 1 && records.first().is_some_and(|job| job.delivery_count == 1);
         let has_records = !records.is_empty();
         if has_records {
             self.acquired_at = Instant::now();

@@ -44,6 +44,8 @@ pub(super) struct Locks {
     held: HashMap<(PartitionId, Offset), Lock>,
     unsent: BTreeMap<PartitionId, Acknowledgements>,
     serial: u64,
+    /// Whether the next request has an outcome that is no acceptance, or that the program waits for.
+    pub(super) is_urgent: bool,
 }
 
 impl Locks {
@@ -71,6 +73,7 @@ impl Locks {
     pub(super) fn finish(&mut self, id: LockId, kind: AcknowledgeType, waiter: Option<oneshot::Sender<ErrorCode>>) {
         if self.lock(id).is_some() {
             self.held.remove(&(id.partition, id.offset));
+            self.is_urgent |= kind != AcknowledgeType::Accept;
             let outcome = Acknowledgement { kind, waiter, goes_alone: false };
             self.unsent.entry(id.partition).or_default().insert(id.offset, outcome);
         }
@@ -96,6 +99,7 @@ impl Locks {
             request.extend((!taken.is_empty()).then_some((*partition, taken)));
             !unsent.is_empty()
         });
+        self.is_urgent = !self.unsent.is_empty();
         request
     }
 

@@ -56,11 +56,6 @@ impl Session {
         Ok(Session { identity, connection, epoch, partitions: BTreeSet::new(), lock_duration: Duration::MAX })
     }
 
-    /// Returns whether the connection has ended, or its login expires soon.
-    pub(super) fn is_ending(&self) -> bool {
-        self.connection.is_ended()
-    }
-
     /// Locks up to `jobs_max` records in the partitions of `route`. The broker waits up to `wait` for the first.
     pub(super) async fn fetch(
         &mut self,
@@ -148,6 +143,8 @@ impl Session {
     /// Sends a request that the broker may hold for `wait`. Gives up when other nodes say that the node is down.
     async fn call<'a>(&self, request: impl Message<'a>, wait: Duration) -> Result<ControlResponse, ClientError> {
         let cluster = &self.identity.cluster;
+        #[cfg(feature = "tls")]
+        self.connection.renew_login(&cluster.config).await?;
         let responded = cluster.ask_unwatched(&self.connection, version::SHARE_SESSION, &request);
         cluster.unless_outdated(wait, responded, |image| !image.is_live(self.connection.address())).await
     }

@@ -28,7 +28,7 @@ choices! {
         7: Release(cut: CutId);
         /// Goes to the coordinator of a share group. The response is [`OwnerResponse::ShareLoaded`].
         8: LoadShare(load: LoadShareRequest);
-        /// Goes to the coordinator of a share group. [`OwnerResponse::Done`] says that the state is durable.
+        /// Goes to the coordinator of a share group. [`OwnerResponse::ShareStored`] says that the state is durable.
         9: StoreShare(store: StoreShareRequest);
         /// Goes to the leader of any partition. The response is [`OwnerResponse::OffsetFound`].
         10: FindOffset(position: OffsetSpec);
@@ -50,6 +50,8 @@ choices! {
         7: ShareLoaded(loaded: Option<LoadedShare>);
         8: OffsetFound(found: FoundOffset);
         9: Done;
+        /// Says whether the coordinator lacks the memory for a larger state (rule S13).
+        10: ShareStored(is_tight: bool);
     }
 }
 

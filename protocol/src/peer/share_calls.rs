@@ -19,6 +19,8 @@ structures! {
     LoadedShare {
         ticket: ShareTicket;
         state: ShareState;
+        /// Whether the coordinator lacks the memory for a larger state (rule S13).
+        is_tight: bool;
     }
 
     /// The whole new state of a share partition (rule S3). With the present sequence, it only checks the ticket.
@@ -112,12 +114,13 @@ mod tests {
 
     #[test]
     fn responses_have_their_golden_bytes() {
-        let loaded = LoadedShare { ticket: ShareTicket(10), state: state() };
+        let loaded = LoadedShare { ticket: ShareTicket(10), state: state(), is_tight: true };
         let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
         for (response, golden) in [
-            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 {TICKET} {STATE}")),
+            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 {TICKET} {STATE} 01")),
             (OwnerResponse::OffsetFound(found), "08 0900000000000000 04000000".into()),
             (OwnerResponse::Done, "09".into()),
+            (OwnerResponse::ShareStored(true), "0a 01".into()),
         ] {
             let encode = |response: &OwnerResponse, out: &mut Vec<u8>| out.extend(response.encode());
             check_golden(&response, &golden, encode, OwnerResponse::decode);

@@ -9,7 +9,7 @@ import { mayHere } from "./permissions.js";
 import { Plot, fittingSpan } from "./plot.js";
 import { resetPanel } from "./reset.js";
 import { measure, table, textFilter } from "./table.js";
-import { TOPIC_COLUMN, topicHash, topicPage } from "./topics.js";
+import { TOPIC_COLUMN, tabBar, topicHash, topicPage } from "./topics.js";
 
 export const GROUP_COLUMN = { name: "Group", of: ({ group: name }) => link(groupHash(name), name) };
 export const LAG_COLUMNS = [
@@ -17,6 +17,7 @@ export const LAG_COLUMNS = [
   measure("Behind by", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
 ];
 
+const TABS = [["Progress", "", "describe"], ["Settings", "/settings", "describe-configs"]];
 const JOB_COUNTS = [["Waiting", "waiting"], ["Locked", "locked"], ["Retried", "retried"], ["Blocked by key", "key_blocked"],
   ["Dead", "dead"], ["Expired", "expired"]];
 
@@ -103,10 +104,15 @@ export function group(name) {
     plots.forEach((plot) => plot.show(history, fittingSpan(history)));
   };
 
-  const node = el("div", {}, summary, plotRow, tables,
+  return groupPage(name, "Progress", refresh, summary, plotRow, tables,
     mayHere("read") && resetPanel(name, refresh),
     mayHere("delete") && deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
-  return { title: name, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+}
+
+/** Returns one page of a group, with tabs that lead to the others. */
+export function groupPage(name, here, refresh, ...children) {
+  const node = el("div", {}, tabBar("Pages of the group", TABS, groupHash(name), here), children);
+  return { title: `${here} of ${name}`, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
 function summaryOf({ state, kind, assignor, epoch, members, offsets, jobs, left_out }) {

@@ -26,7 +26,7 @@ const ROUTES = [
   [/^topics\/([^/]+)(?:\/messages)?$/, (name, query) => (mayHere("read") ? messages(name, query) : topic(name))],
   [/^topics\/([^/]+)\/partitions$/, topic],
   [/^topics\/([^/]+)\/groups$/, readers],
-  [/^topics\/([^/]+)\/settings$/, settings],
+  [/^(topic|group)s\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],
   [/^transactions$/, transactions],

@@ -1,28 +1,30 @@
-// The settings of one topic, each with its source and its default, and a dialog to change one.
+// The settings of one topic or group, each with its source and its default, and a dialog to change one.
 
 import { change, get } from "./api.js";
 import { action, badge, el, field, fill, notice, pending, warningNotices, withCode } from "./dom.js";
 import { bytes, duration } from "./format.js";
 import { dialog } from "./forms.js";
+import { groupPage } from "./groups.js";
 import { mayHere } from "./permissions.js";
 import { table, textFilter } from "./table.js";
 import { topicPage } from "./topics.js";
 
-export function settings(topic) {
+/** Returns the page of a topic or a group. `kind` is one of these two words. */
+export function settings(kind, name) {
   const [list, said] = [pending("the settings"), el("div", { role: "status" })];
   let known = null;
   const draw = () => known && fill(list, listOf(known.filter(({ key }) => filter.matches(key)), edit));
   const filter = textFilter("part of a key", draw);
   const refresh = async () => {
-    known = (await get("topics", topic, "settings")).settings;
+    known = (await get(`${kind}s`, name, "settings")).settings;
     draw();
   };
-  const edit = (setting) => editSetting(setting, setting.source === "topic" && "Use the default", async (configs) => {
-    const { shortfall } = await change("PATCH", ["topics", topic], { configs });
+  const edit = (setting) => editSetting(setting, setting.source === kind && "Use the default", async (configs) => {
+    const { shortfall } = await change("PATCH", [`${kind}s`, name], { configs });
     fill(said, notice("good", `${setting.key} was changed.`, shortfall));
     await refresh();
   });
-  return topicPage(topic, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);
+  return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);
 }
 
 /** Opens the dialog of a setting. With a text in `restoreText`, it has a button that saves null. */
@@ -30,7 +32,7 @@ export function editSetting({ key, value, default: unset, explain, range }, rest
   const input = el("input", { value, autocomplete: "off", spellcheck: false, id: "setting-value" });
   const restore = restoreText && el("button", { id: "setting-default" }, restoreText);
   dialog(key, (button) => save({ [key]: button === restore ? null : input.value.trim() }),
-    [el("p", {}, withCode(explain)), field("Value", input, `Possible: ${range}. Default: ${unset}.`)], el("button", { class: "main" }, "Save"), restore);
+    [el("p", {}, withCode(explain)), field("Value", input, `Possible: ${range}. Default: ${unset || "none"}.`)], el("button", { class: "main" }, "Save"), restore);
 }
 
 function listOf(all, edit) {

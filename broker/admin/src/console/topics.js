@@ -26,10 +26,15 @@ export function topicHash(name) {
 
 /** Returns one page of a topic, with tabs that lead to the others. */
 export function topicPage(name, here, refresh, ...children) {
-  const tabs = TABS.filter(([, , operation]) => mayHere(operation))
-    .map(([tab, path]) => el("a", { href: topicHash(name) + path, "aria-current": tab === here ? "page" : null }, tab));
-  const node = el("div", {}, el("nav", { class: "tabs", "aria-label": "Pages of the topic" }, tabs), children);
+  const node = el("div", {}, tabBar("Pages of the topic", TABS, topicHash(name), here), children);
   return { title: `${here} of ${name}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+}
+
+/** Returns the links to the permitted pages below `hash`. */
+export function tabBar(label, tabs, hash, here) {
+  const links = tabs.filter(([, , operation]) => mayHere(operation))
+    .map(([tab, path]) => el("a", { href: hash + path, "aria-current": tab === here ? "page" : null }, tab));
+  return el("nav", { class: "tabs", "aria-label": label }, links);
 }
 
 /** Returns a sentence that names partitions with their state. */

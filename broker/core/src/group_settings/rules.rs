@@ -58,7 +58,7 @@ pub struct ShareRules {
 pub struct DeadLetterRules {
     /// The name of their topic, which may not exist.
     pub topic: Arc<str>,
-    /// Whether a dead letter has the key and the value of its record.
+    /// Whether a dead letter has the key, the value and the headers of its record.
     pub copies_record: bool,
 }
 

@@ -51,11 +51,11 @@ impl GroupSetting {
 }
 
 macro_rules! settings {
-    ($($id:ident = $name:literal, $default:literal, $domain:expr, $about:literal $(, $field:ident: $value:expr)?;)*) => {
+    ($($id:ident = $name:literal, $default:literal, $domain:expr, $about:literal $(, $key:ident: $value:expr)?;)*) => {
         impl GroupSetting {
             $(
                 #[doc = $about]
-                pub const $id: Self = Self { $($field: Some($value),)? ..Self::new($name, $default, $domain, $about) };
+                pub const $id: Self = Self { $($key: Some($value),)? ..Self::new($name, $default, $domain, $about) };
             )*
 
             /// All settings, ordered by name.
@@ -89,7 +89,7 @@ settings! {
         "Time without a heartbeat after which a member with group.protocol=consumer expires, in milliseconds.",
         cluster_key: ClusterKey::ConsumerSessionMs;
     DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable", "false", Domain::Switch,
-        "Whether a dead letter has the key and the value of its record.";
+        "Whether a dead letter has the key, the value and the headers of its record.";
     DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name", "", DEAD_LETTER_TOPICS,
         "The topic that gets a dead letter for each record that is rejected or has no delivery left.";
     DELAY = "ouzel.share.delay.ms", "0", WAITS,

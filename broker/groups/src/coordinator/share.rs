@@ -27,6 +27,14 @@ impl GroupCoordinator {
         Some(group)
     }
 
+    /// Returns whether a heartbeat needs [`ShareCaller::confirmed`], to tell a new topic from an unseen one (rule S6).
+    pub fn doubts_topics(&self, request: &ShareGroupHeartbeatRequest<'_>) -> bool {
+        match self.share_group(request.group_id) {
+            Some(group) => group.doubts_topics(&*self.topics, request),
+            None => ShareGroup::new(request.group_id.into()).doubts_topics(&*self.topics, request),
+        }
+    }
+
     /// Returns the offsets that a heartbeat needs in its [`ShareCaller`] (rule S6). `drawn` is newly drawn bits.
     pub fn due_starts(
         &self,
@@ -79,13 +87,14 @@ impl GroupCoordinator {
         request: &LoadShareRequest,
         drawn: u64,
     ) -> (Result<Option<LoadedShare>, TicketError>, Effects) {
+        self.charge_group(&request.key.group, false);
         let mut effects = Effects::new();
         let group = self.groups.get_mut(request.key.group.as_str()).and_then(Group::as_share);
-        (group.map_or(Ok(None), |group| group.load(request, drawn, &mut effects)), effects)
+        (group.map_or(Ok(None), |group| group.load(&self.room, request, drawn, &mut effects)), effects)
     }
 
-    /// Stores the state that the leader of a partition has for a group (rule S3).
-    pub fn store_share(&mut self, request: &StoreShareRequest) -> (Result<(), TicketError>, Effects) {
+    /// Stores the state that the leader of a partition has for a group (rule S3). Returns whether memory is tight.
+    pub fn store_share(&mut self, request: &StoreShareRequest) -> (Result<bool, TicketError>, Effects) {
         let group_id = request.key.group.as_str();
         self.charge_group(group_id, false);
         let mut effects = Effects::new();

@@ -28,7 +28,7 @@ pub enum AcknowledgeError {
     UnknownType(u8),
     #[error("a partition has more than {TYPE_COUNT_MAX} acknowledgements; acknowledge only acquired records")]
     TooMany,
-    #[error("this leader has not delivered offset {0}; the locks of an earlier leader have ended")]
+    #[error("offset {0} was never delivered; acknowledge only acquired records")]
     NeverDelivered(Offset),
     #[error("the member has no lock on offset {0}; if the lock has expired, raise share.record.lock.duration.ms")]
     NotLocked(Offset),

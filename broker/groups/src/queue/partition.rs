@@ -19,6 +19,7 @@ mod acquiring;
 mod reading;
 mod storing;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use acknowledging::{DeadRange, SessionEnd};
@@ -32,7 +33,7 @@ pub use storing::ShareStore;
 
 use super::retries;
 use super::runs::{Runs, State, count_of};
-use super::stores::Stores;
+use super::stores::{Receipt, Stores};
 
 /// A share partition under one ticket. If the coordinator refuses the ticket or the leader epoch ends, the leader drops
 /// the value with its locks (rule S5).
@@ -46,7 +47,9 @@ pub struct SharePartition {
     runs: Runs,
     /// The first offset that the state does not cover yet.
     read_end: Offset,
-    /// The offset behind the last delivered record.
+    /// With order by key, the first offset that has finished without a delivery, for each of the next two stores.
+    unstored_gaps: BTreeMap<Receipt, Offset>,
+    /// The offset behind the last record that this leader or an earlier one may have delivered.
     delivered_end: Offset,
     log_start: Offset,
     /// The time until which the batch at `read_end` is too young.

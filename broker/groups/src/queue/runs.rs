@@ -1,5 +1,5 @@
 //! The unfinished records of a share partition, as runs of adjacent offsets in one state. A batch that one worker
-//! acquires and accepts is one run, whatever its size. Plain values, any core.
+//! acquires and accepts is one run, at any size. Plain values, any core.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -82,6 +82,18 @@ impl Runs {
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (Range<Offset>, &mut Run)> {
         self.by_first.iter_mut().map(|(first, run)| (*first..run.end, run))
+    }
+
+    /// Returns the offset behind the first `count` records, if there are more.
+    pub(super) fn end_of_first(&self, mut count: u64) -> Option<Offset> {
+        if self.record_count <= count {
+            return None;
+        }
+        self.iter().find_map(|(offsets, _)| {
+            let end = offsets.start + count;
+            count = count.saturating_sub(count_of(&offsets));
+            (end <= offsets.end).then_some(end)
+        })
     }
 
     /// Returns the parts of runs that lie within `offsets`.

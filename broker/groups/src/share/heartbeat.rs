@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
-use ouzel_protocol::OffsetSpec;
 use ouzel_protocol::kafka::ShareGroupHeartbeatRequest;
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
+use ouzel_protocol::{MetadataVersion, OffsetSpec};
 
 use super::offsets::{ShareStarts, check_partition_count};
 use super::record::ShareRecord;
@@ -17,7 +17,7 @@ use crate::consumer::{ConsumerGroupConfig, HeartbeatOutcome, sorted};
 use crate::effects::Effects;
 use crate::error::GroupError;
 use crate::ids::{Generation, MemberId, TopicName};
-use crate::limits::{NAME_BYTES_MAX, SHARE_SUBSCRIBED_COUNT_MAX};
+use crate::limits::{NAME_BYTES_MAX, SHARE_PARTITION_COUNT_MAX, SHARE_SUBSCRIBED_COUNT_MAX};
 use crate::partition_set::TopicPartition;
 use crate::room::MemoryRequester;
 use crate::topics::Topics;
@@ -34,6 +34,8 @@ pub struct ShareCaller<'a> {
     pub client_host: &'a str,
     /// The offsets that [`due_starts`](crate::GroupCoordinator::due_starts) has asked for, as far as they were found.
     pub starts: &'a ShareStarts,
+    /// A version of the metadata that has all topics from before the heartbeat, if the cluster has confirmed one.
+    pub confirmed: Option<MetadataVersion>,
 }
 
 impl ShareGroup {
@@ -48,6 +50,15 @@ impl ShareGroup {
             Ok(known) if request.member_epoch != LEAVE_EPOCH => self.lookups(ctx, &subscribed(known, request), drawn),
             _ => Vec::new(),
         }
+    }
+
+    /// Returns whether the sender of a heartbeat subscribes to a topic whose absence is not confirmed.
+    pub(crate) fn doubts_topics(&self, topics: &dyn Topics, request: &ShareGroupHeartbeatRequest<'_>) -> bool {
+        let Ok(known) = self.sender(request) else { return false };
+        let names = subscribed(known, request);
+        request.member_epoch != LEAVE_EPOCH
+            && !has_all_old_topics(known, &names)
+            && names.iter().any(|name| topics.find(name.as_str()).is_none())
     }
 
     /// Handles a heartbeat.
@@ -73,17 +84,22 @@ impl ShareGroup {
             client_host: caller.client_host.into(),
             topics: subscribed(known, request),
         };
+        let had_all = has_all_old_topics(known, &after.topics);
         let is_changed = before != Some(&after);
         if is_changed {
             self.admit(ctx, request.member_id, before, &after)?;
         }
-        let has_started = match self.add_starts(ctx, caller.starts, effects) {
-            // A refusal would end a member that reads other partitions.
-            Err(_) if !is_changed => false,
+        let started = self.add_starts(ctx, caller.starts, effects);
+        let is_full = started.is_err() || self.table.len() >= SHARE_PARTITION_COUNT_MAX;
+        let has_started = match started {
+            // A refusal would end a member that can read other partitions.
+            Err(_) if !is_changed || !self.has_new_topic(ctx.topics, &after.topics) => false,
             started => started?,
         };
 
-        let is_waiting = has_started && self.unstarted(ctx.topics, &after.topics).next().is_some();
+        let has_unstarted = (has_started || is_full) && self.unstarted(ctx.topics, &after.topics).next().is_some();
+        let is_waiting = has_started && has_unstarted;
+        let has_all = had_all || self.has_all_topics(ctx.topics, &after.topics, caller.confirmed);
         if is_changed {
             self.commit(ShareRecord::Member(member_id.clone(), Some(Arc::new(after))), effects);
         }
@@ -98,6 +114,8 @@ impl ShareGroup {
         let member = self.members.get_mut(&member_id).expect("it is a member");
         member.session_ends = session_ends;
         member.epoch = self.epoch;
+        member.has_all_old_topics = has_all;
+        member.lacks_partitions = is_full && has_unstarted;
         // After an error, a member sends its topics again.
         let is_informed = request.member_epoch == self.epoch.0 && request.subscribed_topic_names.is_none();
         let assignment = (!is_informed).then(|| member.partitions.clone());
@@ -149,11 +167,27 @@ impl ShareGroup {
         let others = self.members.iter().filter(|(other, _)| other.as_str() != member_id);
         let of_others: usize = others.map(|(_, member)| member.subscription.topics.len()).sum();
         check_subscribed_count(of_others + after.topics.len())?;
-        check_partition_count(self.table.len() + self.unstarted(ctx.topics, &after.topics).count())?;
+        if self.has_new_topic(ctx.topics, &after.topics) {
+            check_partition_count(self.table.len() + self.unstarted(ctx.topics, &after.topics).count())?;
+        }
 
         let claimant = if before.is_some() { MemoryRequester::Resident } else { MemoryRequester::Newcomer };
         let replaced_bytes = before.map_or(0, |before| before.bytes(member_id));
         ctx.room.grow_members(claimant, after.bytes(member_id).saturating_sub(replaced_bytes))
+    }
+
+    /// Returns whether one of these topics exists, and has no state yet.
+    fn has_new_topic(&self, topics: &dyn Topics, names: &[TopicName]) -> bool {
+        let mut views = names.iter().filter_map(|name| topics.find(name.as_str()));
+        views.any(|view| self.table.first_count(view.topic_id).is_none())
+    }
+
+    /// Returns whether each of these topics has a state, or is absent from confirmed metadata.
+    fn has_all_topics(&self, topics: &dyn Topics, names: &[TopicName], confirmed: Option<MetadataVersion>) -> bool {
+        names.iter().all(|name| match topics.find(name.as_str()) {
+            Some(view) => self.table.first_count(view.topic_id).is_some(),
+            None => confirmed.is_some_and(|version| topics.version() >= version),
+        })
     }
 
     fn remove_members(&mut self, member_ids: Vec<MemberId>, effects: &mut Effects) {
@@ -182,6 +216,10 @@ impl ShareGroup {
 fn subscribed(known: Option<&Member>, request: &ShareGroupHeartbeatRequest<'_>) -> Arc<[TopicName]> {
     let named = request.subscribed_topic_names.as_ref().map(sorted);
     named.or_else(|| Some(Arc::clone(&known?.subscription.topics))).unwrap_or_default()
+}
+
+fn has_all_old_topics(known: Option<&Member>, names: &Arc<[TopicName]>) -> bool {
+    known.is_some_and(|member| member.has_all_old_topics && member.subscription.topics == *names)
 }
 
 /// Checks that a request has the fields that its epoch requires, as in Kafka, and checks their sizes.

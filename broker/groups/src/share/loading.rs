@@ -25,6 +25,8 @@ impl ShareGroup {
                     subscription: Arc::clone(&subscription),
                     epoch: Generation(0),
                     partitions: PartitionSet::default(),
+                    lacks_partitions: false,
+                    has_all_old_topics: false,
                     session_ends: MonotonicMs::NEVER,
                 });
                 member.subscription = subscription;

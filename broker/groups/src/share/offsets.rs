@@ -14,7 +14,7 @@ use super::table::ShareTable;
 use super::{ShareContext, ShareGroup};
 use crate::effects::Effects;
 use crate::error::GroupError;
-use crate::ids::TopicName;
+use crate::ids::{Generation, TopicName};
 use crate::limits::{SHARE_LOOKUP_COUNT_MAX, SHARE_PARTITION_COUNT_MAX};
 use crate::partition_set::TopicPartition;
 use crate::room::MemoryRequester;
@@ -32,7 +32,8 @@ impl ShareGroup {
         effects: &mut Effects,
     ) -> Result<(), GroupError> {
         self.check_vacant()?;
-        if self.set_starts(ctx, starts, effects)? {
+        // A new group needs its own record. Any other has no assignment to renew, and keeps its epoch as in Kafka.
+        if self.set_starts(ctx, starts, effects)? && self.epoch == Generation(0) {
             self.bump(effects);
         }
         Ok(())
@@ -50,7 +51,7 @@ impl ShareGroup {
             partitions.into_iter().for_each(|at| self.commit(ShareRecord::Partition(at, None), effects));
             self.commit(ShareRecord::Topic(topic_id, None), effects);
         }
-        if !gone.is_empty() {
+        if !gone.is_empty() && !self.is_vacant() {
             self.bump(effects);
         }
         gone
@@ -95,8 +96,8 @@ impl ShareGroup {
     }
 
     fn start_of(&self, ctx: ShareContext<'_>, at: TopicPartition) -> OffsetSpec {
-        // Producers may write to an added partition before the group learns of it.
-        if self.table.first_count(at.topic_id).is_some_and(|count| at.partition.0 >= count) {
+        // Producers may write to an added partition or a new topic before the group learns of it.
+        if self.first_count(ctx.topics, at.topic_id).is_some_and(|count| at.partition.0 >= count) {
             return OffsetSpec::Earliest;
         }
         match ctx.topics.group_rules(self.group_id.as_str()).share.start {
@@ -104,6 +105,15 @@ impl ShareGroup {
             ShareStart::Earliest => OffsetSpec::Earliest,
             ShareStart::ByDuration { ms } => OffsetSpec::Timestamp(ctx.now.wall.0.saturating_sub_unsigned(ms).max(0)),
         }
+    }
+
+    /// Returns the number of a topic's partitions that are older than the group's subscription, if that is known.
+    fn first_count(&self, topics: &dyn Topics, topic_id: TopicId) -> Option<u32> {
+        self.table.first_count(topic_id).or_else(|| {
+            let name = topics.name(topic_id)?;
+            let mut waiting = self.members.values().filter(|member| member.has_all_old_topics);
+            waiting.any(|member| member.subscription.has_topic(name)).then_some(0)
+        })
     }
 
     /// Gives partitions a new state without a ticket. Returns whether there were any.
@@ -123,7 +133,8 @@ impl ShareGroup {
             // The topic may have been deleted during the lookup.
             let Some(topic) = ctx.topics.name(at.topic_id).and_then(|name| ctx.topics.find(name)) else { continue };
             if self.table.first_count(at.topic_id).is_none() {
-                self.commit(ShareRecord::Topic(at.topic_id, Some(topic.partition_count)), effects);
+                let first_count = self.first_count(ctx.topics, at.topic_id).unwrap_or(topic.partition_count);
+                self.commit(ShareRecord::Topic(at.topic_id, Some(first_count)), effects);
             }
             let state = ShareState::starting_at(start.offset, start.leader_epoch);
             let stored = StoredShare { loader_epoch: start.leader_epoch, state, ..StoredShare::default() };

@@ -16,7 +16,7 @@ pub enum ShareRecord {
     Group(Option<Generation>),
     /// The subscription of a member.
     Member(MemberId, Option<Arc<ShareSubscription>>),
-    /// The number of partitions that a topic had when the group began to read it.
+    /// The number of partitions that a topic had when the group began to read it; 0 if a member waited for it.
     Topic(TopicId, Option<u32>),
     /// The whole state of the group in one partition (rule S1).
     Partition(TopicPartition, Option<Arc<StoredShare>>),

@@ -20,6 +20,10 @@ pub struct ShareSubscription {
 }
 
 impl ShareSubscription {
+    pub(super) fn has_topic(&self, name: &str) -> bool {
+        self.topics.binary_search_by_key(&name, TopicName::as_str).is_ok()
+    }
+
     /// Returns the memory of a member with this subscription, and with one partition of each topic. Any further
     /// partition has no other member, and counts with its state.
     pub(super) fn bytes(&self, member_id: &str) -> usize {

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ouzel_protocol::share::{ShareState, StoredShare, UnfinishedRun};
+use ouzel_protocol::share::{ShareState, StoredShare, UNFINISHED_COUNT_MAX, UnfinishedRun};
 use ouzel_protocol::{PartitionIndex, TopicId};
 
+use crate::limits::TIGHT_LOCK_COUNT_MAX;
 use crate::partition_set::TopicPartition;
 
 /// Memory of the first node in each map.
 const MAPS_BYTES: usize = 1_024;
 /// Memory of a partition without its runs: its state, its entries in both maps, and its place in an assignment.
 const PARTITION_BYTES: usize = 384;
-/// Runs for which every partition is charged. A state with no more than these can be stored on a full node.
-const PREPAID_RUN_COUNT: usize = 32;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShareTable {
@@ -25,9 +24,18 @@ pub(super) struct ShareTable {
 }
 
 impl ShareTable {
-    /// Returns the memory of a partition with this state.
+    /// The most that one store can add.
+    pub(super) const GROWTH_BYTES_MAX: usize = UNFINISHED_COUNT_MAX as usize * size_of::<UnfinishedRun>();
+
+    /// Returns the memory of a partition with this state. Each record within the tight lock limit counts as a run, so
+    /// no work on these records adds memory (rule S13).
     pub(super) fn bytes_of(state: &ShareState) -> usize {
-        PARTITION_BYTES + state.unfinished.len().max(PREPAID_RUN_COUNT) * size_of::<UnfinishedRun>()
+        let mut record_count = 0;
+        let later = state.unfinished.iter().skip_while(|run| {
+            record_count += u64::from(run.record_count);
+            record_count <= u64::from(TIGHT_LOCK_COUNT_MAX)
+        });
+        PARTITION_BYTES + (TIGHT_LOCK_COUNT_MAX as usize + later.count()) * size_of::<UnfinishedRun>()
     }
 
     pub(super) fn bytes(&self) -> usize {

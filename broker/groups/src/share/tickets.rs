@@ -29,6 +29,7 @@ impl ShareGroup {
     /// Fences all earlier writers of a partition, and returns its state; `None` if it has none.
     pub(crate) fn load(
         &mut self,
+        room: &MemoryHeadroom,
         request: &LoadShareRequest,
         drawn: u64,
         effects: &mut Effects,
@@ -42,19 +43,20 @@ impl ShareGroup {
         // A counter would repeat its tickets after a deletion or a rescue. The ticket 0 is that of a new state.
         let ticket = ShareTicket(drawn.max(1));
         let state = present.state.clone();
-        let loaded = LoadedShare { ticket, state: state.clone() };
+        let loaded = LoadedShare { ticket, state: state.clone(), is_tight: is_tight(room) };
         let stored = StoredShare { ticket, sequence: ShareSequence(0), loader_epoch: request.leader_epoch, state };
         self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
         Ok(Some(loaded))
     }
 
-    /// Stores the state of a partition. A call with the present sequence only checks its ticket.
+    /// Stores the state of a partition, and returns whether memory is tight. A call with the present sequence only
+    /// checks its ticket.
     pub(crate) fn store(
         &mut self,
         room: &MemoryHeadroom,
         request: &StoreShareRequest,
         effects: &mut Effects,
-    ) -> Result<(), TicketError> {
+    ) -> Result<bool, TicketError> {
         let at = partition_of(&request.key);
         let present = self.table.get(at).ok_or(TicketError::Fenced)?;
         let is_deposed = request.ticket != present.ticket && !Mutation::ShareTicketIgnored.is_active();
@@ -63,7 +65,7 @@ impl ShareGroup {
             return Err(TicketError::Fenced);
         }
         if request.sequence == present.sequence {
-            return Ok(());
+            return Ok(is_tight(room));
         }
 
         if !request.state.is_sound() {
@@ -73,8 +75,13 @@ impl ShareGroup {
         room.grow_group(MemoryRequester::Resident, growth).map_err(|_| TicketError::MemoryFull)?;
         let stored = StoredShare { sequence: request.sequence, state: request.state.clone(), ..**present };
         self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
-        Ok(())
+        Ok(is_tight(room))
     }
+}
+
+/// Returns whether the next store could be refused, unless its leader keeps to the tight lock limit (rule S13).
+fn is_tight(room: &MemoryHeadroom) -> bool {
+    !room.admits_growth(ShareTable::GROWTH_BYTES_MAX)
 }
 
 fn partition_of(key: &ShareKey) -> TopicPartition {

@@ -8,10 +8,12 @@ use ouzel_groups::{
     AssignmentEpochs, ClassicGroupState, ClassicMemberState, ClassicProtocol, ClassicSubscription, CommittedOffset,
     ConsumerRecord, CurrentAssignment, Effects, Generation, GroupConfig, GroupCoordinator, GroupRecord,
     HeartbeatCaller, JoinRequest, LeavingMember, MemberState, MonotonicMs, Now, PartitionSet, ResolvedPattern,
-    SnapshotCursor, StoredConsumerGroup, Subscription, TopicPartition, Waiter, WallMs,
+    ShareCaller, ShareGroup, ShareRecord, ShareSubscription, SnapshotCursor, StoredConsumerGroup, Subscription,
+    TopicPartition, Waiter, WallMs,
 };
-use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest;
-use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
+use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
+use ouzel_protocol::peer::FoundOffset;
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -19,7 +21,7 @@ use crate::support::orders::{ORDERS, Orders};
 use crate::support::seeds::{SeedOnPanic, seeds};
 use crate::support::{caller, subscription};
 
-const SCHEDULES: u64 = 3_000;
+const SCHEDULES: u64 = 4_500;
 const GROUPS: [&str; 2] = ["a", "b"];
 const MEMBERS: [&str; 4] = ["", "one", "two", "three"];
 const NUMBERS: [i32; 6] = [i32::MIN, -2, -1, 0, 3, i32::MAX];
@@ -35,12 +37,15 @@ impl Generator {
         self.0.random_bool(0.8).then(|| make(self))
     }
 
+    fn partition(&mut self) -> TopicPartition {
+        TopicPartition {
+            topic_id: self.of(&[ORDERS, TopicId(0), TopicId(9)]),
+            partition: PartitionIndex(self.of(&[0, 1, 2, 5, u32::MAX])),
+        }
+    }
+
     fn partitions(&mut self) -> PartitionSet {
-        let partition = |any: &mut Self| TopicPartition {
-            topic_id: any.of(&[ORDERS, TopicId(0), TopicId(9)]),
-            partition: PartitionIndex(any.of(&[0, 1, 2, 5, u32::MAX])),
-        };
-        (0..self.0.random_range(0..5)).map(|_| partition(self)).collect()
+        (0..self.0.random_range(0..5)).map(|_| self.partition()).collect()
     }
 
     fn classic_member(&mut self) -> ClassicMemberState {
@@ -128,7 +133,19 @@ impl Generator {
         }
     }
 
-    fn record(&mut self) -> GroupRecord {
+    fn share(&mut self) -> ShareRecord {
+        let names = self.of(&[&[][..], &["orders"], &["orders", "gone", "orders"]]);
+        let topics = names.iter().map(|name| (*name).into()).collect();
+        let subscription = ShareSubscription { rack_id: None, client_id: "c".into(), client_host: "/h".into(), topics };
+        match self.0.random_range(0..4) {
+            0 => ShareRecord::Group(self.maybe(|any| Generation(any.of(&NUMBERS)))),
+            1 => ShareRecord::Member(self.of(&MEMBERS).into(), self.maybe(|_| Arc::new(subscription))),
+            2 => ShareRecord::Topic(self.partition().topic_id, self.of(&[None, Some(0), Some(u32::MAX)])),
+            _ => ShareRecord::Partition(self.partition(), self.maybe(|_| Arc::default())),
+        }
+    }
+
+    fn record(&mut self, is_mostly_share: bool) -> GroupRecord {
         let group_id = self.of(&GROUPS).into();
         let topic = self.of(&["orders", "gone"]).into();
         let partition = PartitionIndex(self.of(&[0, 7, u32::MAX]));
@@ -147,18 +164,19 @@ impl Generator {
                 GroupRecord::OffsetCommit { group_id, topic, partition, commit }
             }
             3 => GroupRecord::ClassicGroup { group_id, state: self.classic() },
+            5.. if is_mostly_share => GroupRecord::Share { group_id, record: self.share() },
             _ => GroupRecord::Consumer { group_id, record: self.consumer() },
         }
     }
 }
 
-/// Sends a random request from a random member to a random group: a heartbeat, a join, a leave or a KIP-848 heartbeat.
+/// Sends a random request from a random member to a random group: a join, a leave, or a heartbeat of any protocol.
 fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mut u64) -> Effects {
     *waiter += 1;
     let group_id = any.of(&GROUPS);
     let member_id = any.of(&MEMBERS);
     let number = any.of(&NUMBERS);
-    match any.0.random_range(0..4) {
+    match any.0.random_range(0..5) {
         0 => {
             let _ = groups.heartbeat(now, group_id, caller(member_id, number));
             Effects::new()
@@ -181,6 +199,25 @@ fn ask(groups: &mut GroupCoordinator, now: Now, any: &mut Generator, waiter: &mu
             groups.join(now, Waiter(*waiter), group_id, request)
         }
         2 => groups.leave(now, Waiter(*waiter), group_id, &[LeavingMember { member_id, instance_id: None }]),
+        3 => {
+            let subscribed_topic_names = any.maybe(|_| ["orders"].into_iter().collect());
+            let request = ShareGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                member_epoch: number,
+                rack_id: None,
+                subscribed_topic_names,
+            };
+            let start = || FoundOffset { offset: Offset::ZERO, leader_epoch: LeaderEpoch(0) };
+            let starts = groups.due_starts(now, &request, 0).into_iter().map(|(at, _)| (at, start())).collect();
+            groups
+                .share_heartbeat(
+                    now,
+                    &request,
+                    ShareCaller { client_id: "c", client_host: "/h", starts: &starts, confirmed: None },
+                )
+                .1
+        }
         _ => {
             let request = ConsumerGroupHeartbeatRequest {
                 group_id,
@@ -216,7 +253,7 @@ fn a_log_that_contradicts_itself_is_loaded_and_served() {
         let mut groups = GroupCoordinator::new(GroupConfig::default());
         groups.set_topics(Arc::new(Orders(3)));
         for _ in 0..any.0.random_range(1..40) {
-            match groups.apply(any.record()) {
+            match groups.apply(any.record(seed % 3 == 0)) {
                 Ok(()) => loaded += 1,
                 Err(_) => refused += 1,
             }
@@ -238,6 +275,7 @@ fn a_log_that_contradicts_itself_is_loaded_and_served() {
         }
         for group_id in GROUPS {
             let _ = (groups.describe_classic(group_id), groups.describe_consumer(group_id));
+            let _ = groups.share_group(group_id).map(ShareGroup::describe);
         }
         groups.list(&[], &[]);
     }

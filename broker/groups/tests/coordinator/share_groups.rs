@@ -5,13 +5,15 @@ mod schedules;
 
 use ouzel_broker_core::allowance::Allowance;
 use ouzel_broker_core::{Heartbeats, ShareStart, StateKind};
-use ouzel_groups::limits::{SHARE_LOOKUP_COUNT_MAX, SHARE_PARTITION_COUNT_MAX, SHARE_SUBSCRIBED_COUNT_MAX};
+use ouzel_groups::limits::{
+    SHARE_LOOKUP_COUNT_MAX, SHARE_PARTITION_COUNT_MAX, SHARE_SUBSCRIBED_COUNT_MAX, TIGHT_LOCK_COUNT_MAX,
+};
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, Footprint, Generation, GroupError, MemoryHeadroom, OffsetCommitRequest,
     Response, TicketError, Waiter,
 };
 use ouzel_protocol::share::ShareState;
-use ouzel_protocol::{Offset, PartitionIndex, ProducerId};
+use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, ProducerId};
 
 use fixture::{END, Fixture, GROUP, ORDERS, request, state};
 
@@ -24,6 +26,11 @@ fn commit(fixture: &mut Fixture, producer: Option<ProducerId>) -> Response {
     let caller = Caller { member_id: "", instance_id: None, generation: Generation::NONE };
     let request = OffsetCommitRequest { caller, retention_ms: None, topics };
     fixture.ask(|groups, now| groups.commit_as(producer, now, Waiter(0), GROUP, request))
+}
+
+fn fill_groups(fixture: &mut Fixture) {
+    let full = Allowance::new(1, 1, None);
+    fixture.groups.set_room(MemoryHeadroom::new(full, Allowance::default(), Allowance::default()));
 }
 
 #[test]
@@ -64,6 +71,24 @@ fn a_member_outlives_its_coordinator_and_expires_by_the_settings_of_its_group() 
     assert_eq!((outcome.interval_ms, outcome.assignment.unwrap().len()), (700, 1));
     fixture.pass(1);
     assert_eq!(fixture.heartbeat("b", 2, None), Err(GroupError::UnknownMember));
+}
+
+#[test]
+fn a_topic_starts_at_its_beginning_only_if_its_absence_was_confirmed() {
+    for (confirmed, reloads, start) in
+        [(Some(1), false, 0), (Some(1), true, END), (Some(99), false, END), (None, false, END)]
+    {
+        let mut fixture = Fixture::new(1);
+        fixture.confirmed = confirmed.map(MetadataVersion);
+        fixture.heartbeat("a", 0, Some(&["later"])).unwrap();
+        if reloads {
+            fixture.reload();
+        }
+
+        fixture.add_partitions("later", 1);
+        fixture.heartbeat("a", 1, Some(&["later", "orders"])).unwrap();
+        assert_eq!(fixture.starts(), [END, start], "{confirmed:?}, {reloads}");
+    }
 }
 
 #[test]
@@ -201,6 +226,42 @@ fn a_full_node_keeps_members_and_small_states_and_refuses_growth() {
     assert_eq!(fixture.store(ticket, 1, state(END, 32)), Ok(()));
     assert_eq!(fixture.store(ticket, 2, state(END, 33)), Err(TicketError::MemoryFull));
     assert_eq!(fixture.heartbeat("b", 0, Some(&["orders"])), Err(GroupError::MemoryFull { kind: StateKind::Members }));
+}
+
+#[test]
+fn a_full_node_says_so_and_stores_any_work_on_the_first_records() {
+    // Has 1,000 records, of which the first ones are runs of their own.
+    let scattered = |count: u32| {
+        let mut state = ShareState { next_offset: Offset(1_000), ..state(0, u64::from(count) + 1) };
+        state.unfinished.last_mut().unwrap().record_count = 1_000 - count;
+        state
+    };
+    let mut fixture = Fixture::new(1);
+    fixture.reset(0).unwrap();
+    let before = fixture.load(1).unwrap().unwrap();
+    fixture.store(before.ticket, 1, scattered(0)).unwrap();
+
+    fill_groups(&mut fixture);
+    let after = fixture.load(1).unwrap().unwrap();
+    assert_eq!([before.is_tight, after.is_tight], [false, true]);
+    assert_eq!(fixture.store(after.ticket, 1, scattered(TIGHT_LOCK_COUNT_MAX)), Ok(()));
+    assert_eq!(fixture.store(after.ticket, 2, scattered(TIGHT_LOCK_COUNT_MAX + 1)), Err(TicketError::MemoryFull));
+}
+
+#[test]
+fn added_partitions_without_room_are_reported_and_keep_no_member_out() {
+    let lacks_partitions = |fixture: &Fixture| fixture.groups.share_group(GROUP).unwrap().lacks_partitions();
+    for count in [2, SHARE_PARTITION_COUNT_MAX] {
+        let mut fixture = Fixture::new(count as u32);
+        while fixture.join("a").len() < count {}
+        assert!(!lacks_partitions(&fixture));
+
+        if count < SHARE_PARTITION_COUNT_MAX {
+            fill_groups(&mut fixture);
+        }
+        fixture.add_partitions("orders", 1);
+        assert_eq!((fixture.join("b").len(), lacks_partitions(&fixture)), (count / 2, true));
+    }
 }
 
 #[test]

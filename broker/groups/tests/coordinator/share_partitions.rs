@@ -5,6 +5,7 @@ mod schedules;
 use std::ops::Range;
 
 use ouzel_broker_core::{DeadLetterRules, GroupRules, ShareRules};
+use ouzel_groups::limits::RETURN_COUNT_MAX;
 use ouzel_groups::queue::AcknowledgeError::{NeverDelivered, NotLocked, RenewalDisabled};
 use ouzel_groups::queue::{
     AcknowledgeError, Acknowledgements, AcquireRequest, BatchRecords, DeadRange, ListedRecord, LockOwner, LogBatch,
@@ -230,6 +231,65 @@ fn a_record_that_kills_its_workers_takes_no_neighbour_along() {
     }
     assert_eq!(sizes, [8, 8, 8, 4, 1, 1, 1, 1, 4]);
     assert_eq!((queue.stored.start_offset(), queue.stored.totals.dead_count), (Offset(8), 1));
+}
+
+#[test]
+fn workers_that_close_after_one_job_lose_none_of_those_that_they_fetch_in_advance() {
+    let mut queue = Queue::new([batch(0..100)], |_| {});
+    for offset in 0..100 {
+        while !queue.fetch(ANN, 100).is_empty() {}
+        queue.send(ANN, &[(offset..offset + 1, Accept)]).unwrap();
+        queue.partition.release_all(ANN, SessionEnd::Closed, queue.now);
+        queue.store();
+    }
+    assert_eq!(queue.stored, ShareState::starting_at(Offset(100), LeaderEpoch(0)));
+}
+
+#[test]
+fn a_record_that_makes_each_worker_close_ends_alone() {
+    let mut queue = Queue::new([batch(0..3)], |_| {});
+    for count in 1..=5 + RETURN_COUNT_MAX {
+        let (offsets, delivery_count) = queue.fetch(ANN, 3).remove(0);
+        assert_eq!((offsets.start, delivery_count), (0, count));
+        queue.fetch(ANN, 3);
+        queue.partition.release_all(ANN, SessionEnd::Closed, queue.now);
+    }
+    queue.store();
+    assert_eq!((queue.stored.start_offset(), queue.stored.totals.dead_count), (Offset(1), 1));
+}
+
+#[test]
+fn a_withdrawn_record_keeps_its_attempt_and_another_session_keeps_its_lock() {
+    let mut queue = Queue::new([batch(0..3)], back_off);
+    queue.fetch(ANN, 2);
+    queue.fetch(BOB, 1);
+    queue.partition.withdraw(ANN, Offset(1)..Offset(3), queue.now);
+    assert_eq!(queue.fetch(BOB, 3), [(1..2, 1)]);
+}
+
+#[test]
+fn the_records_behind_a_lowered_lock_limit_stay_as_they_are() {
+    let mut queue = Queue::new([batch(0..9)], |_| {});
+    queue.fetch(ANN, 9);
+    queue.settle(0..9, Release);
+    queue.configure(|rules| rules.share.lock_count_max = 2);
+
+    queue.log[0] = keyed(0, "abcd.e.fg");
+    assert_eq!((queue.fetch(ANN, 9), queue.partition.next_read()), (vec![(0..2, 2)], None));
+    queue.settle(0..1, Accept);
+    assert_eq!((queue.fetch(ANN, 9), queue.stored.unfinished.len()), (vec![(2..3, 2)], 1));
+}
+
+#[test]
+fn ordered_records_behind_a_compacted_one_wait_until_no_leader_can_deliver_that() {
+    let mut queue = Queue::new([keyed(0, "b.a")], |rules| rules.is_ordered_by_key = true);
+    assert_eq!((queue.fetch(ANN, 9), queue.fetch(ANN, 9)), (vec![(0..1, 1)], vec![]));
+    queue.store();
+    assert_eq!(queue.fetch(ANN, 9), [(2..3, 1)]);
+
+    queue.log[0] = keyed(0, "baa");
+    queue.elect(Offset::MAX);
+    assert_eq!(queue.fetch(ANN, 9), [(0..1, 1), (2..3, 1)]);
 }
 
 #[test]

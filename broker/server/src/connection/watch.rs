@@ -54,6 +54,8 @@ pub(crate) struct Watch {
     received: Cell<Mark>,
     /// Bytes that the client had acknowledged at an earlier check.
     acked: Cell<Mark>,
+    /// The time until which the client may have locks on jobs.
+    locked_until: Cell<Option<Instant>>,
 }
 
 /// A count of bytes and the time at which it was read; `None` before the first check.
@@ -66,6 +68,7 @@ impl Watch {
             sending: Cell::new(None),
             received: Cell::new(None),
             acked: Cell::new(None),
+            locked_until: Cell::new(None),
         }
     }
 
@@ -103,6 +106,11 @@ impl Watch {
         self.acked.set(None);
     }
 
+    /// Notes locks on jobs. They would end with the connection, so it is not idle while they last.
+    pub(crate) fn has_locks(&self, until: Instant) {
+        self.locked_until.update(|earlier| earlier.max(Some(until)));
+    }
+
     /// Checks the client. `is_asking` says whether it has requests without a response. `progress` reads the kernel's
     /// counts, and is called only if they matter. Returns the reason if the connection has to be closed.
     pub(crate) fn judge(
@@ -121,6 +129,7 @@ impl Watch {
                 self.acked.set(acked);
                 None
             }
+            Verdict::Close(ConnectionError::Idle) if Some(now) <= self.locked_until.get() => None,
             Verdict::Close(error) => Some(error),
         }
     }

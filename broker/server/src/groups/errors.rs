@@ -42,7 +42,7 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
 /// group does not exist.
 pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
     match error {
-        GroupError::UnknownGroup | GroupError::OtherKind { .. } => KafkaError::ILLEGAL_GENERATION,
+        GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
         GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::POLICY_VIOLATION,
         error => of_group(error),
     }
@@ -64,11 +64,10 @@ pub(crate) fn of_share_offsets(error: &GroupError) -> KafkaError {
     }
 }
 
-/// Maps a refusal of a leader's call. The leader loads again after the first code, and calls again after the second.
+/// Maps a refusal of a leader's call. The leader drops its state, and loads again (rule S3).
 pub(crate) fn of_ticket(error: TicketError) -> ErrorCode {
     match error {
-        TicketError::Fenced | TicketError::Unsound => ErrorCode::FencedStateEpoch,
-        TicketError::MemoryFull => ErrorCode::CoordinatorNotAvailable,
+        TicketError::Fenced | TicketError::Unsound | TicketError::MemoryFull => ErrorCode::FencedStateEpoch,
     }
 }
 

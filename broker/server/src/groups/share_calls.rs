@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ouzel_groups::{Effects, GroupCoordinator, TicketError, TopicPartition};
 use ouzel_protocol::peer::{FoundOffset, LoadShareRequest, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
-use ouzel_protocol::{ErrorCode, IsolationLevel, OffsetSpec, PartitionId};
+use ouzel_protocol::{ErrorCode, IsolationLevel, MetadataVersion, OffsetSpec, PartitionId};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
 use super::{Groups, errors};
@@ -16,11 +16,14 @@ use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::partitions::owner;
 use crate::requests::partition_requests::{LogPoint, OwnerResult};
 use crate::shard::leader_wait::LeaderWait;
+use crate::shard::metadata_changes::{catch_up, refresh};
 use crate::shard::owner_calls::{self, locate};
 use crate::shard::state::ShardState;
 
 /// Longest wait of one request for its lookups.
 const LOOKUP_WAIT: Duration = Duration::from_secs(3);
+/// Longest wait of a heartbeat for the leader of the metadata.
+const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 /// Handles a leader's load at the coordinator of the partition `to`.
 pub(crate) async fn load(groups: &Rc<Groups>, to: PartitionId, request: LoadShareRequest) -> OwnerResult {
@@ -30,7 +33,15 @@ pub(crate) async fn load(groups: &Rc<Groups>, to: PartitionId, request: LoadShar
 
 /// Handles a leader's store at the coordinator of the partition `to`.
 pub(crate) async fn store(groups: &Rc<Groups>, to: PartitionId, request: StoreShareRequest) -> OwnerResult {
-    decide(groups, to, |groups| groups.store_share(&request)).await.map(|()| OwnerResponse::Done)
+    decide(groups, to, |groups| groups.store_share(&request)).await.map(OwnerResponse::ShareStored)
+}
+
+/// Returns a version of the metadata that has every earlier change, if the cluster confirms one in time.
+pub(crate) async fn confirm_metadata(groups: &Groups) -> Option<MetadataVersion> {
+    let state = &groups.state;
+    let is_confirmed = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, catch_up(state)).await.ok()?;
+    refresh(state).await;
+    is_confirmed.then(|| state.topics.version())
 }
 
 /// Looks up offsets at their leaders, for a request that has begun its lookups at `begun`. Leaves out the partitions

@@ -154,7 +154,7 @@ pub struct PartitionCommit {
     pub topic: TopicName,
     pub partition: PartitionIndex,
     pub offset: Offset,
-    pub share: Option<Box<ShareProgress>>,
+    pub share: Option<ShareProgress>,
 }
 
 impl PartitionCommit {
@@ -173,6 +173,7 @@ pub struct GroupSnapshot {
     pub protocol_type: String,
     pub state: &'static str,
     pub members: usize,
+    pub lacks_partitions: bool,
     pub offsets_left_out: usize,
     pub committed: Vec<PartitionCommit>,
 }
@@ -438,6 +439,7 @@ impl GroupsSnapshot {
                 GroupKind::Consumer(group) => group.member_count(),
                 GroupKind::Share(group) => group.member_count(),
             },
+            lacks_partitions: matches!(group.kind(), GroupKind::Share(group) if group.lacks_partitions()),
             offsets_left_out,
             committed,
         });
@@ -460,7 +462,7 @@ fn committed(image: &MetadataImage, group: &Group, count_max: usize) -> Vec<Part
                 topic: TopicName::from(&*image.topic(at.topic_id)?.name),
                 partition: at.partition,
                 offset: stored.state.start_offset(),
-                share: Some(Box::new(ShareProgress::of(&stored.state))),
+                share: Some(ShareProgress::Stored(Arc::clone(stored))),
             })
         });
         return starts.collect();

@@ -1,4 +1,4 @@
-//! The warnings about replicas and repairs that cannot go on. `docs/guides/stuck-operations.md` has their exits. Runs
+//! The warnings about replicas, repairs and queues that cannot go on. Each names the guide that has its exits. Runs
 //! on every shard.
 
 use std::collections::BTreeSet;
@@ -22,5 +22,10 @@ pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
 
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     let of_repairs = damaged.iter().filter_map(|id| state.repair_waits.borrow().get(id).cloned());
-    of_replicas.take(WARNING_COUNT_MAX).chain(of_repairs.take(WARNING_COUNT_MAX)).collect()
+
+    let of_queues = state.share_partitions.stalled(WARNING_COUNT_MAX).into_iter().map(|(group, obstacle)| Finding {
+        what: format!("group {} is stalled on node {}: {obstacle}", group.as_str().escape_debug(), state.node),
+        advice: "its jobs wait, and the node keeps trying; see docs/guides/queues.md".to_owned(),
+    });
+    of_replicas.take(WARNING_COUNT_MAX).chain(of_repairs.take(WARNING_COUNT_MAX)).chain(of_queues).collect()
 }

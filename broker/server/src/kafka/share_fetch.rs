@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_groups::TopicPartition;
 use ouzel_groups::limits::GROUP_ID_BYTES_MAX;
-use ouzel_groups::queue::{SessionEnd, SessionError, ShareSession};
+use ouzel_groups::queue::{AcquiredRange, SessionEnd, SessionError, ShareSession};
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{KafkaError, ShareAcknowledgeRequest, ShareFetchRequest, share_acquire_mode};
 use ouzel_runtime::{Instant, pace};
@@ -29,9 +29,11 @@ use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
+use crate::share_partitions::acknowledge::withdraw;
 use crate::share_partitions::acquire::{Delivery, Demand};
 use crate::share_partitions::batches::{keep_covered, thin};
 use crate::share_partitions::fetch::{Fetched, collect, may_read};
+use crate::share_partitions::worker::Worker;
 
 /// Longest time for which one response thins its batches. The locks run meanwhile.
 const THINNING_TIME_MAX: Duration = Duration::from_millis(100);
@@ -92,6 +94,7 @@ async fn try_fetch(
         ShareSession::OPENING_EPOCH => turn.reopen(connection, group, member).await,
         epoch => resume(&mut turn, (group, member), epoch)?,
     };
+    open.worker.follow_quota(connection);
     if fetch.share_session_epoch == ShareSession::CLOSING_EPOCH {
         rows.acknowledge(connection, &open.worker).await;
         turn.close(state, SessionEnd::Closed).await;
@@ -101,10 +104,13 @@ async fn try_fetch(
     change_partitions(&mut open.session, &rows, fetch).await;
     if !open.fit_memory(state) {
         turn.close(state, SessionEnd::Closed).await;
-        let message = "the share sessions have too many partitions; fetch fewer, or raise memory.bytes.max";
+        let message = "the share session does not fit; fetch fewer partitions, or see `ouzel cluster usage`";
         return Err(Failure::Refused(ApiError::new(KafkaError::SHARE_SESSION_LIMIT_REACHED, message)));
     }
     rows.acknowledge(connection, &open.worker).await;
+    if fetch.is_renew_ack {
+        note_locks(connection, &open.worker);
+    }
 
     permit.resources.work.keep(rows.bytes());
     if let Some(demand) = demand(state, fetch) {
@@ -126,7 +132,11 @@ async fn try_acknowledge(connection: &KafkaConnection, body: &ShareAcknowledgeRe
     let mut turn = connection.share_slot().turn().await;
     let mut rows = Rows::read(&body.topics, body.is_renew_ack).await.map_err(Failure::Refused)?;
     let open = resume(&mut turn, names, body.share_session_epoch)?;
+    open.worker.follow_quota(connection);
     rows.acknowledge(connection, &open.worker).await;
+    if body.is_renew_ack {
+        note_locks(connection, &open.worker);
+    }
     if body.share_session_epoch == ShareSession::CLOSING_EPOCH {
         turn.close(&connection.state, SessionEnd::Closed).await;
     }
@@ -171,10 +181,11 @@ async fn change_partitions(session: &mut ShareSession, rows: &Rows, fetch: &Shar
 
 /// Returns the records that a fetch wants; `None` if it only acknowledges.
 fn demand(state: &ShardState, fetch: &ShareFetchRequest<'_>) -> Option<Demand> {
+    let positive = |limit: i32| u32::try_from(limit).ok().filter(|limit| *limit > 0);
     Some(Demand {
-        record_count: u32::try_from(fetch.max_records).ok().filter(|count| *count > 0)?,
+        record_count: positive(fetch.max_records)?,
         is_exact: fetch.share_acquire_mode == share_acquire_mode::RECORD_LIMIT,
-        bytes: bytes_most(state, u32::try_from(fetch.max_bytes).unwrap_or(0)),
+        bytes: bytes_most(state, positive(fetch.max_bytes)?),
     })
 }
 
@@ -200,19 +211,26 @@ async fn acquire(
 
     let mut conversion = Conversion::default();
     let thinning_deadline = state.shard.now() + THINNING_TIME_MAX;
-    for delivery in fetched.results.iter_mut().filter_map(|(_, result)| result.as_mut().ok()) {
-        prepare(state, delivery, &mut conversion, thinning_deadline).await;
+    for (at, result) in &mut fetched.results {
+        let Ok(delivery) = result else { continue };
+        let left_out = prepare(state, delivery, &mut conversion, thinning_deadline).await;
+        if !left_out.is_empty() {
+            Box::pin(withdraw(state, &open.worker, *at, left_out)).await;
+        }
         pace().await;
     }
 
-    // The client's rights may have ended during the read (rule Q3). The locks then expire.
-    if !may_read(connection, &open.worker)? {
-        return Ok(Fetched::default());
+    // The client's rights may have ended during the read (rule Q3).
+    let is_allowed = may_read(connection, &open.worker);
+    let mut withheld = Vec::new();
+    if !matches!(is_allowed, Ok(true)) {
+        withheld.extend(fetched.results.drain(..).filter_map(|(at, result)| Some((at, result.ok()?.ranges))));
     }
     let mut sent_bytes = 0;
     for (at, result) in &mut fetched.results {
         let Ok(delivery) = result else { continue };
         if let Err(denial) = connection.gate.check_topic(Operation::Read, at.topic_id) {
+            withheld.push((*at, std::mem::take(&mut delivery.ranges)));
             *result = Err(denial);
             continue;
         }
@@ -224,20 +242,41 @@ async fn acquire(
 
     connection.pay(QuotaKey::ConsumerByteRate, sent_bytes);
     drop(fetched.turn.take());
-    Ok(fetched)
+    if sent_bytes > 0 {
+        note_locks(connection, &open.worker);
+    }
+
+    for (at, ranges) in withheld {
+        Box::pin(withdraw(state, &open.worker, at, ranges)).await;
+        pace().await;
+    }
+    is_allowed.map(|_| fetched)
 }
 
-/// Thins the batches of a delivery, and converts the native ones. If a batch is left out, its locks expire.
-async fn prepare(state: &ShardState, delivery: &mut Delivery, conversion: &mut Conversion, thinning_deadline: Instant) {
+/// Thins the batches of a delivery, and converts the native ones. Returns the records that are left for a later fetch.
+async fn prepare(
+    state: &ShardState,
+    delivery: &mut Delivery,
+    conversion: &mut Conversion,
+    thinning_deadline: Instant,
+) -> Vec<AcquiredRange> {
     let mut records = thin(state, &delivery.records, &delivery.ranges, thinning_deadline).await;
     if convert::is_needed(&records) {
         records = Box::pin(conversion.for_kafka(state, records)).await.unwrap_or_else(|error| {
             tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
+            // The locks expire, so that the queue passes this batch after its attempts.
+            delivery.ranges.clear();
             Vec::new()
         });
     }
-    keep_covered(&mut delivery.ranges, &records);
     delivery.records = records;
+    keep_covered(&mut delivery.ranges, &delivery.records)
+}
+
+/// Keeps the connection open for the time of the locks that it has just got or renewed.
+fn note_locks(connection: &KafkaConnection, worker: &Worker) {
+    let duration_ms = lock_duration_ms(connection, Some(worker.group.as_str())).cast_unsigned();
+    connection.watch().has_locks(connection.state.shard.now() + Duration::from_millis(duration_ms.into()));
 }
 
 fn lock_duration_ms(connection: &KafkaConnection, group: Option<&str>) -> i32 {

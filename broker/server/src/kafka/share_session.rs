@@ -4,12 +4,13 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use ouzel_broker_core::StateKind;
 use ouzel_groups::queue::{SessionEnd, ShareSession};
 use ouzel_runtime::sync::{Permit, Semaphore};
 
 use crate::connection::Connection;
 use crate::limits::{SHARE_PARTITION_BYTES, SHARE_ROW_COUNT_MAX};
-use crate::memory::fair_semaphore::FairPermit;
+use crate::memory::state_memory::EntryCharge;
 use crate::shard::state::ShardState;
 use crate::share_partitions::acknowledge::end_session;
 use crate::share_partitions::worker::Worker;
@@ -33,7 +34,7 @@ pub(super) struct OpenSession {
     pub(super) session: ShareSession,
     pub(super) worker: Worker,
     name_bytes: usize,
-    memory: Option<FairPermit>,
+    memory: Option<EntryCharge>,
 }
 
 impl ShareSlot {
@@ -63,16 +64,17 @@ impl SessionTurn<'_> {
         self.close(&connection.state, SessionEnd::Lost).await;
 
         let session = ShareSession::open(group, member);
-        let worker = earlier.map_or_else(|| Worker::new(connection, session.group()), |earlier| earlier.worker);
-        self.open.insert(OpenSession { session, worker, name_bytes: group.len() + member.len(), memory: None })
+        let (worker, memory) = match earlier {
+            Some(earlier) => (earlier.worker, earlier.memory),
+            None => (Worker::new(connection, session.group()), None),
+        };
+        self.open.insert(OpenSession { session, worker, name_bytes: group.len() + member.len(), memory })
     }
 
     /// Ends the session, and releases its locks.
     pub(super) async fn close(&mut self, state: &Rc<ShardState>, end: SessionEnd) {
         if let Some(open) = self.open.take() {
             Box::pin(end_session(state, &open.worker, end)).await;
-            drop(open);
-            state.memory_changed();
         }
     }
 }
@@ -86,12 +88,17 @@ impl Drop for SessionTurn<'_> {
 impl OpenSession {
     /// Adjusts the session's memory to its partitions. Returns false if they are too many.
     pub(super) fn fit_memory(&mut self, state: &ShardState) -> bool {
+        if self.session.len() > SHARE_ROW_COUNT_MAX {
+            return false;
+        }
+
         let bytes = self.name_bytes + (self.session.len() + 1) * SHARE_PARTITION_BYTES;
-        if self.memory.as_ref().is_none_or(|memory| memory.count() != bytes) {
-            self.memory = None;
-            let fits = self.session.len() <= SHARE_ROW_COUNT_MAX && bytes <= state.memory.session_bytes_free();
-            self.memory = fits.then(|| state.memory.session(bytes));
-            state.memory_changed();
+        self.memory = match self.memory.take() {
+            Some(charge) => charge.try_set(bytes).then_some(charge),
+            None => EntryCharge::admit(&state.state_memory, StateKind::Members, &self.worker.holder, bytes),
+        };
+        if self.memory.is_none() {
+            state.state_memory.refused(StateKind::Members, state.shard.now());
         }
         self.memory.is_some()
     }

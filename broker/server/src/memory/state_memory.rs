@@ -249,6 +249,15 @@ impl EntryCharge {
         self.memory.admits(self.kind, &self.holder, MemoryRequester::Resident, bytes)
     }
 
+    /// Sets the memory of the entry, if its holder has the room. Returns whether it has.
+    pub(crate) fn try_set(&self, bytes: usize) -> bool {
+        let fits = bytes <= self.bytes.get() || self.admits(bytes - self.bytes.get());
+        if fits {
+            self.set(bytes);
+        }
+        fits
+    }
+
     /// Sets the memory of the entry. Writes to shared memory only if it has changed.
     pub(crate) fn set(&self, bytes: usize) {
         let before = self.bytes.replace(bytes);

@@ -4,6 +4,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ouzel_broker_core::Partition;
 use ouzel_groups::GroupId;
@@ -11,9 +13,12 @@ use ouzel_groups::queue::{LockOwner, Receipt, SharePartition};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::{Notify, Semaphore};
 
+use super::excerpts::Excerpts;
+use crate::log_limit::LogLimit;
 use crate::memory::fair_semaphore::FairSemaphore;
 use crate::memory::state_memory::EntryCharge;
 use crate::requests::partition_requests::PartitionRef;
+use crate::security::bucket::Bucket;
 
 /// Loads of one principal that a shard has in flight. Stores share their queues.
 const LOAD_COUNT_MAX: usize = 64;
@@ -25,6 +30,8 @@ const SESSION_BYTES: usize = 40;
 const CHARGE_STEP_BYTES: usize = 4 * 1024;
 /// The size that a read assumes for a record until the first delivery, in bytes.
 const FIRST_RECORD_BYTES: usize = 1024;
+/// Time after which a stall causes a warning. It outlasts an election.
+const STALL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// See the module.
 pub(crate) struct SharePartitions {
@@ -33,6 +40,16 @@ pub(crate) struct SharePartitions {
     pub(crate) loads: FairSemaphore,
     /// Limits the memory of dead letters.
     pub(crate) dead_letter_batches: FairSemaphore,
+    pub(crate) excerpts: Excerpts,
+    stall_lines: LogLimit,
+}
+
+/// The attempts at one task of a share partition, since its last success.
+#[derive(Default)]
+pub(crate) struct Stall {
+    since: Cell<Option<Instant>>,
+    /// The last obstacle, once the stall has lasted too long.
+    warning: RefCell<Option<String>>,
 }
 
 /// One group in one partition, under one ticket and during one leader epoch. It loads, serves, and ends for good.
@@ -50,6 +67,14 @@ pub(crate) struct LedShare {
     pub(crate) expects_fetch_until: Cell<Option<Instant>>,
     /// The bytes of the log that the last delivery needed for each record.
     pub(crate) record_bytes: Cell<usize>,
+    /// The records of the last delivery.
+    pub(crate) delivered_count: Cell<u32>,
+    /// Whether the coordinator lacks the memory for a larger state (rule S13).
+    pub(crate) is_tight: Cell<bool>,
+    /// The quota of the last request's worker, which pays for the dead letters.
+    pub(crate) produce_quota: RefCell<Option<Arc<Bucket>>>,
+    pub(crate) state_stall: Stall,
+    pub(crate) dead_letter_stall: Stall,
     /// `None` during the load.
     machine: RefCell<Option<SharePartition>>,
     /// The sessions, each with the check of the ticket that precedes its first delivery (rule S7).
@@ -61,11 +86,13 @@ pub(crate) struct LedShare {
 }
 
 impl SharePartitions {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(excerpt_bytes: usize) -> Self {
         Self {
             by_group: RefCell::default(),
             loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
             dead_letter_batches: FairSemaphore::new(DEAD_LETTER_BATCH_COUNT_MAX, DEAD_LETTER_BATCH_COUNT_MAX / 2),
+            excerpts: Excerpts::new(excerpt_bytes),
+            stall_lines: LogLimit::default(),
         }
     }
 
@@ -79,6 +106,30 @@ impl SharePartitions {
 
     pub(crate) fn all(&self) -> Vec<Rc<LedShare>> {
         self.by_group.borrow().values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// Returns the first groups with a lasting stall, each with one obstacle.
+    pub(crate) fn stalled(&self, count_max: usize) -> Vec<(GroupId, String)> {
+        let by_group = self.by_group.borrow();
+        let stalled = by_group.iter().filter_map(|(group, shares)| {
+            let mut stalls = shares.values().flat_map(|share| [&share.state_stall, &share.dead_letter_stall]);
+            stalls.find_map(|stall| stall.warning.borrow().clone()).map(|obstacle| (group.clone(), obstacle))
+        });
+        stalled.take(count_max).collect()
+    }
+
+    /// Notes an attempt without success. Logs a stall that lasts, once.
+    pub(crate) fn note_stall(&self, share: &LedShare, stall: &Stall, obstacle: &str, now: Instant) {
+        let since = stall.since.get().unwrap_or(now);
+        stall.since.set(Some(since));
+        if now >= since + STALL_TIME_MAX
+            && stall.warning.replace(Some(obstacle.to_owned())).is_none()
+            && self.stall_lines.admits(now)
+        {
+            let partition = share.partition.partition_id.0;
+            let group = share.group.as_str();
+            tracing::warn!(group, partition, obstacle, "a queue is stalled");
+        }
     }
 
     /// Adds a share partition, and ends that of an earlier leader epoch.
@@ -105,6 +156,13 @@ impl SharePartitions {
     }
 }
 
+impl Stall {
+    pub(crate) fn end(&self) {
+        self.since.take();
+        self.warning.take();
+    }
+}
+
 impl LedShare {
     /// Memory of an entry and its task, without sessions and records, in bytes.
     pub(crate) const BYTES: usize = 6 * 1024;
@@ -119,6 +177,11 @@ impl LedShare {
             parked: Semaphore::new(1),
             expects_fetch_until: Cell::new(None),
             record_bytes: Cell::new(FIRST_RECORD_BYTES),
+            delivered_count: Cell::new(u32::MAX),
+            is_tight: Cell::new(false),
+            produce_quota: RefCell::default(),
+            state_stall: Stall::default(),
+            dead_letter_stall: Stall::default(),
             machine: RefCell::new(None),
             sessions: RefCell::default(),
             stored: Notify::new(),

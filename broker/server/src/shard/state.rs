@@ -200,7 +200,7 @@ impl ShardState {
             producer_ids: ProducerIds::new(),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
-            share_partitions: SharePartitions::new(),
+            share_partitions: SharePartitions::new(budget.part_bytes / 2),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             limits: setup.limits,

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_groups::queue::{AcknowledgeError, Acknowledgements, Receipt, SessionEnd};
+use ouzel_groups::queue::{AcknowledgeError, Acknowledgements, AcquiredRange, Receipt, SessionEnd};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
@@ -68,6 +68,19 @@ pub(crate) async fn end_session(state: &Rc<ShardState>, worker: &Worker, end: Se
     let shards = (0..state.links.len() as u16).map(ShardIndex);
     // A shard that has ended has no locks.
     join_all(shards.map(|shard| worker.call(state, (shard, CallKind::Parked), release))).await;
+}
+
+/// Takes back acquired records that the response leaves out.
+pub(crate) async fn withdraw(state: &Rc<ShardState>, worker: &Worker, at: PartitionRef, ranges: Vec<AcquiredRange>) {
+    let withdraw = move |state: Rc<ShardState>, worker: Worker| async move {
+        let share = state.share_partitions.find(worker.group.as_str(), at)?;
+        let now = now(&state);
+        share.update(|machine| ranges.into_iter().for_each(|range| machine.withdraw(worker.owner, range.offsets, now)))
+    };
+    // The locks end with the leadership, and with their shard.
+    if let Ok(partition) = state.topics.route(at) {
+        let _ = worker.call(state, (partition.shard, CallKind::Short), withdraw).await;
+    }
 }
 
 /// Takes each step for all partitions before the next one, so that their loads and their stores overlap.

@@ -12,9 +12,9 @@ use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::{Instant, pace};
 
 use super::batches::{self, Listing};
-use super::keeper;
 use super::waiting::{Wait, isolation_of};
 use super::worker::Worker;
+use super::{excerpting, keeper};
 use crate::coordinators::now;
 use crate::limits::READ_TIME_MAX;
 use crate::partitions::owner_reads::{Viewer, read_in};
@@ -165,11 +165,22 @@ impl Pass {
         from: Offset,
         bytes: usize,
     ) -> Result<ReadOutcome, ErrorCode> {
-        let bytes_max = bytes.min(self.demand.bytes.saturating_sub(self.used_bytes));
+        let room_bytes = self.demand.bytes.saturating_sub(self.used_bytes);
+        let bytes_max = bytes.min(room_bytes);
         let request = ReadRequest { at: share.at, offset: from, bytes_max, leader_epoch: None };
-        let read = read_in(state, (share.partition, viewer), &request, bytes_max, self.used_bytes == 0).await?;
+        let read_log = read_in(state, (share.partition, viewer), &request, bytes_max, self.used_bytes == 0);
+        let read = match self.expected_count(share).filter(|count| excerpting::suits(*count, room_bytes)) {
+            Some(count) => excerpting::read(state, (share, viewer.isolation), (from, count), read_log).await?,
+            None => read_log.await?,
+        };
         self.is_from_disk |= read.is_from_disk;
         Ok(read)
+    }
+
+    /// Returns the likely size of the next delivery, unless it has whole batches. Keys may hold most records back.
+    fn expected_count(&self, share: &LedShare) -> Option<u32> {
+        let by_keys = share.view(SharePartition::needs_keys)?.then(|| share.delivered_count.get());
+        by_keys.into_iter().chain(self.demand.is_exact.then_some(self.demand.record_count)).min()
     }
 
     /// Offers the batches of a read to the share partition. Returns the records that the worker has won.
@@ -200,6 +211,7 @@ impl Pass {
         let acquired_count = batches::count_within(&ranges, from..last.offsets.end);
         self.demand.record_count = record_count.saturating_sub(acquired_count as u32);
         batches::cut_at(&mut read.records, last.offsets.end);
+        share.delivered_count.set(acquired_count as u32);
         share.record_bytes.set(read.bytes().div_ceil(acquired_count as usize));
         Ok(Some(Delivery { ranges, records: read.records }))
     }

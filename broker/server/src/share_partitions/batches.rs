@@ -9,7 +9,7 @@ use ouzel_broker_core::coordination::WallMs;
 use ouzel_groups::queue::{AcquiredRange, BatchRecords, ListedRecord, LogBatch, SharePartition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::records::BatchRewriter;
-use ouzel_protocol::{AbortedRange, BatchError, BatchFilter, BatchHeader, Offset};
+use ouzel_protocol::{AbortedRange, BatchError, BatchFilter, BatchHeader, Offset, Record};
 use ouzel_runtime::Instant;
 use ouzel_storage::Workspace;
 
@@ -29,7 +29,10 @@ const ITEMS_PER_RECORD: usize = 8;
 #[derive(Clone, Copy)]
 pub(super) struct Listing {
     from: Offset,
-    needs_keys: bool,
+    /// The first offset whose key the share partition needs.
+    keys_from: Offset,
+    /// The offset from which the lock limit admits no further record.
+    room_end: Offset,
     /// The seed of the hashes. Producers do not know it, so they cannot make one key wait for another.
     seed: u64,
     /// The batches and listed records that may still follow.
@@ -39,10 +42,11 @@ pub(super) struct Listing {
 impl Listing {
     pub(super) fn new(machine: &SharePartition, from: Offset, wanted_count: u32) -> Self {
         let item_count = (wanted_count as usize * ITEMS_PER_RECORD).clamp(ITEM_COUNT_MIN, ITEM_COUNT_MAX);
-        Self { from, needs_keys: machine.needs_keys(), seed: machine.ticket().0, item_count }
+        let keys_from = machine.first_unread_key().unwrap_or(Offset::MAX);
+        Self { from, keys_from, room_end: machine.room_end(), seed: machine.ticket().0, item_count }
     }
 
-    /// Describes the first batches of a read. Unpacks a batch only for its keys, or if compaction has left gaps in it.
+    /// Describes the first batches of a read. Unpacks a batch only for new keys, or if compaction has left gaps in it.
     pub(super) async fn describe(
         mut self,
         state: &ShardState,
@@ -60,10 +64,10 @@ impl Listing {
             let has_gaps = header.base_offset + u64::from(header.record_count) < offsets.end;
             let records = if !filter.admits(&header) || header.record_count == 0 {
                 BatchRecords::None
-            } else if !self.needs_keys && !has_gaps {
+            } else if offsets.end <= self.keys_from && !has_gaps {
                 BatchRecords::All
-            } else if let Some(batch) = walk.peek(header.total_bytes()).await
-                && (batches.is_empty() || state.shard.now() < deadline)
+            } else if (batches.is_empty() || (offsets.start < self.room_end && state.shard.now() < deadline))
+                && let Some(batch) = walk.peek(header.total_bytes()).await
             {
                 Box::pin(self.list(state, (header, batch), &mut offsets)).await
             } else {
@@ -167,8 +171,7 @@ async fn part_of(
             continue;
         }
 
-        let headers = record.headers.clone().flat_map(|header| [Some(header.key), header.value]);
-        bytes += headers.chain([record.key, record.value]).map(|field| 1 + field.map_or(0, <[u8]>::len)).sum::<usize>();
+        bytes += content_bytes(&record);
         if bytes > batch.len() {
             return Ok(None);
         }
@@ -177,19 +180,28 @@ async fn part_of(
     Ok(rewriter.build().map(|(_, part)| Bytes::from(part)).filter(|part| part.len() <= batch.len()))
 }
 
+/// Returns the fewest bytes that the key, the value and the headers of a record take in a batch.
+pub(super) fn content_bytes(record: &Record<'_>) -> usize {
+    let headers = record.headers.clone().flat_map(|header| [Some(header.key), header.value]);
+    headers.chain([record.key, record.value]).map(|field| 1 + field.map_or(0, <[u8]>::len)).sum()
+}
+
 /// Drops the batches that begin at the offset `end` or later.
 pub(super) fn cut_at(pieces: &mut Vec<Bytes>, end: Offset) {
     let bytes = headers(pieces).take_while(|header| header.base_offset < end).map(|header| header.total_bytes()).sum();
     truncate(pieces, bytes);
 }
 
-/// Drops the acquired offsets behind the last batch. A client would acknowledge them as gaps, and lose their records.
-pub(crate) fn keep_covered(ranges: &mut Vec<AcquiredRange>, pieces: &[Bytes]) {
+/// Removes and returns the acquired offsets behind the last batch. A client would acknowledge them as gaps, and lose
+/// their records.
+pub(crate) fn keep_covered(ranges: &mut Vec<AcquiredRange>, pieces: &[Bytes]) -> Vec<AcquiredRange> {
     let end = headers(pieces).last().map_or(Offset::ZERO, |header| header.end_offset());
-    ranges.retain_mut(|range| {
-        range.offsets.end = range.offsets.end.min(end);
-        !range.offsets.is_empty()
-    });
+    let mut rest = ranges.split_off(ranges.partition_point(|range| range.offsets.end <= end));
+    if let Some(first) = rest.first_mut().filter(|first| first.offsets.start < end) {
+        ranges.push(AcquiredRange { offsets: first.offsets.start..end, ..*first });
+        first.offsets.start = end;
+    }
+    rest
 }
 
 /// Returns the number of acquired records among `offsets`.

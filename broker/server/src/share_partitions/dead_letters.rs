@@ -5,19 +5,24 @@ mod letter;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ouzel_groups::queue::SharePartition;
+use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::peer::{DeadLetterBatch, OwnerCall, OwnerRequest, OwnerResponse};
-use ouzel_protocol::{ErrorCode, IsolationLevel, PartitionId};
-use ouzel_runtime::pace;
+use ouzel_protocol::{Codec, ErrorCode, IsolationLevel, PartitionId};
+use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
 
 use self::letter::{COPIED_BYTES, Letter, Origin};
+use crate::limits::QUOTA_CHECK_PAUSE;
 use crate::partitions::owner_reads::{Viewer, read_in};
 use crate::partitions::produce::{append_durably, batch_bytes_max};
 use crate::requests::batch_walk::Walk;
 use crate::requests::partition_requests::{OwnerResult, ReadRequest};
+use crate::security::bucket::BucketUser;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::owner_calls::{call, locate};
 use crate::shard::share_partitions::LedShare;
@@ -28,13 +33,11 @@ const LETTER_COUNT_MAX: usize = 256;
 /// Shortest and longest pause after an attempt that has written no letter.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The number of such attempts in a row that causes a warning. They outlast an election.
-const WARNING_ATTEMPT_COUNT: u32 = 20;
 
 /// The reason why an attempt has written no letter.
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
-    #[error("no topic takes them; create the group's topic with errors.deadletterqueue.group.enable=true")]
+    #[error("no topic takes them")]
     NoTopic,
     #[error("not even their headers fit; raise max.message.bytes of the dead-letter topic")]
     NoRoom,
@@ -52,16 +55,24 @@ pub(super) async fn run(state: &Rc<ShardState>, share: &LedShare) {
     while share.until(SharePartition::has_dead_letters).await {
         let Err(obstacle) = Box::pin(write_batch(state, share)).await else {
             attempt_count = 0;
+            share.dead_letter_stall.end();
             continue;
         };
 
         let pause = PAUSE_MIN.saturating_mul(2u32.saturating_pow(attempt_count)).min(PAUSE_MAX);
         attempt_count = attempt_count.saturating_add(1);
-        if attempt_count == WARNING_ATTEMPT_COUNT {
-            let partition = share.partition.partition_id.0;
-            tracing::warn!(shard = state.index.0, group = %share.group, partition, %obstacle, "dead letters wait");
+        if matches!(obstacle, Obstacle::NoTopic) {
+            // The coordinator warns of this obstacle, even before a job dies.
+            share.dead_letter_stall.end();
+        } else {
+            let obstacle = format!("its dead letters wait: {obstacle}");
+            state.share_partitions.note_stall(share, &share.dead_letter_stall, &obstacle, state.shard.now());
         }
         state.shard.sleep(pause).await;
+        // The group may have turned its dead letters off.
+        if share.view(SharePartition::has_dead_letters) == Some(false) {
+            share.dead_letter_stall.end();
+        }
     }
 }
 
@@ -77,13 +88,15 @@ pub(crate) async fn append(state: &Rc<ShardState>, to: PartitionId, batch: DeadL
 
 /// Writes the first letters, and finishes their records.
 async fn write_batch(state: &Rc<ShardState>, share: &LedShare) -> Result<(), Obstacle> {
+    let payer = quota_turn(state, share).await;
     let _one_of_few = state.share_partitions.dead_letter_batches.acquire(1).await;
     let dead = share.update(SharePartition::next_dead_letters).unwrap_or_default();
     let mut letters: Vec<Letter> = dead.into_iter().flat_map(Letter::for_each_of).take(LETTER_COUNT_MAX).collect();
 
     let destination = Destination::of(state, share).ok_or(Obstacle::NoTopic)?;
+    let mut codec = Codec::None;
     if destination.copies_record {
-        letters = with_records(state, share, &letters, destination.bytes_max).await?;
+        (letters, codec) = with_records(state, share, &letters, destination.bytes_max).await?;
     }
     if letters.is_empty() {
         return Err(Obstacle::NotLoaded);
@@ -93,22 +106,67 @@ async fn write_batch(state: &Rc<ShardState>, share: &LedShare) -> Result<(), Obs
     let origin = Origin { group: share.group.as_str(), topic: &source.name, partition: share.at.partition };
     let packed = origin.pack(letters, destination.bytes_max, state.shard.wall_ms());
     let (batch, offsets) = packed.ok_or(Obstacle::NoRoom)?;
+    let batch = compressed(state, batch, codec).await;
+
+    let bytes = batch.0.len();
     let request = OwnerRequest::AppendDeadLetters(batch);
     call(state, OwnerCall { to: destination.partition, request }).await.map_err(Obstacle::Append)?;
+    if let Some(payer) = payer {
+        payer.add_debt(bytes);
+    }
 
     share.update(|machine| offsets.into_iter().for_each(|offset| machine.archived(offset..offset.next())));
     Ok(())
 }
 
-/// Returns the first letters with their keys and values, as far as one read reaches. A letter stays without them if its
+/// Waits for a turn at the produce quota, if the worker has one. A later request may bring another quota.
+async fn quota_turn(state: &ShardState, share: &LedShare) -> Option<BucketUser> {
+    let mut payer = BucketUser::new(share.produce_quota.borrow().clone()?);
+    while !payer.try_pay(0, state.shard.now()) {
+        let now = state.shard.now();
+        let obstacle = "its dead letters wait for the produce quota of its workers";
+        state.share_partitions.note_stall(share, &share.dead_letter_stall, obstacle, now);
+        let (due, woken) = payer.join(0, now);
+        let next_check = now + QUOTA_CHECK_PAUSE;
+        let _ = timeout_at(&state.shard, due.unwrap_or(next_check).min(next_check), woken).await;
+
+        let bucket = share.produce_quota.borrow().clone()?;
+        if !Arc::ptr_eq(&bucket, &payer.bucket) {
+            payer = BucketUser::new(bucket);
+        }
+    }
+    Some(payer)
+}
+
+/// Returns the letters in the codec of their records, or as they are if that fails.
+async fn compressed(state: &ShardState, batch: DeadLetterBatch, codec: Codec) -> DeadLetterBatch {
+    if codec == Codec::None {
+        return batch;
+    }
+
+    let plain = Bytes::from(batch.0);
+    let header = parse_header(&plain).expect("the batch was just built");
+    let made = state.codecs().run(&header, |mut workspace| {
+        let plain = plain.clone();
+        async move {
+            let unpacked = workspace.unpack(&header, &plain).await?;
+            workspace.compress(unpacked, (codec, None), plain.len()).await
+        }
+    });
+    DeadLetterBatch(made.await.unwrap_or(plain).into())
+}
+
+/// Returns the first letters with copies of their records, as far as one read reaches. A letter has no copy if its
 /// record is deleted, cannot be unpacked, or exceeds `bytes_max`.
+/// The codec is that of the first compressed record.
 async fn with_records(
     state: &Rc<ShardState>,
     share: &LedShare,
     letters: &[Letter],
     bytes_max: usize,
-) -> Result<Vec<Letter>, Obstacle> {
-    let Some(first) = letters.first() else { return Ok(Vec::new()) };
+) -> Result<(Vec<Letter>, Codec), Obstacle> {
+    let mut codec = Codec::None;
+    let Some(first) = letters.first() else { return Ok((Vec::new(), codec)) };
     let count_below = |end| letters.partition_point(|letter| letter.offset < end);
 
     // For the limit on loads from the bucket, all dead letters of a shard are one client.
@@ -118,7 +176,7 @@ async fn with_records(
     let read = read_in(state, (share.partition, viewer), &request, COPIED_BYTES, true).await.map_err(Obstacle::Read)?;
     match read.error {
         ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange => return Ok(letters[..count_below(read.log_start)].to_vec()),
+        ErrorCode::OffsetOutOfRange => return Ok((letters[..count_below(read.log_start)].to_vec(), codec)),
         error => return Err(Obstacle::Read(error)),
     }
 
@@ -133,11 +191,14 @@ async fn with_records(
             let copies = state.codecs().run(&header, job).await.unwrap_or_else(|_| own.to_vec());
             copied_bytes += copies.iter().map(Letter::record_bytes).sum::<usize>();
             filled.extend(copies);
+            if codec == Codec::None {
+                codec = header.codec().unwrap_or(codec);
+            }
         }
         walk.advance(header.total_bytes());
         pace().await;
     }
-    Ok(filled)
+    Ok((filled, codec))
 }
 
 /// The partition that takes the dead letters of a share partition, and its terms.

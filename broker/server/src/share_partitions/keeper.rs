@@ -9,6 +9,7 @@ use futures_util::future::select;
 use ouzel_broker_core::StateKind;
 use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_groups::limits::TIGHT_LOCK_COUNT_MAX;
 use ouzel_groups::queue::{Receipt, SharePartition, ShareStore};
 use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
 use ouzel_protocol::share::ShareKey;
@@ -32,8 +33,6 @@ use crate::shard::state::ShardState;
 const LOAD_PAUSE: Duration = Duration::from_millis(250);
 /// Longest sleep of a timer.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// The lock limit of a share partition whose holder has no memory left.
-const TIGHT_LOCK_COUNT_MAX: u32 = 100;
 
 /// Adds a session to a share partition of this shard, which may still be loading. Returns it with the session's check
 /// of the ticket, or `None` if there is no memory for it.
@@ -53,8 +52,9 @@ pub(super) fn attach(
 
     let present = state.share_partitions.find(worker.group.as_str(), at).filter(|share| share.is_in_epoch(partition));
     let attached = present.or_else(begin).and_then(|share| share.add_session(worker.owner).map(|check| (share, check)));
-    if attached.is_none() {
-        state.state_memory.refused(StateKind::Members, state.shard.now());
+    match &attached {
+        Some((share, _)) => share.produce_quota.borrow_mut().clone_from(&worker.produce_quota),
+        None => state.state_memory.refused(StateKind::Members, state.shard.now()),
     }
     Ok(attached)
 }
@@ -62,7 +62,7 @@ pub(super) fn attach(
 /// Gives a share partition the present settings of its group.
 pub(super) fn configure(state: &ShardState, share: &LedShare) {
     let mut rules = state.topics.image().group_rules(share.group.as_str()).clone();
-    if !share.may_grow() {
+    if share.is_tight.get() || !share.may_grow() {
         rules.share.lock_count_max = rules.share.lock_count_max.min(TIGHT_LOCK_COUNT_MAX);
     }
     share.update(|machine| machine.configure(&rules, now(state)));
@@ -92,12 +92,11 @@ async fn follow_metadata(state: &ShardState, share: &LedShare) {
 }
 
 async fn serve(state: &Rc<ShardState>, share: &LedShare) {
-    match Box::pin(load(state, share)).await {
-        Ok(machine) => share.note_loaded(machine),
-        Err(error) => {
-            let partition = share.partition.partition_id.0;
-            tracing::debug!(shard = state.index.0, group = %share.group, partition, %error, "a queue was not loaded");
-            return state.shard.sleep(LOAD_PAUSE).await;
+    while let Err(error) = Box::pin(load(state, share)).await {
+        note_stall(state, share, "loaded", error);
+        state.shard.sleep(LOAD_PAUSE).await;
+        if error == ErrorCode::GroupIdNotFound || share.is_unused() {
+            return;
         }
     }
 
@@ -109,28 +108,26 @@ async fn serve(state: &Rc<ShardState>, share: &LedShare) {
     select(select(pin!(run_timers(state, share)), pin!(archive)), pin!(store_changes(state, share))).await;
 }
 
-async fn load(state: &ShardState, share: &LedShare) -> Result<SharePartition, ErrorCode> {
+async fn load(state: &ShardState, share: &LedShare) -> Result<(), ErrorCode> {
     let _one_of_few = state.share_partitions.loads.acquire(1).await;
     let leader_epoch = share.partition.leader_epoch;
     let request = OwnerRequest::LoadShare(LoadShareRequest { key: key_of(share), leader_epoch });
     let OwnerResponse::ShareLoaded(Some(loaded)) = call_coordinator(state, share, request).await? else {
         return Err(ErrorCode::GroupIdNotFound);
     };
-    let LoadedShare { ticket, state: stored } = loaded;
+    let LoadedShare { ticket, state: stored, is_tight } = loaded;
     if !stored.is_sound() {
         return Err(ErrorCode::CorruptMessage);
     }
 
     let epoch_end = epoch_end(state, share, stored.leader_epoch).await?;
     let image = state.topics.image();
-    Ok(SharePartition::load(
-        ticket,
-        &stored,
-        leader_epoch,
-        epoch_end,
-        image.group_rules(share.group.as_str()),
-        now(state),
-    ))
+    let rules = image.group_rules(share.group.as_str());
+    let mut machine = SharePartition::load(ticket, &stored, leader_epoch, epoch_end, rules, now(state));
+    machine.assume_delivered(follow_log(state, share)?.high_watermark);
+    share.note_loaded(machine);
+    note_response(state, share, is_tight);
+    Ok(())
 }
 
 /// Returns the end of a leader epoch in this log, or the end of the log if it does not know the epoch (rule S12).
@@ -140,7 +137,7 @@ async fn epoch_end(state: &ShardState, share: &LedShare, epoch: LeaderEpoch) -> 
     found.end.map(|(_, end)| end).ok_or(ErrorCode::NotLeader)
 }
 
-/// Stores the state whenever that is due. Ends if the ticket is refused, or if the share partition is unused.
+/// Stores the state whenever that is due. Ends if a store is refused, or if the share partition is unused.
 async fn store_changes(state: &ShardState, share: &LedShare) {
     while let Some(deadline) = share.view(SharePartition::store_deadline).filter(|_| !share.is_unused()) {
         if !is_due(state, share, deadline).await {
@@ -154,11 +151,29 @@ async fn store_changes(state: &ShardState, share: &LedShare) {
         let ShareStore { ticket, sequence, state: stored } = store;
         let request = StoreShareRequest { key: key_of(share), ticket, sequence, state: stored };
         match call_coordinator(state, share, OwnerRequest::StoreShare(request)).await {
-            Ok(OwnerResponse::Done) => share.note_stored(),
-            Err(ErrorCode::FencedStateEpoch) => return,
-            _ => share.update(|machine| machine.store_failed(now(state))).unwrap_or_default(),
+            Ok(OwnerResponse::ShareStored(is_tight)) => {
+                share.note_stored();
+                note_response(state, share, is_tight);
+            }
+            Err(ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) => return,
+            other => {
+                share.update(|machine| machine.store_failed(now(state)));
+                note_stall(state, share, "stored", other.err().unwrap_or(ErrorCode::CorruptMessage));
+            }
         }
     }
+}
+
+/// Ends a stall, and adapts the lock limit to the coordinator's memory (rule S13).
+fn note_response(state: &ShardState, share: &LedShare, is_tight: bool) {
+    share.state_stall.end();
+    share.is_tight.set(is_tight);
+    configure(state, share);
+}
+
+fn note_stall(state: &ShardState, share: &LedShare, verb: &str, error: ErrorCode) {
+    let obstacle = format!("its state cannot be {verb}: {}", error.sentence());
+    state.share_partitions.note_stall(share, &share.state_stall, &obstacle, state.shard.now());
 }
 
 /// Ends locks, back-offs and delays at their times, also while a store is in flight.
@@ -187,7 +202,7 @@ async fn call_coordinator(state: &ShardState, share: &LedShare, request: OwnerRe
         topic.partition(partition_of(topic, share.group.as_str()).partition).map(|partition| partition.partition_id)
     });
     // Without that topic, no group has a state or a ticket.
-    owner_calls::call(state, OwnerCall { to: to.ok_or(ErrorCode::FencedStateEpoch)?, request }).await
+    owner_calls::call(state, OwnerCall { to: to.ok_or(ErrorCode::GroupIdNotFound)?, request }).await
 }
 
 fn key_of(share: &LedShare) -> ShareKey {

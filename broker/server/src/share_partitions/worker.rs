@@ -2,13 +2,16 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ouzel_groups::GroupId;
 use ouzel_groups::queue::LockOwner;
 use ouzel_protocol::ShardIndex;
+use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::holders::Holder;
 
 use crate::connection::Connection;
+use crate::security::bucket::Bucket;
 use crate::shard::calls::ShardGone;
 use crate::shard::state::ShardState;
 
@@ -17,8 +20,9 @@ use crate::shard::state::ShardState;
 pub(crate) struct Worker {
     pub(crate) group: GroupId,
     pub(super) owner: LockOwner,
-    /// The payer of the share partitions that this session is the first to use.
-    pub(super) holder: Holder,
+    /// The payer of the session, and of the share partitions that it is the first to use.
+    pub(crate) holder: Holder,
+    pub(super) produce_quota: Option<Arc<Bucket>>,
     pub(super) client: SocketAddr,
 }
 
@@ -36,8 +40,14 @@ impl Worker {
             group: group.clone(),
             owner: LockOwner(connection.state.shard.random() as u64),
             holder: connection.gate.holder(),
+            produce_quota: None,
             client: connection.peer,
         }
+    }
+
+    /// Takes the client's present quota for dead letters. Call it for each request.
+    pub(crate) fn follow_quota(&mut self, connection: &Connection) {
+        self.produce_quota = connection.gate.sharer(QuotaKey::ProducerByteRate).map(|user| Arc::clone(&user.bucket));
     }
 
     /// Runs `work` on a shard, which may be this one.

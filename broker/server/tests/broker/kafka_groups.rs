@@ -312,7 +312,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
 }
 
 #[test]
-fn coordinators_for_share_groups_are_refused_with_a_final_error() {
+fn coordinators_for_share_partitions_are_refused_with_a_final_error() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
@@ -329,7 +329,7 @@ fn coordinators_for_share_groups_are_refused_with_a_final_error() {
             response.coordinators.iter().next().map(|coordinator| (coordinator.error_code, coordinator.error_message));
         let (error, message) = result.unwrap_or((response.error_code, response.error_message));
         assert!(!error.is_none() && !error.is_retriable(), "version {version}: {error:?}");
-        assert!(message.is_some_and(|message| message.starts_with("This broker has no")), "{message:?}");
+        assert!(message.is_some_and(|message| message.starts_with("Use the coordinator")), "{message:?}");
     }
 }
 

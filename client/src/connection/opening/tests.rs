@@ -90,7 +90,10 @@ async fn a_connection_is_replaced_before_its_session_ends() {
         let stream = connect(address, config).await.unwrap();
         let mut opening = Opening::new(address, config, stream);
         let started = Instant::now();
-        let replace_at = opening.log_in(&Login::bearer(|| Ok("jwt".into())), &"jwt".into()).await.unwrap();
+        let replace_at = super::login::Channel::Opening(&mut opening)
+            .log_in(&Login::bearer(|| Ok("jwt".into())), &"jwt".into())
+            .await
+            .unwrap();
         assert_eq!(replace_at.map(|at| (at - started).as_secs() / 50 * 50), seconds);
     }
 }

@@ -53,6 +53,7 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     let selection = Selection::parse(args.names.iter().chain(&args.topics))?;
     check_group(args)?;
     check_queue(args)?;
+    worker::warn_of_pipe(args, json);
     let format = Format::new(args, json, std::io::stdout().is_terminal())?;
     let schemas = args.schema_registry.as_deref().map(|url| Schemas::new(url, json)).transpose()?;
     let progress = Progress::default();

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::GroupMember;
 use ouzel_client::{
-    Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, ListedGroup, Listing, MemberDescription, Offset,
-    OffsetReset, OffsetSpec, PartitionIndex, ResetTo, SHARE_GROUP_KIND, TopicPartition,
+    Admin, AssignedTopic, ClientError, ErrorCode, GroupDescription, GroupSetting, ListedGroup, Listing,
+    MemberDescription, Offset, OffsetReset, OffsetSpec, PartitionIndex, ResetTo, SHARE_GROUP_KIND, TopicPartition,
 };
 use ouzel_protocol::MemberEpoch;
 use ouzel_protocol::units::counted;
@@ -30,6 +30,7 @@ use crate::selection::parse_pattern;
 
 /// Time that a description waits for the election of leaders.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
+const DEAD_LETTER_TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
 
 pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     block_on(async {
@@ -40,6 +41,7 @@ pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Res
             GroupCommand::Settings { group } => settings::show(&admin, &group, json).await,
             GroupCommand::Alter(args) => settings::alter(&admin, args, json).await,
             GroupCommand::ResetOffsets(args) => reset(&admin, &args, json).await,
+            GroupCommand::DeleteOffsets { group, topics } => delete_offsets(&admin, &group, &topics, json).await,
             GroupCommand::Delete(args) => delete_all(&admin, &args, json).await,
         }
     })
@@ -309,6 +311,9 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
         _ => ResetTo::Earliest,
     };
     let resets = plan(admin, args, to).await?;
+    if has_dead_letters(admin, &args.group).await {
+        print_note("warning: a reset discards the dead letters that are not written yet; see docs/guides/queues.md");
+    }
     if args.execute {
         admin.reset_offsets(&args.group, &resets).await?;
     }
@@ -339,27 +344,48 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     print_line(&format!("{rows}\n\n{done}"))
 }
 
+/// Returns whether a group is a share group with a topic for dead letters, as far as the user may see that.
+async fn has_dead_letters(admin: &Admin, group: &str) -> bool {
+    let names_topic = |setting: &GroupSetting| setting.key == DEAD_LETTER_TOPIC_KEY && !setting.value.is_empty();
+    admin.describe_group(group).await.is_ok_and(|described| described.kind == SHARE_GROUP_KIND)
+        && admin.group_settings(group).await.is_ok_and(|settings| settings.iter().any(names_topic))
+}
+
 /// Plans a reset of the selected partitions.
 async fn plan(admin: &Admin, args: &GroupResetArgs, to: ResetTo) -> Result<Vec<OffsetReset>> {
     if args.topics.is_empty() {
         return Ok(admin.plan_offset_reset(&args.group, &[], to).await?);
     }
+    let partitions = named_partitions(admin, &args.topics, &args.partitions).await?;
+    Ok(admin.plan_partition_reset(&args.group, &partitions, to).await?)
+}
+
+async fn delete_offsets(admin: &Admin, group: &str, topics: &[String], json: bool) -> Result<()> {
+    let partitions = named_partitions(admin, topics, &[]).await?;
+    admin.delete_offsets(group, &partitions).await?;
+
+    if json {
+        let rows = partitions.iter().map(|at| json!({ "topic": &*at.topic, "partition": at.partition.0 }));
+        return print_json(&json!({ "group": group, "deleted": Vec::from_iter(rows) }));
+    }
+    print_line(&format!("deleted the offsets of group {group} in {}", counted(partitions.len(), "partition")))
+}
+
+/// Returns the partitions that the flags `--topic` and `--partition` select.
+async fn named_partitions(admin: &Admin, topics: &[String], indexes: &[u32]) -> Result<Vec<TopicPartition>> {
     let mut wanted = BTreeSet::new();
-    for word in &args.topics {
+    for word in topics {
         let (topic, list) = word.split_once(':').map_or((word.as_str(), None), |(topic, list)| (topic, Some(list)));
-        ensure!(
-            list.is_none() || args.partitions.is_empty(),
-            "--topic `{word}` names partitions; leave out --partition"
-        );
+        ensure!(list.is_none() || indexes.is_empty(), "--topic `{word}` names partitions; leave out --partition");
         let listed = list.map(|list| list.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>().ok());
-        let named = listed.unwrap_or_else(|| Some(args.partitions.clone()));
+        let named = listed.unwrap_or_else(|| Some(indexes.to_vec()));
         let named = named.with_context(|| format!("--topic `{word}` is not like orders:0,1"))?;
         let count = admin.partition_count(topic).await?;
         check_partitions(topic, count, &named)?;
         let partitions = if named.is_empty() { (0..count).collect() } else { named };
         wanted.extend(partitions.into_iter().map(|index| TopicPartition::new(topic, PartitionIndex(index))));
     }
-    Ok(admin.plan_partition_reset(&args.group, &Vec::from_iter(wanted), to).await?)
+    Ok(Vec::from_iter(wanted))
 }
 
 /// Deletes each group. A group that the broker refuses does not keep the others from being deleted.
@@ -384,6 +410,9 @@ async fn delete_all(admin: &Admin, args: &GroupDeleteArgs, json: bool) -> Result
 
 async fn delete(admin: &Admin, group: &str, json: bool) -> Result<()> {
     admin.delete_group(group).await?;
+    if let Some(warning) = settings::warning_after_deletion(admin, group).await {
+        print_note(&if json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") });
+    }
     if json {
         return print_json(&json!({ "group": group, "deleted": true }));
     }

@@ -2,6 +2,7 @@
 //! are refused or have to wait. The client does batching, order and retries.
 
 pub(crate) mod args;
+mod dead_letter;
 mod input;
 mod lines;
 mod sink;
@@ -21,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::args::ProduceArgs;
+use self::args::{InputFormat, ProduceArgs};
 use self::input::{Input, name_of, unit_of};
 use self::lines::split_key;
 use self::sink::Sink;
@@ -185,12 +186,18 @@ async fn send_records(
 
 /// Returns the record of a line, for a topic with `count` partitions. An error continues the name of the line.
 fn record_of<'a>(args: &ProduceArgs, blank: Record<'a>, line: &'a [u8], count: u32) -> Result<Record<'a>> {
-    if args.format.is_some() {
-        let JsonRecord { partition, timestamp, key, value, headers } = JsonRecord::parse(line)
+    if let Some(format) = args.format {
+        let parsed = JsonRecord::parse(line)
             .map_err(|fault| anyhow!("is not a record as `ouzel consume --format json` prints it: {fault}"))?;
+        let keeps_partition = args.partition.is_none() && !args.repartition;
+        let JsonRecord { partition, timestamp, key, value, headers } = match format {
+            InputFormat::Json => parsed,
+            InputFormat::DeadLetters => dead_letter::job_of(parsed, keeps_partition.then(|| args.topic()))?,
+        };
+
         let mut record = headers.into_iter().fold(blank, |record, (name, value)| record.header(name, value));
         record.timestamp = timestamp;
-        if let Some(partition) = partition.filter(|_| args.partition.is_none() && !args.repartition) {
+        if let Some(partition) = partition.filter(|_| keeps_partition) {
             let partitions = counted(count, "partition");
             ensure!(
                 partition < count,

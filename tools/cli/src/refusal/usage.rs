@@ -32,6 +32,7 @@ const HINTS: &[(&str, &str, &str)] = &[
     ("group", "--group -g", "the name without a flag, like `ouzel group describe billing`"),
     ("group", "--list --describe --delete", "a command without dashes, like `ouzel group list`"),
     ("group", "seek --reset-offsets", "`ouzel group reset-offsets`"),
+    ("group", "offset-delete --delete-offsets", "`ouzel group delete-offsets`"),
     ("group", "--to --to-datetime --by-duration", "--to-earliest, --to-latest, --to-offset N or --to-time -1h"),
     ("group", "--dry-run --all-topics", "no flag, because this is the default"),
     ("group", "--topics", "--topic for each topic"),

@@ -15,7 +15,7 @@ pub(crate) fn get(broker: &Broker, path: &str) -> String {
     get_at(&broker.admin, path)
 }
 
-fn get_at(admin: &str, path: &str) -> String {
+pub(crate) fn get_at(admin: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(admin).expect("the admin server accepts");
     let request = format!("GET {path} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("it reads");

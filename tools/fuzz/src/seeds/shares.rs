@@ -19,11 +19,12 @@ pub(super) fn calls() -> [OwnerCall; 4] {
     requests.map(|request| OwnerCall { to: PartitionId(1), request })
 }
 
-pub(super) fn responses() -> [OwnerResponse; 3] {
+pub(super) fn responses() -> [OwnerResponse; 4] {
     [
-        OwnerResponse::ShareLoaded(Some(LoadedShare { ticket: TICKET, state: state() })),
+        OwnerResponse::ShareLoaded(Some(LoadedShare { ticket: TICKET, state: state(), is_tight: true })),
         OwnerResponse::OffsetFound(FoundOffset { offset: Offset(9), leader_epoch: EPOCH }),
         OwnerResponse::Done,
+        OwnerResponse::ShareStored(true),
     ]
 }
 

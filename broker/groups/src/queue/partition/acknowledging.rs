@@ -8,6 +8,7 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::share::{AcknowledgeType, DeadCause};
 
 use super::SharePartition;
+use crate::limits::RETURN_COUNT_MAX;
 use crate::queue::acknowledgements::{AcknowledgeError, Acknowledgements};
 use crate::queue::retries;
 use crate::queue::runs::{LockOwner, Run, State, count_of};
@@ -79,8 +80,23 @@ impl SharePartition {
     /// Releases the records of a session that has ended.
     pub fn release_all(&mut self, owner: LockOwner, end: SessionEnd, now: Now) -> Receipt {
         self.tick(now);
-        let outcome = if end == SessionEnd::Closed { Outcome::Returned } else { Outcome::Failed };
-        self.unlock_all(|run| run.is_locked_by(owner), outcome, now)
+        if end == SessionEnd::Lost {
+            return self.unlock_all(|run| run.is_locked_by(owner), Outcome::Failed, now);
+        }
+
+        // A last attempt has one record. The worker has only fetched its further ones in advance (rule S14).
+        let own = self.runs.iter_mut().map(|(_, run)| run).filter(|run| run.is_locked_by(owner));
+        let last_attempts = own.filter(|run| run.attempt() >= self.rules.delivery_count_max);
+        last_attempts.skip(1).for_each(|run| run.state = State::Available);
+        self.unlock_all(|run| run.is_locked_by(owner), Outcome::Returned, now)
+    }
+
+    /// Takes back acquired records that were left out of the response. Their delivery does not count.
+    pub fn withdraw(&mut self, owner: LockOwner, offsets: Range<Offset>, now: Now) {
+        for (_, run) in self.runs.within_mut(offsets).filter(|(_, run)| run.is_locked_by(owner)) {
+            run.state = State::Available;
+        }
+        self.finish_deleted(now);
     }
 
     /// Returns whether [`next_dead_letters`](Self::next_dead_letters) has records.
@@ -154,6 +170,8 @@ impl SharePartition {
     /// Ends the delivery of acquired records.
     fn unlock(&mut self, offsets: Range<Offset>, outcome: Outcome, now: Now) -> Receipt {
         let receipt = self.stores.note_change();
+        let attempt_max =
+            self.rules.delivery_count_max + if outcome == Outcome::Returned { RETURN_COUNT_MAX } else { 0 };
         for (offsets, run) in self.runs.within_mut(offsets) {
             assert!(matches!(run.state, State::Acquired { .. }), "only acquired records are unlocked");
             let mut give_up = |cause| {
@@ -164,7 +182,7 @@ impl SharePartition {
             run.state = match outcome {
                 Outcome::Accepted => State::Finishing { receipt },
                 Outcome::Rejected => give_up(DeadCause::Rejected),
-                _ if run.attempt() >= self.rules.delivery_count_max => give_up(DeadCause::Exhausted),
+                _ if run.attempt() >= attempt_max => give_up(DeadCause::Exhausted),
                 Outcome::Failed if self.rules.backoff_ms > 0 => {
                     let wait_ms = retries::backoff_ms(&self.rules, run.attempt(), self.ticket.0 ^ offsets.start.0);
                     State::BackingOff { until: now.monotonic.after(wait_ms) }

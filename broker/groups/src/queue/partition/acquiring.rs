@@ -45,10 +45,12 @@ impl SharePartition {
         else {
             return Vec::new();
         };
+        let window_end = self.window_end();
         let _ = self.note_read(read_from, batches, now);
         self.order_keys();
 
-        let chosen = self.choose(request, read_from..last.offsets.end, batches);
+        let end = window_end.min(self.first_unstored_gap()).clamp(read_from, last.offsets.end);
+        let chosen = self.choose(request, read_from..end, batches);
         let until = now.monotonic.after(self.rules.lock_duration_ms);
         for AcquiredRange { offsets, .. } in &chosen {
             for (_, run) in self.runs.within_mut(offsets.clone()) {

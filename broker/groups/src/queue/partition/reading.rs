@@ -44,14 +44,26 @@ pub struct ListedRecord {
 impl SharePartition {
     /// Returns the offset at which a fetch should read. `None` means that only another event can free a record.
     pub fn next_read(&self) -> Option<Offset> {
-        let known = self.runs.iter().find(|(_, run)| run.is_ready() || (self.needs_keys() && run.key == Key::Unread));
+        let mut open = self.runs.within(Offset::ZERO..self.window_end().min(self.first_unstored_gap()));
+        let known = open.find(|(_, run)| run.is_ready() || (self.needs_keys() && run.key == Key::Unread));
         let takes_more = self.room() > 0 && self.delayed_until.is_none();
         known.map(|(offsets, _)| offsets.start).or(takes_more.then_some(self.read_end))
     }
 
-    /// Returns whether a read must list the records with their keys.
+    /// Returns whether the group has order by key.
     pub fn needs_keys(&self) -> bool {
         self.rules.is_ordered_by_key
+    }
+
+    /// Returns the offset from which a read must list the records, if the group has order by key.
+    pub fn first_unread_key(&self) -> Option<Offset> {
+        let mut unread = self.runs.iter().filter(|(_, run)| run.key == Key::Unread);
+        self.needs_keys().then(|| unread.next().map_or(self.read_end, |(offsets, _)| offsets.start))
+    }
+
+    /// Returns the offset at which a log without gaps reaches the lock limit.
+    pub fn room_end(&self) -> Offset {
+        self.read_end + self.room()
     }
 
     /// Finishes the records that retention has deleted. An acquired record stays until its lock ends.
@@ -74,11 +86,23 @@ impl SharePartition {
         self.order_keys();
     }
 
+    /// Returns the offset at which a lowered lock limit ends. The unfinished records behind it stay as they are.
+    pub(super) fn window_end(&self) -> Offset {
+        self.runs.end_of_first(self.rules.lock_count_max.into()).unwrap_or(Offset::MAX)
+    }
+
+    /// Returns the offset from which records wait for a store. The next leader may still have a record that is gone
+    /// here, and that record may have any key (rule S10).
+    pub(super) fn first_unstored_gap(&self) -> Offset {
+        self.unstored_gaps.values().copied().min().unwrap_or(Offset::MAX)
+    }
+
     /// Takes in the batches of a read from `next` on. Breaks at the lock limit, and at a batch that is too young.
     pub(super) fn note_read(&mut self, mut next: Offset, batches: &[LogBatch], now: Now) -> ControlFlow<()> {
+        let window_end = self.window_end();
         for batch in batches {
             let Range { start, end } = batch.offsets;
-            self.skip_to(&mut next, start);
+            self.skip_to(&mut next, start, window_end)?;
             if start >= self.read_end && batch.records != BatchRecords::None {
                 self.check_age(batch.newest, now)?;
             }
@@ -89,12 +113,12 @@ impl SharePartition {
                 BatchRecords::None => {}
                 BatchRecords::Listed(records) => {
                     for record in records.iter().filter(|record| record.offset < end) {
-                        self.skip_to(&mut next, record.offset);
+                        self.skip_to(&mut next, record.offset, window_end)?;
                         self.take_to(&mut next, record.offset.next(), record.key_hash.map_or(Key::None, Key::Hash))?;
                     }
                 }
             }
-            self.skip_to(&mut next, end);
+            self.skip_to(&mut next, end, window_end)?;
         }
         ControlFlow::Continue(())
     }
@@ -123,7 +147,7 @@ impl SharePartition {
         }
         *next = end;
 
-        let new = self.read_end..end.min(self.read_end + self.room());
+        let new = self.read_end..end.min(self.room_end());
         if !new.is_empty() {
             self.read_end = new.end;
             self.runs.push(new, State::Available, 0, key);
@@ -131,12 +155,16 @@ impl SharePartition {
         if self.read_end < end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
-    /// Advances `next` to `end` over offsets without a record to deliver.
-    fn skip_to(&mut self, next: &mut Offset, end: Offset) {
+    /// Advances `next` to `end` over offsets without a record to deliver. Breaks behind `window_end`.
+    fn skip_to(&mut self, next: &mut Offset, end: Offset, window_end: Offset) -> ControlFlow<()> {
+        if *next > window_end {
+            return ControlFlow::Break(());
+        }
         if *next < end {
             self.note_absent(*next..end);
             *next = end;
         }
+        ControlFlow::Continue(())
     }
 
     /// Finishes those of the offsets that wait for a delivery, and returns their number.
@@ -156,7 +184,11 @@ impl SharePartition {
         }
 
         if count > 0 {
-            self.stores.note_change();
+            let receipt = self.stores.note_change();
+            if self.needs_keys() {
+                let first = self.unstored_gaps.entry(receipt).or_insert(offsets.start);
+                *first = offsets.start.min(*first);
+            }
         }
         count
     }

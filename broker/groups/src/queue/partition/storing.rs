@@ -1,5 +1,7 @@
 //! The stored form of a share partition, and the leader's side of its loads and stores (rules S1 to S5).
 
+use std::collections::BTreeMap;
+
 use ouzel_broker_core::GroupRules;
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_protocol::mutation::Mutation;
@@ -57,6 +59,7 @@ impl SharePartition {
             keeps_dead_letters: rules.dead_letters.is_some(),
             runs,
             read_end,
+            unstored_gaps: BTreeMap::new(),
             delivered_end: read_end,
             log_start: Offset::ZERO,
             delayed_until: None,
@@ -66,6 +69,12 @@ impl SharePartition {
         };
         partition.apply(rules, now);
         partition
+    }
+
+    /// Notes the end of the log at the load. Workers may still acknowledge any earlier record, because the state does
+    /// not show the deliveries under the last ticket (rule S5).
+    pub fn assume_delivered(&mut self, log_end: Offset) {
+        self.delivered_end = self.delivered_end.max(log_end);
     }
 
     /// Returns the ticket of the load.
@@ -107,6 +116,7 @@ impl SharePartition {
     /// Notes that the store in flight is durable. Its finished records free their room and their keys.
     pub fn stored(&mut self) {
         self.stores.succeed();
+        self.unstored_gaps.retain(|receipt, _| !self.stores.is_confirmed(*receipt));
         let is_finished = |state| matches!(state, State::Finishing { receipt } if self.stores.is_confirmed(receipt));
         let covered = self.covered();
         if self.runs.remove(covered, |run| is_finished(run.state)) > 0 {

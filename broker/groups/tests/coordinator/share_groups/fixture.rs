@@ -55,6 +55,8 @@ pub(super) struct Fixture {
     pub(super) now: Now,
     /// Partitions below this index have no leader.
     pub(super) offline_count: u32,
+    /// The version of the metadata that the cluster confirms to heartbeats.
+    pub(super) confirmed: Option<MetadataVersion>,
     drawn: u64,
 }
 
@@ -63,7 +65,15 @@ impl Fixture {
     pub(super) fn new(partition_count: u32) -> Self {
         let groups = GroupCoordinator::new(GroupConfig::default());
         let metadata = Metadata::default();
-        let mut fixture = Self { groups, log: Vec::new(), metadata, now: Now::default(), offline_count: 0, drawn: 0 };
+        let mut fixture = Self {
+            groups,
+            log: Vec::new(),
+            metadata,
+            now: Now::default(),
+            offline_count: 0,
+            confirmed: None,
+            drawn: 0,
+        };
         fixture.add_partitions("orders", partition_count);
         fixture.reload();
         fixture
@@ -148,7 +158,7 @@ impl Fixture {
         request: &ShareGroupHeartbeatRequest<'_>,
         starts: &ShareStarts,
     ) -> Result<HeartbeatOutcome, GroupError> {
-        let caller = ShareCaller { client_id: "client", client_host: "/host", starts };
+        let caller = ShareCaller { client_id: "client", client_host: "/host", starts, confirmed: self.confirmed };
         self.event(|groups, now| groups.share_heartbeat(now, request, caller))
     }
 
@@ -190,7 +200,7 @@ impl Fixture {
 
     pub(super) fn store(&mut self, ticket: ShareTicket, sequence: u64, state: ShareState) -> Result<(), TicketError> {
         let request = StoreShareRequest { key: key(), ticket, sequence: ShareSequence(sequence), state };
-        self.event(|groups, _| groups.store_share(&request))
+        self.event(|groups, _| groups.store_share(&request)).map(drop)
     }
 
     fn draw(&mut self) -> u64 {

@@ -93,7 +93,8 @@ impl World {
 
         match self.rng.random_range(0..100) {
             0..20 => self.fetch(newest, owner),
-            20..60 => self.acknowledge(epoch, owner),
+            20 => self.change_lock_limit(epoch),
+            21..60 => self.acknowledge(epoch, owner),
             60..85 => self.store(epoch),
             85..92 => self.write_dead_letters(newest),
             92..96 => drop(self.late_stores.choose(&mut self.rng).cloned().map(|late| self.coordinate(late))),
@@ -142,6 +143,12 @@ impl World {
         let partition =
             SharePartition::load(*ticket, state, LeaderEpoch(epoch as u32), epoch_end, &self.rules, at(self.now_ms));
         self.leaders.push(Leader { partition, in_flight: None, locks: BTreeMap::new(), unconfirmed: Vec::new() });
+    }
+
+    fn change_lock_limit(&mut self, epoch: usize) {
+        let mut rules = self.rules.clone();
+        rules.share.lock_count_max = self.rng.random_range(1..=rules.share.lock_count_max);
+        self.leaders[epoch].partition.configure(&rules, at(self.now_ms));
     }
 
     fn fetch(&mut self, epoch: usize, owner: LockOwner) {

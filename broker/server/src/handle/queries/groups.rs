@@ -134,8 +134,10 @@ pub(super) async fn for_each_log(
         let rows = rows.collect_paced().await;
         let logs = logs::gather(state, LogSource::Leader, &rows, &mut silent).await;
 
-        let results = page.into_iter().zip(rows).zip(logs);
-        results.for_each_paced(|(((group, commit), row), log)| each(group, row.topic_id, commit, log.as_ref())).await;
+        for (((group, commit), row), log) in page.into_iter().zip(rows).zip(logs) {
+            each(group, row.topic_id, commit, log.as_ref());
+            pace().await;
+        }
     }
 }
 
@@ -164,9 +166,12 @@ async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Optio
         let mut topics = BTreeMap::new();
         for (index, describe) in descriptions {
             let (group, _) = describe(&image, ADMIN_ROW_COUNT_MAX.min(OFFSET_COUNT_MAX - topics.len()));
+            // The members of a share group have partitions in common.
+            let mut seen = BTreeSet::new();
             for assigned in group.members.iter().flat_map(|member| &member.assignment) {
                 let Some(topic) = image.topic_named(&assigned.name) else { continue };
-                *topics.entry((index, topic.topic_id)).or_default() += assigned.partitions.len() as u64;
+                let new = assigned.partitions.iter().filter(|partition| seen.insert((topic.topic_id, **partition)));
+                *topics.entry((index, topic.topic_id)).or_default() += new.count() as u64;
             }
             pace().await;
         }

@@ -1,22 +1,26 @@
 //! The jobs of share groups, and the warnings about them. The counts come from the state that the coordinator stores,
 //! so they need no worker and outlast a leader. Locks are not stored (rule S5), so each leader reports its own.
 
-use std::collections::BTreeMap;
+mod hazards;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::queue::SharePartition;
 use ouzel_groups::{Group, GroupCoordinator, GroupKind};
-use ouzel_protocol::TopicId;
 use ouzel_protocol::native::Finding;
+use ouzel_protocol::share::ShareState;
 use ouzel_protocol::units::counted;
+use ouzel_protocol::{Offset, TopicId};
 use ouzel_runtime::pace;
 
+use self::hazards::Hazard;
 use super::groups::{Ages, OFFSET_COUNT_MAX, for_each_log, keep_smallest};
 use super::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs};
 use crate::groups::Groups;
-use crate::handle::share_progress::ShareProgress;
+use crate::handle::share_progress::{ShareProgress, retried_count, unfinished_count};
 use crate::handle::snapshots::{GroupSnapshot, some_groups};
 use crate::health::waits::WARNING_COUNT_MAX;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -42,7 +46,7 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
 
     let mut jobs = vec![JobsByTopic::new(); found.len()];
     let added = for_each_log(&groups.state, &found, Ages::Skipped, |group, topic_id, commit, log| {
-        if let Some(share) = &commit.share {
+        if let Some(share) = commit.share.as_ref().and_then(ShareProgress::state) {
             jobs[group].entry(topic_id).or_default().add(&stored_jobs(share, log));
         }
     });
@@ -75,24 +79,36 @@ pub(super) async fn locks(led: &[Rc<LedShare>]) -> Bytes {
 /// covers only the names of groups.
 pub(super) async fn warnings(groups: &Rc<Groups>) -> Vec<Finding> {
     let found = share_groups(groups).await;
-    let since_ms = groups.state.shard.wall_ms() - LOSS_WARNING_MS;
+    let now_ms = groups.state.shard.wall_ms();
+    let since_ms = now_ms - LOSS_WARNING_MS;
 
+    let image = groups.state.topics.image();
+    let mut hazards = BTreeSet::new();
     let mut losses = BTreeMap::<usize, JobCounts>::new();
-    let added = for_each_log(&groups.state, &found, Ages::Skipped, |group, _, commit, log| {
-        let Some(share) = &commit.share else { return };
+    let added = for_each_log(&groups.state, &found, Ages::Skipped, |group, topic_id, commit, log| {
+        if let Some(topic) = image.topic(topic_id) {
+            let newest_ms = log.filter(|log| commit.offset < log.high_watermark).and_then(|log| log.newest_ms);
+            let rules = image.group_rules(&found[group].group_id);
+            hazards.extend(Hazard::of(rules, topic, newest_ms, now_ms).map(|hazard| (hazard, group)));
+        }
+
+        let Some(share) = commit.share.as_ref().and_then(ShareProgress::state) else { return };
         if share.totals.expired_at_ms > since_ms || log.is_some_and(|log| commit.offset < log.log_start) {
             losses.entry(group).or_default().add(&stored_jobs(share, log));
         }
     });
     added.await;
 
-    let image = groups.state.topics.image();
-    let stuck = found.iter().filter_paced(|group| lacks_dead_letter_topic(&image, &group.group_id)).await;
-    let of_stuck = stuck.iter().map(|group| Finding {
-        what: format!("no topic takes the dead letters of group {}", group.group_id.escape_debug()),
-        advice: "dead jobs pile up until the queue stops; create the topic that the settings of the group name, with \
-                 errors.deadletterqueue.group.enable=true"
-            .to_owned(),
+    let stuck = found.iter().filter_paced(|group| dead_letter_remedy(&image, &group.group_id).is_some()).await;
+    let of_stuck = stuck.iter().filter_map(|group| {
+        let remedy = dead_letter_remedy(&image, &group.group_id)?;
+        Some(Finding {
+            what: format!("no topic takes the dead letters of group {}", group.group_id.escape_debug()),
+            advice: format!(
+                "dead jobs pile up until the queue stops; `ouzel group settings GROUP` names the topic; run `ouzel \
+                 topic {remedy} TOPIC -c errors.deadletterqueue.group.enable=true`"
+            ),
+        })
     });
     let of_losses = losses.iter().map(|(group, jobs)| Finding {
         what: format!(
@@ -100,9 +116,24 @@ pub(super) async fn warnings(groups: &Rc<Groups>) -> Vec<Finding> {
             counted(jobs.expired as usize, "unfinished job"),
             found[*group].group_id.escape_debug()
         ),
-        advice: "add workers, or raise the retention of its topics; see docs/guides/queues.md".to_owned(),
+        advice: "add workers, or raise the retention of its topics; the count includes transaction markers; see \
+                 docs/guides/queues.md"
+            .to_owned(),
     });
-    of_stuck.take(WARNING_COUNT_MAX).chain(of_losses.take(WARNING_COUNT_MAX)).collect()
+    let of_limits = found.iter().filter(|group| group.lacks_partitions).take(WARNING_COUNT_MAX).map(|group| Finding {
+        what: format!("group {} has no room for further partitions", group.group_id.escape_debug()),
+        advice: "no worker gets their jobs; divide its topics among more groups, or free the memory of groups; see \
+                 docs/reference/limits.md"
+            .to_owned(),
+    });
+    let of_hazards =
+        hazards.iter().take(WARNING_COUNT_MAX).map(|(hazard, group)| hazard.finding(&found[*group].group_id));
+    of_stuck
+        .take(WARNING_COUNT_MAX)
+        .chain(of_losses.take(WARNING_COUNT_MAX))
+        .chain(of_limits)
+        .chain(of_hazards)
+        .collect()
 }
 
 async fn share_groups(groups: &Rc<Groups>) -> Vec<GroupSnapshot> {
@@ -110,12 +141,14 @@ async fn share_groups(groups: &Rc<Groups>) -> Vec<GroupSnapshot> {
     some_groups(groups, is_share_group, ADMIN_ROW_COUNT_MAX, OFFSET_COUNT_MAX).await.groups
 }
 
-fn stored_jobs(share: &ShareProgress, log: Option<&PartitionLog>) -> JobCounts {
-    let newly_expired = log.map_or(0, |log| share.newly_expired_count(log.log_start));
+fn stored_jobs(share: &ShareState, log: Option<&PartitionLog>) -> JobCounts {
+    let log_start = log.map_or(Offset(0), |log| log.log_start);
+    // No leader has added these offsets to the totals yet.
+    let newly_expired = unfinished_count(share, &(Offset(0)..log_start));
     JobCounts {
         unknown_partitions: log.is_none().into(),
-        unfinished: log.map_or(0, |log| share.lag(log.log_start..log.high_watermark)),
-        retried: share.retried_count,
+        unfinished: log.map_or(0, |log| unfinished_count(share, &(log_start..log.high_watermark))),
+        retried: retried_count(share, &(log_start..Offset::MAX)),
         dead: share.totals.dead_count,
         expired: share.totals.expired_count.saturating_add(newly_expired),
         ..JobCounts::default()
@@ -135,7 +168,9 @@ async fn rows_of<'a>(groups: impl IntoIterator<Item = (&'a str, JobsByTopic)>) -
     rows
 }
 
-fn lacks_dead_letter_topic(image: &MetadataImage, group_id: &str) -> bool {
-    let rules = image.group_rules(group_id).dead_letters.as_ref();
-    rules.is_some_and(|rules| image.dead_letter_topic(&rules.topic).is_none())
+/// Returns the subcommand of `ouzel topic` that gives a group its dead-letter topic, if the group lacks it.
+fn dead_letter_remedy(image: &MetadataImage, group_id: &str) -> Option<&'static str> {
+    let topic = &image.group_rules(group_id).dead_letters.as_ref()?.topic;
+    let remedy = if image.topic_named(topic).is_some() { "alter" } else { "create" };
+    image.dead_letter_topic(topic).is_none().then_some(remedy)
 }

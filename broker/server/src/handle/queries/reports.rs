@@ -198,7 +198,7 @@ impl Lag {
             untimed_count: log.lag_ms.is_none().into(),
             uncommitted_count: 0,
             known_records: match &commit.share {
-                Some(share) => share.lag(log.log_start..log.high_watermark),
+                Some(share) => share.lag(&(log.log_start..log.high_watermark)),
                 None => log.high_watermark.0.saturating_sub(commit.offset.0),
             },
             known_ms_max: log.lag_ms.unwrap_or(0),

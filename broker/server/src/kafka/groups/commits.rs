@@ -201,9 +201,7 @@ async fn commit_event(
         // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
         // assigns partitions.
         GroupError::StaleMemberEpoch { .. } if frame.version < EPOCHS_FROM => KafkaError::UNSUPPORTED_VERSION,
-        GroupError::UnknownGroup | GroupError::OtherKind { .. } if frame.version >= EPOCHS_FROM => {
-            KafkaError::GROUP_ID_NOT_FOUND
-        }
+        GroupError::UnknownGroup if frame.version >= EPOCHS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
         error => errors::of_commit(&error),
     })
 }

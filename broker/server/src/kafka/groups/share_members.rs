@@ -43,13 +43,17 @@ pub(in crate::kafka) async fn heartbeat(
 
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let request: ShareGroupHeartbeatRequest<'_> = frame.message_paced().await?;
+    let has_doubts = coordinator.direct(|groups, _| groups.doubts_topics(&request)).unwrap_or_default();
+    let confirmed = if has_doubts { Box::pin(share_calls::confirm_metadata(&coordinator.host)).await } else { None };
+
     let shard = &coordinator.state().shard;
     let drawn = shard.random() as u64;
     let due = coordinator.direct(|groups, now| groups.due_starts(now, &request, drawn)).unwrap_or_default();
     let starts = share_calls::look_up(&coordinator.host, due, shard.now()).await;
     pace_bytes(frame.body.len()).await;
 
-    let caller = ShareCaller { client_id: &frame.client_id, client_host: &frame.client_host, starts: &starts };
+    let caller =
+        ShareCaller { client_id: &frame.client_id, client_host: &frame.client_host, starts: &starts, confirmed };
     match coordinator.commit(|groups, now| groups.used_by(&frame.holder).share_heartbeat(now, &request, caller)).await {
         Ok(Ok(outcome)) => frame.response(&ShareGroupHeartbeatResponse {
             member_id: Some(outcome.member_id.as_str()),

@@ -157,7 +157,7 @@ impl Progress<'_> {
         DescribeShareOffsetsPartitionResponse {
             partition_index: at.partition.0.cast_signed(),
             start_offset: state.map_or(-1, |state| state.start_offset().0.cast_signed()),
-            leader_epoch: state.map_or(-1, |state| state.leader_epoch.0.cast_signed()),
+            leader_epoch: state.map_or(0, |state| state.leader_epoch.0.cast_signed()),
             lag: state.zip(self.ends.get(&at)).map_or(-1, |(state, end)| state.lag(end.offset).cast_signed()),
             error_code,
             error_message: None,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::join;
 use ouzel_groups::limits::SHARE_PARTITION_COUNT_MAX;
 use ouzel_groups::{Effects, GroupCoordinator, GroupError, Now, ShareStarts, TopicPartition, TopicView, Topics};
 use ouzel_protocol::access::Operation;
@@ -77,9 +78,16 @@ async fn reset(
     check_count("partitions", offsets.len(), SHARE_PARTITION_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
 
     // A load cuts a state at the end of its epoch. So a start needs the present epoch, and cannot exceed the log's end.
-    let ends = offsets.keys().map(|at| (*at, OffsetSpec::Latest));
-    let mut starts = share_calls::look_up(&coordinator.host, ends, coordinator.state().shard.now()).await;
-    starts.iter_mut().for_each_paced(|(at, start)| start.offset = start.offset.min(offsets[at])).await;
+    let begun = coordinator.state().shard.now();
+    let all_at = |spec: OffsetSpec| offsets.keys().map(move |at| (*at, spec));
+    let look_up = |spec| share_calls::look_up(&coordinator.host, all_at(spec), begun);
+    let (mut starts, log_starts) = join(look_up(OffsetSpec::Latest), look_up(OffsetSpec::Earliest)).await;
+    let clamped = starts.iter_mut().for_each_paced(|(at, start)| {
+        // Offsets below the log's start would count as expired jobs.
+        let log_start = log_starts.get(at).map_or(Offset::ZERO, |found| found.offset);
+        start.offset = offsets[at].max(log_start).min(start.offset);
+    });
+    clamped.await;
 
     change(coordinator, |groups, now| groups.used_by(&frame.holder).reset_share(now, group_id, &starts)).await?;
     Ok(starts)

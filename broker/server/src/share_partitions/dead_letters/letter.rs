@@ -1,17 +1,21 @@
-//! The content of a dead letter: Kafka's headers, and on request the key and the value of its record. Any thread.
+//! The content of a dead letter: Kafka's headers, and on request a copy of its record. Any thread.
 
 use bytes::Bytes;
 use ouzel_groups::queue::DeadRange;
 use ouzel_protocol::batch::BATCH_HEADER_BYTES;
 use ouzel_protocol::peer::DeadLetterBatch;
 use ouzel_protocol::share::DeadCause;
-use ouzel_protocol::{BatchBuilder, BatchError, BatchHeader, Codec, Dialect, Offset, PartitionIndex};
+use ouzel_protocol::{BatchBuilder, BatchError, BatchHeader, Codec, Dialect, Header, Offset, PartitionIndex, Record};
 use ouzel_storage::Workspace;
 
-/// Bytes of keys and values after which no further record is copied for a batch.
+/// Bytes of copies after which no further record is copied for a batch.
 pub(super) const COPIED_BYTES: usize = 256 * 1024;
 /// Most bytes of a letter's lengths, deltas and attributes.
 const FRAMING_BYTES_MAX: usize = 40;
+/// Most bytes of the two lengths of a copied header.
+const HEADER_FRAMING_BYTES_MAX: usize = 8;
+/// Most headers of a record that is copied. The shard packs them in one turn.
+const HEADER_COUNT_MAX: usize = 4096;
 
 /// The dead letter of one record.
 #[derive(Clone, Debug)]
@@ -19,8 +23,17 @@ pub(super) struct Letter {
     pub(super) offset: Offset,
     delivery_count: u16,
     cause: DeadCause,
+    copy: RecordCopy,
+}
+
+/// The content of a record. A letter has all of it, or nothing.
+#[derive(Clone, Debug, Default)]
+struct RecordCopy {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
+    headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// Most bytes that the copy adds to a letter.
+    bytes: usize,
 }
 
 /// The share partition that letters come from.
@@ -31,20 +44,37 @@ pub(super) struct Origin<'a> {
 }
 
 impl Letter {
-    /// Returns the letters of a range, without keys and values.
+    /// Returns the letters of a range, without copies.
     pub(super) fn for_each_of(DeadRange { offsets, delivery_count, cause }: DeadRange) -> impl Iterator<Item = Self> {
-        let letter = move |offset| Self { offset: Offset(offset), delivery_count, cause, key: None, value: None };
+        let letter = move |offset| Self { offset: Offset(offset), delivery_count, cause, copy: RecordCopy::default() };
         (offsets.start.0..offsets.end.0).map(letter)
     }
 
     pub(super) fn record_bytes(&self) -> usize {
-        self.key.iter().chain(&self.value).map(Vec::len).sum()
+        self.copy.bytes
+    }
+}
+
+impl RecordCopy {
+    /// Copies a record, without the headers of an earlier dead letter. Returns `None` if the record is too large.
+    fn of(record: &Record<'_>, bytes_max: usize) -> Option<Self> {
+        let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+        let headers = record.headers.clone().filter(|header| !header.key.starts_with(b"__dlq.errors."));
+        let sizes = headers.clone().map(|header| HEADER_FRAMING_BYTES_MAX + header.key.len() + length(header.value));
+        let bytes = length(record.key) + length(record.value) + sizes.sum::<usize>();
+
+        (bytes <= bytes_max && record.headers.len() <= HEADER_COUNT_MAX).then(|| Self {
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            headers: headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec))).collect(),
+            bytes,
+        })
     }
 }
 
 impl Origin<'_> {
-    /// Returns a batch of the first letters, and the offsets of their records. A key and a value that fit into no batch
-    /// are left out. Returns `None` if no letter fits.
+    /// Returns a batch of the first letters, and the offsets of their records. A copy that fits into no batch is left
+    /// out. Returns `None` if no letter fits.
     pub(super) fn pack(
         &self,
         letters: Vec<Letter>,
@@ -58,14 +88,22 @@ impl Origin<'_> {
             let header_bytes: usize = headers.iter().map(|(name, text)| name.len() + text.len()).sum();
             let bytes = |letter: &Letter| FRAMING_BYTES_MAX + header_bytes + letter.record_bytes();
             if BATCH_HEADER_BYTES + bytes(&letter) > bytes_max {
-                letter = Letter { key: None, value: None, ..letter };
+                letter.copy = RecordCopy::default();
             }
             if builder.bytes_estimate() + bytes(&letter) > bytes_max {
                 break;
             }
 
-            let headers = headers.each_ref().map(|(name, text)| (*name, Some(text.as_bytes())));
-            builder.push(now_ms, letter.key.as_deref(), letter.value.as_deref(), &headers);
+            let copied = letter.copy.headers.iter().map(|(key, value)| Header { key, value: value.as_deref() });
+            let added =
+                headers.iter().map(|(name, text)| Header { key: name.as_bytes(), value: Some(text.as_bytes()) });
+            let headers = Vec::from_iter(copied.chain(added));
+            builder.push_with(
+                now_ms,
+                letter.copy.key.as_deref(),
+                letter.copy.value.as_deref(),
+                headers.iter().copied(),
+            );
             offsets.push(letter.offset);
         }
         builder.build().ok().map(|batch| (DeadLetterBatch(batch), offsets))
@@ -101,12 +139,8 @@ pub(super) async fn fill(
         workspace.admit(&record).await?;
         let Ok(index) = letters.binary_search_by_key(&record.offset, |letter| letter.offset) else { continue };
 
-        let bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
-        if bytes <= bytes_max {
-            letters[index].key = record.key.map(<[u8]>::to_vec);
-            letters[index].value = record.value.map(<[u8]>::to_vec);
-            copied_bytes += bytes;
-        }
+        letters[index].copy = RecordCopy::of(&record, bytes_max).unwrap_or_default();
+        copied_bytes += letters[index].record_bytes();
         if copied_bytes >= COPIED_BYTES || index + 1 == letters.len() {
             letters.truncate(index + 1);
             break;
@@ -125,7 +159,8 @@ mod tests {
     fn packed_values(bytes_max: usize) -> Vec<Option<usize>> {
         let dead = DeadRange { offsets: Offset(7)..Offset(10), delivery_count: 1, cause: DeadCause::Rejected };
         let sized = Letter::for_each_of(dead).zip([3_000, 500, 500]);
-        let letters = sized.map(|(letter, bytes)| Letter { value: Some(vec![0; bytes]), ..letter }).collect();
+        let copy = |bytes| RecordCopy { value: Some(vec![0; bytes]), bytes, ..RecordCopy::default() };
+        let letters = sized.map(|(letter, bytes)| Letter { copy: copy(bytes), ..letter }).collect();
         let origin = Origin { group: "workers", topic: "jobs", partition: PartitionIndex(2) };
         let Some((DeadLetterBatch(batch), offsets)) = origin.pack(letters, bytes_max, 1) else { return Vec::new() };
 

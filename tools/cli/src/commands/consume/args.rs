@@ -65,7 +65,7 @@ pub(crate) struct ConsumeArgs {
     pub(crate) group: Option<String>,
     /// Read as a worker of this share group: workers share each partition, and each printed record is accepted. The
     /// settings of the group decide the start and the isolation level. On a cluster, each exit may cost some unprinted
-    /// jobs an attempt
+    /// jobs an attempt. A pipe takes more jobs than its reader may handle, so use --count instead of `head`
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "isolation", "rack"])]
     pub(crate) queue: Option<String>,
     /// With read_committed, skip aborted records, and end or wait before the first open transaction

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use ouzel_client::{Client, ClientError, Confirmation, ConsumedRecord, Job, Queue};
+use rustix::fs::{FileType, fstat};
 
+use super::args::ConsumeArgs;
 use super::waiting::print_warning;
 use crate::selection::Topics;
 
@@ -54,5 +56,13 @@ impl Worker {
             }
             self.confirmations.pop();
         }
+    }
+}
+
+/// Warns if a worker would fill a pipe with jobs. No writer can know how many of them the reader handles.
+pub(super) fn warn_of_pipe(args: &ConsumeArgs, json: bool) {
+    let is_pipe = || fstat(std::io::stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
+    if args.queue.is_some() && args.count.is_none() && !args.quiet && is_pipe() {
+        print_warning("each job in the pipe is accepted, even if nobody reads it; --count limits the jobs", json);
     }
 }

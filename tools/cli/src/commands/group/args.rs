@@ -38,7 +38,18 @@ pub(crate) enum GroupCommand {
                             ouzel group reset-offsets billing --to-time 2026-01-01T00:00:00Z --execute\n  \
                             ouzel group reset-offsets billing --shift-by=-100 --execute")]
     ResetOffsets(GroupResetArgs),
-    /// Delete groups without members, and their offsets
+    /// Delete the offsets of a group in topics that it no longer reads
+    #[command(after_help = "Examples:\n  ouzel group delete-offsets billing --topic orders\n\n\
+                            A share group must have no members, and loses its offsets only in whole topics.")]
+    DeleteOffsets {
+        /// Name of the group
+        #[arg(value_name = "GROUP")]
+        group: String,
+        /// The topic, may be repeated; orders:0,1 names partitions too
+        #[arg(short, long = "topic", value_name = "TOPIC", required = true)]
+        topics: Vec<String>,
+    },
+    /// Delete groups without members, and their offsets; their settings stay
     #[command(after_help = "Examples:\n  ouzel group delete billing\n  ouzel group delete --regex 'test-.*' --yes")]
     Delete(GroupDeleteArgs),
 }

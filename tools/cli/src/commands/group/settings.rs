@@ -1,13 +1,20 @@
 //! `ouzel group settings` and `ouzel group alter`: show and change the settings of one group. Runs on the CLI's main
 //! thread.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use ouzel_client::{Admin, GroupSetting};
 use serde_json::{Map, json};
+use tokio::time::timeout;
 
 use super::args::GroupAlterArgs;
 use crate::commands::topic::config_change;
 use crate::output::{print_json, print_line, print_note, table};
+
+const START: &str = ouzel_broker_core::GroupSetting::START.name;
+/// Longest wait for the facts of a warning. The command has succeeded by then.
+const WARNING_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) async fn show(admin: &Admin, group: &str, json: bool) -> Result<()> {
     print(group, admin.group_settings(group).await?, json)
@@ -20,7 +27,29 @@ pub(super) async fn alter(admin: &Admin, args: GroupAlterArgs, json: bool) -> Re
 
     let mut settings = admin.group_settings(&args.group).await?;
     settings.retain(|setting| changes.iter().any(|(key, _)| *key == setting.key));
+    if let Some(start) = settings.iter_mut().find(|setting| setting.key == START)
+        && has_started(admin, &args.group).await
+    {
+        start.warning = Some(format!(
+            "{START} applies only to topics that are new to the group; to move it in its present topics, stop the \
+             workers and use `ouzel group reset-offsets`"
+        ));
+    }
     print(&args.group, settings, json)
+}
+
+/// Returns a warning if the next worker of a deleted group would repeat finished jobs.
+pub(super) async fn warning_after_deletion(admin: &Admin, group: &str) -> Option<String> {
+    let settings = timeout(WARNING_WAIT, admin.group_settings(group)).await.ok()?.ok()?;
+    let start = settings.into_iter().find(|setting| setting.key == START && setting.value != "latest")?.value;
+    Some(format!(
+        "the group keeps {START}={start}, so its next worker repeats finished jobs; `ouzel group alter {group} -c \
+         {START}=` prevents that"
+    ))
+}
+
+async fn has_started(admin: &Admin, group: &str) -> bool {
+    matches!(timeout(WARNING_WAIT, admin.queue_positions(group)).await, Ok(Ok(positions)) if !positions.is_empty())
 }
 
 fn print(group: &str, settings: Vec<GroupSetting>, json: bool) -> Result<()> {

@@ -33,7 +33,8 @@ pub(crate) struct ProduceArgs {
     #[arg(short, long, value_name = "TOPIC", conflicts_with = "name")]
     topic: Option<String>,
     /// With json, each line is a record as `ouzel consume --format json` prints it: key, value, headers, timestamp and
-    /// partition
+    /// partition. With dead-letters, each such line is a dead letter: its job returns to its partition, with a new
+    /// timestamp
     #[arg(short, long, value_name = "FORMAT")]
     #[arg(conflicts_with_all = ["key", "key_separator", "files", "tombstone", "empty_as_tombstone"])]
     pub(crate) format: Option<InputFormat>,
@@ -102,4 +103,5 @@ impl ProduceArgs {
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum InputFormat {
     Json,
+    DeadLetters,
 }

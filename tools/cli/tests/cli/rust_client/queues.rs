@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
-use ouzel_client::{Client, ClientConfig, ClientError, ErrorCode, Job, Queue};
+use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity, ErrorCode, Job, Login, NewTopic, Queue, Tls};
+use ouzel_security::Keyring;
 
 use super::{in_time, number, produce, start};
-use crate::common::{Broker, directory, free_neighbours};
+use crate::admin::get_at;
+use crate::common::{Broker, directory, free_neighbours, run, stdout_of, words};
 
 async fn set(client: &Client, name: &str, value: &str) {
     client.admin().alter_group("q", &[(name.to_owned(), Some(value.to_owned()))]).await.expect("a legal setting");
@@ -111,9 +113,53 @@ async fn a_missing_topic_and_a_consumer_group_are_refused() {
     }
 }
 
-/// A renewal must arrive within the duration of its lock.
+/// A renewal must arrive within the duration of its lock, and several fetches within the wait of an acceptance.
 mod timed {
     use super::*;
+
+    #[tokio::test]
+    async fn quick_single_jobs_share_their_syncs() {
+        let (broker, client) = start(1).await;
+        let sync_count = || -> u32 {
+            let metrics = get_at(broker.admin_address(), "/metrics");
+            let series = metrics.lines().filter(|line| line.starts_with("ouzel_journal_syncs_total"));
+            series.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u32>().ok()).sum()
+        };
+        let mut queue = worker(&client).await;
+        produce(&client, 0, 0..200).await;
+
+        let before = sync_count();
+        for number in 0..199 {
+            take(&mut queue, number, 1).await.accept();
+        }
+        take(&mut queue, 199, 1).await.accept().await.expect("confirmed");
+
+        let count = sync_count() - before;
+        assert!((1..150).contains(&count), "{count} syncs");
+    }
+
+    #[tokio::test]
+    async fn a_job_outlives_the_login_of_its_worker() {
+        let directory = directory();
+        let [token, ca, data] = ["token", "ca.pem", "data"].map(|name| directory.path().join(name));
+        std::fs::write(&token, stdout_of(&run(&["token", "create"]))).expect("written");
+        std::fs::write(&ca, stdout_of(&run(&["token", "authority", &token.to_string_lossy()]))).expect("written");
+        let flags = format!("--shards 1 --set connections.max.reauth.ms=2000 --token-file {}", token.display());
+        let broker = Broker::start(&data, &words(&flags));
+
+        let login = Login::password("admin", Keyring::read(&token).expect("a token").newest().admin_password());
+        let security = ClientSecurity::default().tls(Tls::from_files(Some(&ca), None).expect("a CA")).login(login);
+        let client =
+            Client::connect(&*broker.native, ClientConfig::default().security(security)).await.expect("a client");
+        client.admin().create_topic(NewTopic::named("t").partitions(1)).await.expect("created");
+        let mut queue = worker(&client).await;
+        produce(&client, 0, 0..1).await;
+        let job = take(&mut queue, 0, 1).await;
+
+        tokio::time::sleep(Duration::from_millis(2_100)).await;
+
+        job.accept().await.expect("confirmed");
+    }
 
     #[tokio::test]
     async fn a_job_keeps_its_lock_for_as_long_as_it_lives() {

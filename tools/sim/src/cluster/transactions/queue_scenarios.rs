@@ -60,7 +60,7 @@ pub(in crate::cluster) fn repeated_store() {
     test.kill(LEADER);
 
     let present = test.load();
-    let late = LoadedShare { ticket: present.ticket, state: unfinished };
+    let late = LoadedShare { state: unfinished, ..present };
     test.store(present, ShareSequence(2)).expect("the ticket is the newest");
     _ = test.store(late, ShareSequence(1));
     test.finish();

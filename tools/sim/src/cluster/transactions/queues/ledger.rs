@@ -157,11 +157,10 @@ impl Ledger {
         }
     }
 
-    /// Compares each job with the one before of its key. A new leader of a compacted place may have a job that its
-    /// predecessor had removed.
+    /// Compares each job with the one before of its key.
     fn check_order(&self) {
         let mut last = BTreeMap::new();
-        for (job, deliveries) in self.deliveries.iter().filter(|(job, _)| self.kinds[job.place] != Kind::Compacted) {
+        for (job, deliveries) in &self.deliveries {
             let Some((before, earlier)) = last.insert((job.place, job.key), (*job, deliveries)) else { continue };
             let Some(first) = deliveries.iter().find(|one| !one.is_doubtful) else { continue };
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_protocol::kafka::{self, Array, KafkaError, share_session_epoch};
+use ouzel_protocol::kafka::{self, Array, share_session_epoch};
 use ouzel_protocol::native::Api;
 use ouzel_protocol::share::AcknowledgeType::{self, Accept, Reject, Release, Renew};
 use ouzel_protocol::{DecodeLimits, DecodedBatch, ErrorCode, Magic, batches};
@@ -132,7 +132,7 @@ impl Worker {
             let response: kafka::ShareAcknowledgeResponse<'_> = decode(&body, VERSION);
             let result = response.responses.iter().find_map(|topic| topic.partitions.iter().next());
             assert!(result.is_some() || types.is_empty() || !response.error_code.is_none(), "no result: {response:?}");
-            result.map_or(code_of(response.error_code), |result| outcome_of(result.error_code))
+            result.map_or(code_of(response.error_code), |result| code_of(result.error_code))
         });
 
         if !is_renew_ack {
@@ -166,7 +166,7 @@ impl Worker {
             assert!(types.is_empty() || !response.error_code.is_none(), "no result: {response:?}");
             return self.recover_from(code_of(response.error_code)).await;
         };
-        let outcome = outcome_of(result.acknowledge_error_code);
+        let outcome = code_of(result.acknowledge_error_code);
         self.note_outcome(outcome);
         self.note_deliveries(&result, requested);
         assert!(!limits.is_exact || self.held.len() <= limits.max_records as usize, "too many jobs: {result:?}");
@@ -257,12 +257,6 @@ impl Worker {
         self.epoch = share_session_epoch::OPEN;
         self.connection.move_on().await;
     }
-}
-
-/// Maps the error of an acknowledgement. After a new load, the leader may take a job for one that it has never
-/// delivered (rule S5). That refusal is a lost lock too.
-fn outcome_of(error: KafkaError) -> ErrorCode {
-    if error == KafkaError::INVALID_REQUEST { ErrorCode::InvalidRecordState } else { code_of(error) }
 }
 
 /// Returns the records of a response by offset.

@@ -1,0 +1,49 @@
+//! The ways in which the settings of a share group do not suit one of its topics. Pure functions.
+
+use ouzel_broker_core::{GroupRules, Topic};
+use ouzel_protocol::native::Finding;
+
+/// Time by which the clock of a producer may be ahead without a warning, in ms.
+const CLOCK_LEAD_MS_MAX: i64 = 60_000;
+
+/// A reason for a warning. The most harmful one is first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hazard {
+    DelayBeyondRetention,
+    FutureTimestamp,
+    OwnDeadLetters,
+}
+
+impl Hazard {
+    /// Checks one partition of a group. `newest_ms` is its newest timestamp, if it has unfinished jobs.
+    pub(super) fn of(group: &GroupRules, topic: &Topic, newest_ms: Option<i64>, now_ms: i64) -> Option<Self> {
+        let delay_ms = u64::from(group.share.delay_ms);
+        let rules = topic.config.rules();
+        if delay_ms > 0 && rules.is_deleting && rules.retention_ms.is_some_and(|ms| ms <= delay_ms) {
+            Some(Self::DelayBeyondRetention)
+        } else if delay_ms > 0 && newest_ms.is_some_and(|ms| ms > now_ms + CLOCK_LEAD_MS_MAX) {
+            Some(Self::FutureTimestamp)
+        } else {
+            (*group.dead_letters.as_ref()?.topic == *topic.name).then_some(Self::OwnDeadLetters)
+        }
+    }
+
+    pub(super) fn finding(self, group_id: &str) -> Finding {
+        let (what, advice) = match self {
+            Self::DelayBeyondRetention => (
+                "delays jobs for as long as their topic keeps them",
+                "retention can delete them before their delivery; raise retention.ms, or lower ouzel.share.delay.ms",
+            ),
+            Self::FutureTimestamp => (
+                "has a delay, and a job with a timestamp in the future",
+                "all later jobs wait for that time; correct the producer's clock, or give the topic \
+                 message.timestamp.type=LogAppendTime",
+            ),
+            Self::OwnDeadLetters => (
+                "reads its own dead letters",
+                "a failing job returns without end; read them with another group, and see `ouzel group delete-offsets`",
+            ),
+        };
+        Finding { what: format!("group {} {what}", group_id.escape_debug()), advice: advice.to_owned() }
+    }
+}

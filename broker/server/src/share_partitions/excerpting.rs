@@ -1,0 +1,103 @@
+//! Reads for a small delivery. Without an excerpt, each one would read and unpack its whole batch again. Lives on the
+//! partition's owner.
+
+use bytes::Bytes;
+use ouzel_protocol::batch::check_batch;
+use ouzel_protocol::records::BatchRewriter;
+use ouzel_protocol::{BatchError, BatchFilter, BatchHeader, ErrorCode, IsolationLevel, Offset};
+use ouzel_storage::Workspace;
+
+use super::batches::content_bytes;
+use crate::requests::batch_walk::Walk;
+use crate::requests::error_map;
+use crate::requests::partition_requests::ReadOutcome;
+use crate::shard::excerpts::{Excerpt, ExcerptSource};
+use crate::shard::share_partitions::LedShare;
+use crate::shard::state::ShardState;
+
+/// Size up to which a batch of few records costs no more than its excerpt, in bytes.
+const SMALL_BATCH_BYTES_MAX: usize = 16 * 1024;
+/// Deliveries for which an excerpt must have records.
+const DELIVERY_COUNT_MIN: u32 = 2;
+
+/// Returns whether an excerpt can serve deliveries of this many records, in a response with this much room.
+pub(super) fn suits(record_count: u32, room_bytes: usize) -> bool {
+    record_count <= Excerpt::RECORD_COUNT_MAX / DELIVERY_COUNT_MIN && room_bytes >= 2 * Excerpt::BYTES_MAX
+}
+
+/// Returns the excerpt that has the offset `from`, or else the result of `read_log`. If that offset is in the middle of
+/// a large batch, makes an excerpt for deliveries of `record_count` records.
+pub(super) async fn read(
+    state: &ShardState,
+    (share, isolation): (&LedShare, IsolationLevel),
+    (from, record_count): (Offset, u32),
+    read_log: impl Future<Output = Result<ReadOutcome, ErrorCode>>,
+) -> Result<ReadOutcome, ErrorCode> {
+    let id = share.partition.partition_id;
+    let (ticket, start_offset) =
+        share.view(|machine| (machine.ticket(), machine.start_offset())).ok_or(ErrorCode::NotLeader)?;
+    let rewrite_count = state.store.rewrite_count(id).map_err(|error| error_map::of_storage(&error))?;
+    let source = ExcerptSource { id, ticket, rewrite_count, isolation };
+
+    let excerpts = &state.share_partitions.excerpts;
+    if let Some(known) = excerpts.find(source, from) {
+        let Some(batch) = known.batch else { return read_log.await };
+        return Ok(ReadOutcome { records: vec![batch], ..ReadOutcome::refused(ErrorCode::None) });
+    }
+
+    let read = read_log.await?;
+    let Some((header, whole)) = begun_large_batch(&read, from).await else { return Ok(read) };
+    // The client reports a batch that cannot be unpacked.
+    let made =
+        state.codecs().run(&header, |workspace| excerpt_of(workspace, whole.clone(), from)).await.unwrap_or_default();
+    let (made_header, batch) = made.filter(|(made, _)| made.record_count >= DELIVERY_COUNT_MIN * record_count).unzip();
+
+    let offsets = from..made_header.unwrap_or(header).end_offset();
+    excerpts.insert(Excerpt { source, offsets, batch: batch.clone() }, start_offset);
+    Ok(ReadOutcome { records: batch.map_or(read.records, |batch| vec![batch]), ..read })
+}
+
+/// Returns the first batch of a read, if it is large, begins before the offset `from`, and is not aborted.
+async fn begun_large_batch(read: &ReadOutcome, from: Offset) -> Option<(BatchHeader, Bytes)> {
+    let walk = Walk::new(&read.records);
+    let header = walk.header().filter(|header| {
+        let is_large = header.total_bytes() > SMALL_BATCH_BYTES_MAX || header.record_count > Excerpt::RECORD_COUNT_MAX;
+        is_large && header.base_offset < from && BatchFilter::new(read.aborted.clone()).admits(header)
+    })?;
+    Some((header, walk.peek(header.total_bytes()).await?))
+}
+
+/// Returns a batch with the first records from an offset on. It ends with its last record, because a later offset of it
+/// would count as removed.
+async fn excerpt_of(
+    mut workspace: Workspace,
+    batch: Bytes,
+    from: Offset,
+) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
+    let header = check_batch(&batch)?;
+    let unpacked = workspace.unpack(&header, &batch).await?;
+    let decoded = unpacked.decode()?;
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    for record in decoded.records() {
+        let record = record?;
+        workspace.admit(&record).await?;
+        if record.offset < from {
+            continue;
+        }
+
+        bytes += content_bytes(&record);
+        if bytes > Excerpt::BYTES_MAX || records.len() == Excerpt::RECORD_COUNT_MAX as usize {
+            break;
+        }
+        records.push(record);
+    }
+
+    let Some(last) = records.last() else { return Ok(None) };
+    let last_offset_delta = (last.offset.0 - from.0) as u32;
+    let mut rewriter = BatchRewriter::new(&BatchHeader { base_offset: from, last_offset_delta, ..header }, None);
+    for record in &records {
+        rewriter.push(record);
+    }
+    Ok(rewriter.build().map(|(header, bytes)| (header, bytes.into_boxed_slice().into())))
+}
