@@ -15,8 +15,8 @@ producers, consumers, groups, queues, and a compacted topic. One seed draws the 
 Most topics keep their older records only in a bucket. In the end, two backups are restored beside the cluster.
 By default, faults overlap each other and the actions of an operator, on 3 to 5 nodes. The load has the clients of
 --transactions, producers that abort after errors, and slow consumers with default settings.
-With --aged, short-lived clients first fill the tables of producers, transactional ids, groups, their settings and
-fetch sessions.
+With --aged, short-lived clients first fill the tables of producers, transactional ids, groups, their settings, fetch
+sessions and share sessions.
 With --secure, all nodes have a token, and all clients and probes use TLS and log in with SCRAM as a user with ACLs. The
 native client is left out.
 With --soak, five secure nodes run for an hour, and two of them never restart. The report plots memory, descriptors, disk
@@ -80,7 +80,7 @@ def arguments():
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
-    parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --report target/soak.html")
+    parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
     parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups; --upgrade implies it")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
     parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
@@ -92,7 +92,7 @@ def arguments():
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
     if parser.parse_args().soak:
-        parser.set_defaults(secure=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
+        parser.set_defaults(secure=True, keep=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
@@ -146,7 +146,8 @@ def main():
         try:
             outcomes = Runs(directory, results, len(jobs) > 1).play(jobs, asked.jobs)
         except KeyboardInterrupt:
-            shutil.rmtree(directory)
+            if not asked.keep:
+                shutil.rmtree(directory)
             return 128 + signal.SIGINT
         if len(jobs) > 1:
             print(f"\n{table(page.summary(outcomes))}\n")

@@ -9,7 +9,7 @@ SETTINGS = {"remote.storage.chunk.bytes": 65536, "remote.storage.upload.interval
             "remote.storage.delete.interval.ms": 20_000, "backup.interval.ms": 15_000}
 # The records that a fault has held up are only in the bucket soon after its end.
 TIERING = {"remote.storage.enable": "true", "local.retention.ms": "8000"}
-DAMAGED_SHARE = 0.3
+DAMAGED_SHARE, DAMAGED_COUNT_MAX = 0.3, 500
 
 
 class Bucket:
@@ -42,7 +42,8 @@ def down(cluster, chance):
 def chunks(cluster, chance):
     """Damages some chunks. Afterwards they are put back, as an operator would do from their earlier versions."""
     bucket, contents = cluster.bucket, {}
-    for key in (key for key in bucket.sound_chunks() if chance.random() < DAMAGED_SHARE):
+    sound = bucket.sound_chunks()
+    for key in chance.sample(sound, min(round(DAMAGED_SHARE * len(sound)), DAMAGED_COUNT_MAX)):
         # The cluster deletes the chunks that no tier has taken.
         with contextlib.suppress(FileNotFoundError):
             contents[key] = (bucket.directory / key).read_bytes()

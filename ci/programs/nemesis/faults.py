@@ -147,9 +147,11 @@ def slow(cluster, chance):
     victims, megabits = chance.choice([cluster.targets, minority(cluster, chance)]), chance.choice(SLOW_MEGABITS)
     for node in victims:
         node.interface.limit(megabits)
-    yield Fault(f"{megabits} Mbit/s to the other nodes", ids(victims), away=[], is_visible=False)
-    for node in victims:
-        node.interface.unlimit()
+    try:
+        yield Fault(f"{megabits} Mbit/s to the other nodes", ids(victims), away=[], is_visible=False)
+    finally:
+        for node in victims:
+            node.interface.unlimit()
 
 
 @contextlib.contextmanager
@@ -160,12 +162,14 @@ def full(cluster, chance):
     has_copies = not cluster.spared and any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
     log_start = os.path.getsize(node.log)
     fill(filler)
-    # A node that is empty, or is being emptied, writes nothing that could fail.
-    yield (fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving()))
-    # A node can end the fault itself, by dropping the segments that the bucket has (rule B4).
-    if cluster.bucket and b"disk has space again" in pathlib.Path(node.log).read_bytes()[log_start:]:
-        fault.is_visible = False
-    os.remove(filler)
+    try:
+        # A node that is empty, or is being emptied, writes nothing that could fail.
+        yield (fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving()))
+        # A node can end the fault itself, by dropping the segments that the bucket has (rule B4).
+        if cluster.bucket and b"disk has space again" in pathlib.Path(node.log).read_bytes()[log_start:]:
+            fault.is_visible = False
+    finally:
+        os.remove(filler)
 
 
 @contextlib.contextmanager
@@ -186,8 +190,10 @@ def clock(cluster, chance):
         if "libfaketime" not in libraries.read():
             raise RuntimeError("the clock of a static binary cannot jump: leave `clock` out of --faults")
     node.set_clock(jump_s)
-    yield Fault(f"by {jump_s:+} s, and back", [node.id], away=[], hold_s=6, is_visible=False)
-    node.set_clock(0)
+    try:
+        yield Fault(f"by {jump_s:+} s, and back", [node.id], away=[], hold_s=6, is_visible=False)
+    finally:
+        node.set_clock(0)
 
 
 @contextlib.contextmanager

@@ -13,6 +13,7 @@ from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
 from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.soak import meter
 from programs.nemesis.soak import run as soak
 from programs.nemesis.transactions import run as transactions
 
@@ -27,6 +28,8 @@ def main():
         job = pickle.load(file)
     if job.secure:
         logins.secure(job.binary, directory)
+    if job.soak:
+        meter.disable_huge_pages()
     memory = machines.isolate(directory)
     # The bucket of a soak takes the records of an hour, so it is on a real disk. The nodes' disks must not grow.
     objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS) if job.soak else bucket.Bucket(memory)

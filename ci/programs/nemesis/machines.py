@@ -153,7 +153,7 @@ class Cluster(nodes.Cluster):
         self.bucket = machine["bucket"]
         # The nodes that the next fault must not hit, because another fault has them.
         self.spared = []
-        # The nodes of a soak whose processes must last for the whole run.
+        # The nodes of a soak that are never restarted or emptied.
         self.veterans = []
 
     @property

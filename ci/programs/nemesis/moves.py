@@ -44,7 +44,7 @@ def join(cluster, chance):
 
 @contextlib.contextmanager
 def drain(cluster, chance):
-    node = chance.choice(cluster.nodes)
+    node = chance.choice(cluster.others(*cluster.veterans))
 
     def lack():
         [copies] = [one["copies"] for one in cluster.nodes[0].api("cluster/moves")["nodes"] if one["id"] == node.id]

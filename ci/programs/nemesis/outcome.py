@@ -1,4 +1,5 @@
 """The outcome of a run, which the process of the run hands to the suite. Its times count from the start of the load."""
+import bisect
 import itertools
 import statistics
 from dataclasses import dataclass, field, replace
@@ -45,7 +46,8 @@ class Outcome:
 
     def fault_at(self, at):
         """Returns the last fault that has begun before a time, or None."""
-        return next((fault for fault in reversed(self.faults) if at is not None and fault.began <= at), None)
+        count = 0 if at is None else bisect.bisect(self.faults, at, key=lambda fault: fault.began)
+        return self.faults[count - 1] if count else None
 
     def texts(self, check):
         """Returns the violations of a check, each with its time and its fault."""

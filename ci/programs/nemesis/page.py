@@ -67,10 +67,13 @@ def fault_rows(outcome):
 def write(path, outcomes):
     failed = sum(bool(outcome.violations) for outcome in outcomes.values())
     verdict = f'<span class="failed">violations in {failed} of' if failed else '<span class="ok">no violation in'
+    write_body(path, f"<h1>ci/nemesis: {verdict} {len(outcomes)} finished run(s)</span></h1>{html_table(summary(outcomes))}<p>{LEGEND}</p>"
+                     f"{''.join(section(name, outcome) for name, outcome in outcomes.items())}")
+
+
+def write_body(path, body):
     with open(path, "w") as file:
-        file.write(f'<!doctype html><html lang="en"><meta charset="utf-8"><title>ci/nemesis</title><style>{STYLE}</style>'
-                   f"<h1>ci/nemesis: {verdict} {len(outcomes)} finished run(s)</span></h1>{html_table(summary(outcomes))}<p>{LEGEND}</p>"
-                   f"{''.join(section(name, outcome) for name, outcome in outcomes.items())}</html>\n")
+        file.write(f'<!doctype html><html lang="en"><meta charset="utf-8"><title>ci/nemesis</title><style>{STYLE}</style>{body}</html>\n')
 
 
 def section(name, outcome):
@@ -82,8 +85,12 @@ def section(name, outcome):
         checks += f"<tr><td>{escape(check)}{result}<td>{escape(fact)}{shown and f'<ul>{shown}</ul>'}"
     details = ["details", *(fault.text for fault in outcome.faults)]
     rows = outcome.figures or [[*row, text] for row, text in zip(fault_rows(outcome), details)]
-    trends = plots.html(outcome.trends, outcome.seconds) + html_table(outcome.trends.table()) if outcome.trends else ""
+    trends = html_trends(outcome.trends, outcome.seconds) if outcome.trends else ""
     return f"<h2>{escape(name)}</h2>{trends}{Timeline(outcome).svg()}<table>{checks}</table>{html_table(rows)}{html_table(outcome.transactions)}"
+
+
+def html_trends(trends, seconds):
+    return plots.html(trends, seconds) + html_table(trends.table())
 
 
 def html_table(rows):

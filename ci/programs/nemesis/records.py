@@ -9,7 +9,8 @@ from harness.results import until
 from programs.nemesis import load, probes
 
 PAGE_RECORDS = 500
-VERIFY_S_MAX = 60
+# The time suffices for the records of a soak.
+VERIFY_S_MAX = 300
 
 Stored = collections.namedtuple("Stored", "offset key value")
 

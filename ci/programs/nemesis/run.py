@@ -76,22 +76,19 @@ class Run:
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
                 if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
-        self.judge_records()
-        if self.queues:
-            self.queues.judge()
-        if self.drill:
-            self.judge_bucket()
-        self.judge_files()
+        for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket, self.judge_files)):
+            with self.judging_anyway():
+                judge()
         return self.outcome()
 
     @contextlib.contextmanager
     def judging_anyway(self):
-        """Notes a failed command of the block as a violation, so that the records of the run are still judged."""
+        """Notes an error of the block as a violation, so that the rest of the run is still judged."""
         try:
             yield
-        except (RuntimeError, OSError, wire.Refused) as error:
+        except Exception as error:
             traceback.print_exc()
-            self.history.note("failed", f"the faults end early: {error}", time.monotonic())
+            self.history.note("failed", f"a step of the run ends early: {error!r}", time.monotonic())
             self.heal()
 
     def rounds(self, kinds):
@@ -116,7 +113,8 @@ class Run:
                 self.began = time.monotonic()
                 yield
                 self.ended = time.monotonic()
-            self.end_clients()
+            with self.judging_anyway():
+                self.end_clients()
 
     def more_load(self):
         """Returns a context in which further clients run."""

@@ -14,7 +14,7 @@ from harness import brokers, kafka, nodes, wire
 from harness.results import until
 from programs.nemesis import load, probes
 from programs.nemesis.backups.checker import Backup, Promises, State
-from programs.nemesis.records import Stored
+from programs.nemesis.records import VERIFY_S_MAX, Stored
 from programs.nemesis.transactions import stable
 
 BACKUP_S_MAX = 30
@@ -47,7 +47,8 @@ class Drill:
             finally:
                 ending.set()
             for thread in threads:
-                thread.result()
+                with self.run.judging_anyway():
+                    thread.result()
 
     def back_up(self):
         """Asks any node for a backup. Returns whether it has made one."""
@@ -101,7 +102,7 @@ class Drill:
             raise RuntimeError("no old record was read")
         if not until(True, self.have_records_left, WITHIN_S, LOOK_S):
             raise RuntimeError(f"the first record of {load.BULK}/0 is still on the disk of its leader")
-        self.order("cluster", "verify", "--remote")
+        self.order("cluster", "verify", "--remote", within_s=VERIFY_S_MAX)
 
     def have_records_left(self):
         topics = [{"Name": load.BULK, "Partitions": [{"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": LOCAL_START}]}]

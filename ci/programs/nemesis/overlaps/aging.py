@@ -1,7 +1,6 @@
 """The short-lived clients of `--aged`. They fill the tables that grow with the age of a cluster, and keep them full.
 
-The tables of members, share sessions and topics stay as they are: only live clients fill them, and the load needs new
-entries in them.
+The tables of members and topics stay as they are: only live clients fill them, and the load needs new entries in them.
 """
 import collections
 import contextlib
@@ -11,8 +10,9 @@ import time
 
 from harness import queues, schemas, wire
 from harness.results import until
+from harness.transactions.errors import POLICY_VIOLATION, SHARE_SESSION_LIMIT_REACHED
 from programs.nemesis import load, machines, probes
-from programs.nemesis.queues.load import beginning_of
+from programs.nemesis.queues.load import beginning_of, topic_id_at
 
 TOPIC, PARTITIONS = "jobs", 48
 # A node remembers one producer of one partition for each 8 KiB of its memory.
@@ -20,7 +20,7 @@ NODE_PRODUCERS = machines.AGED_MEMORY_MIB * 1024 // 8
 # Large entries fill a table quickly, and small ones fill the rest.
 ID_BYTES, GROUP_OFFSETS, SESSION_PARTITIONS = (30_000, 1000, 10), (16, 1), (512, 32, 1)
 NOTE = "x" * 4096
-COORDINATOR_NOT_AVAILABLE, POLICY_VIOLATION = 15, 44
+COORDINATOR_NOT_AVAILABLE = 15
 # The requests of a turn. The turns for each size of entries, at the start and between two rounds.
 TURN_REQUESTS, FILL_TURNS_MAX, TOP_UP_TURNS_MAX = 16, 200, 3
 
@@ -28,8 +28,8 @@ TURN_REQUESTS, FILL_TURNS_MAX, TOP_UP_TURNS_MAX = 16, 200, 3
 class Aging:
     def __init__(self, cluster, history):
         self.cluster, self.history, self.numbers = cluster, history, itertools.count()
-        # Node -> the connections that hold fetch sessions.
-        self.sessions = collections.defaultdict(list)
+        # Node -> the connections that hold fetch sessions, and those that hold share sessions.
+        self.sessions, self.share_sessions = collections.defaultdict(list), collections.defaultdict(list)
 
     def fill(self, transactional_ids, groups):
         """Fills the tables. A full table refuses newcomers, so the ids and groups of the load come first. `groups` has
@@ -37,6 +37,7 @@ class Aging:
         """
         with wire.Client(self.cluster.bootstrap) as client:
             client.create_topics([TOPIC], PARTITIONS, load.COMMON.items(), 3)
+            topic_id = topic_id_at(client, TOPIC)
         self.cluster.wait_until_whole()
         self.cluster.wait_for_preferred_leaders()
         self.register(transactional_ids, lambda connection, names: connection.init_producers(names))
@@ -48,13 +49,16 @@ class Aging:
         for node in self.cluster.nodes:
             for table in self.fill_node(node, producers, FILL_TURNS_MAX, wire.WITHIN_MS / 1000):
                 self.history.note("coverage", f"the {table} of node {node.id} have not reached their limit")
+            self.fill_share_sessions(node, topic_id)
         counts = [producer_count(node) for node in self.cluster.nodes]
         if max(counts) < NODE_PRODUCERS:
             self.history.note("coverage", f"the nodes have only {counts} of {NODE_PRODUCERS} producers")
-        print(f"aged: the nodes have {counts} producers and {list(map(len, self.sessions.values()))} fetch sessions")
+        print(f"aged: the nodes have {counts} producers, {list(map(len, self.sessions.values()))} fetch sessions "
+              f"and {list(map(len, self.share_sessions.values()))} share sessions")
 
     def top_up(self):
         """Takes the room that new nodes, restarts and evictions have made."""
+        # Share sessions that pile up would take the memory of the load's members.
         for node in self.cluster.nodes:
             with contextlib.suppress(OSError):
                 self.fill_node(node, TURN_REQUESTS, TOP_UP_TURNS_MAX, probes.RESPONSE_S_MAX)
@@ -71,6 +75,19 @@ class Aging:
                 self.history.note("coverage", "the settings of groups have not reached their limit")
             for name in names[::2]:
                 configure(client, [name], {})
+
+    def fill_share_sessions(self, node, topic_id):
+        """Opens share sessions up to the limit. They use the memory of members, so half of them must leave again."""
+        fields = queues.share_fields("idle", "idle", queues.OPENING, topic_id, dict.fromkeys(range(PARTITIONS), ())) | {"MaxWaitMs": 0}
+        connections = self.share_sessions[node]
+        for _ in range(FILL_TURNS_MAX):
+            connections.append(wire.Client(node.bootstrap))
+            if connections[-1].request("ShareFetch", 1, **fields)["ErrorCode"] == SHARE_SESSION_LIMIT_REACHED:
+                break
+        else:
+            self.history.note("coverage", f"the share sessions of node {node.id} have not reached their limit")
+        for _ in connections[::2]:
+            connections.pop().socket.close()
 
     def register(self, names, send):
         """Sends a request for each name to all nodes, until its coordinator has accepted it."""

@@ -78,7 +78,8 @@ class Run(transactions.Run):
             with super().loaded():
                 yield
             for topic in self.moving_topics:
-                self.observations.log.update(self.log_of(topic))
+                with self.judging_anyway():
+                    self.observations.log.update(self.log_of(topic))
             until([], lambda: list(self.observations.missing_ends()), transactions.CAUGHT_UP_WITHIN_S, transactions.LOOK_S)
 
     def more_load(self):

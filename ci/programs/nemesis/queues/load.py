@@ -205,8 +205,8 @@ def ask_coordinator(cluster, api, version=0, **fields):
     return None
 
 
-def topic_id_at(client):
-    return client.request("Metadata", 12, Topics=[{"Name": TOPIC}])["Topics"][0]["TopicId"]
+def topic_id_at(client, topic=TOPIC):
+    return client.request("Metadata", 12, Topics=[{"Name": topic}])["Topics"][0]["TopicId"]
 
 
 def jobs_of(reader):

@@ -1,8 +1,10 @@
 """Measures the nodes while no fault holds and no operator acts."""
 import collections
 import contextlib
+import ctypes
 import math
 import os
+import pathlib
 import re
 import time
 
@@ -11,35 +13,71 @@ from programs.nemesis.soak import trends
 # Time in which the latencies of a sample are taken.
 WINDOW_S = 8
 MIB = 1 << 20
+PR_SET_THP_DISABLE = 41
 # The gauges that count time or offsets, and so grow by their nature.
 GROWING = re.compile(r".*(_seconds|_offset|_term|_topic_records|_topic_size_bytes|_remote_bytes)")
 
 
-def measure(nodes, at):
-    """Returns a sample of each node that responds."""
+def disable_huge_pages():
+    """Disables huge pages in all later children. The kernel would fill the gaps of a heap, which looks like a leak."""
+    if ctypes.CDLL(None).prctl(PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (1, 0, 0, 0))):
+        raise OSError("transparent huge pages cannot be disabled")
+
+
+def measure(nodes, at, directory):
+    """Returns a sample of each node that responds. Leaves its metrics, memory map and list of files in a directory."""
     before, samples = {}, []
     for node in nodes:
         with contextlib.suppress(OSError):
-            before[node] = node.get("/metrics")[1]
+            before[node] = node.get("/metrics")[1], node.cpu_s(), time.monotonic()
     time.sleep(WINDOW_S)
 
-    for node, earlier in before.items():
+    for node, (earlier, cpu_s, began) in before.items():
         with contextlib.suppress(OSError):
-            page = node.get("/metrics")[1]
-            latencies = {name: p99_ms(earlier, page, api) for api, name in trends.LATENCIES.items()}
-            values = resources(node, found := gauges(page)) | latencies | found
+            values = {trends.CPU: 100 * (node.cpu_s() - cpu_s) / (time.monotonic() - began)}
+            page, process, sizes = node.get("/metrics")[1], pathlib.Path(f"/proc/{node.process.pid}"), file_sizes(node)
+            values |= {name: p99_ms(earlier, page, api) for api, name in trends.LATENCIES.items()}
+            values |= gauges(page) | disk_use(node, sizes) | count_by_kind(trends.DESCRIPTORS, process / "fd", os.readlink)
+            values |= count_by_kind(trends.THREADS, process / "task", lambda task: (task / "comm").read_text().strip())
+            values |= {trends.MEMORY: node.memory_bytes() / MIB, trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
+                       trends.HEAP: (node.memory_bytes("RssAnon") - values.get("ouzel_cache_bytes", 0)) / MIB}
             samples.append(trends.Sample(at, node.id, node.process.pid, {name: value for name, value in values.items() if value is not None}))
+
+            listing = "".join(f"{size} {path}\n" for path, size in sorted(sizes.items()))
+            for kind, text in {"metrics": page, "smaps": (process / "smaps").read_text(), "files": listing}.items():
+                (directory / f"node-{node.id}-{at:05.0f}.{kind}").write_text(text)
     return samples
 
 
-def resources(node, found):
-    """Returns the figures of the kernel. `found` has the node's gauges."""
-    process = f"/proc/{node.process.pid}"
-    disk = os.statvfs(node.data)
-    return {trends.MEMORY: node.memory_bytes() / MIB,
-            trends.HEAP: (node.memory_bytes("RssAnon") - found["ouzel_cache_bytes"]) / MIB,
-            trends.DESCRIPTORS: len(os.listdir(f"{process}/fd")), trends.THREADS: len(os.listdir(f"{process}/task")),
-            trends.DISK: (disk.f_blocks - disk.f_bfree) * disk.f_frsize / MIB, trends.FILES: disk.f_files - disk.f_ffree}
+def count_by_kind(figure, directory, name_of):
+    """Returns the number of all entries of a directory in /proc, and of each kind."""
+    counts = collections.Counter()
+    for entry in directory.iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            counts[f"{figure}: {kind_of(name_of(entry))}"] += 1
+    return {figure: counts.total(), **counts}
+
+
+def file_sizes(node):
+    """Returns path -> allocated bytes, for the files of the data directory."""
+    sizes = {}
+    for path in (os.path.join(parent, name) for parent, _, names in os.walk(node.data) for name in names):
+        with contextlib.suppress(FileNotFoundError):
+            sizes[os.path.relpath(path, node.data)] = 512 * os.stat(path).st_blocks
+    return sizes
+
+
+def disk_use(node, sizes):
+    """Returns the space and the number of the files of each kind, and of all. Those include deleted files that are open."""
+    disk, found = os.statvfs(node.data), collections.Counter()
+    for path, size in sizes.items():
+        found.update({f"{trends.DISK}: {kind_of(path)}": size / MIB, f"{trends.FILES}: {kind_of(path)}": 1})
+    return {trends.DISK: (disk.f_blocks - disk.f_bfree) * disk.f_frsize / MIB, trends.FILES: disk.f_files - disk.f_ffree, **found}
+
+
+def kind_of(path):
+    """Returns a path without its numbers, and without the data directory."""
+    return re.sub(r"\b[0-9a-f]+\b", "*", path.rpartition("/data/")[2])
 
 
 def gauges(page):
@@ -49,7 +87,7 @@ def gauges(page):
     for name, labels, value in re.findall(r"(?m)^(\w+)(\{.*\})? (\S+)$", page):
         if name in names:
             sums[" ".join([name, *re.findall(r'\b(?:kind|table)="(.*?)"', labels)])] += float(value)
-    return sums
+    return dict(sums)
 
 
 def p99_ms(earlier, later, api):

@@ -71,7 +71,8 @@ class Run(run.Run):
                     loop.calm.set()
                 for producer in self.producers:
                     producer.ending.set()
-            self.read_end()
+            with self.judging_anyway():
+                self.read_end()
 
     def expect_commits(self, after, when):
         def idle():
