@@ -7,10 +7,9 @@ import pytest
 from harness import queues
 from harness.connections import acl, log_in
 from harness.queues import ACCEPT, DEAD_LETTERS, Session, jobs_of, records_of, values
-from harness.security.deployment import Deployment
+from harness.security.deployment import Deployment, basic, password_of
 from harness.transactions import errors
 from harness.transactions.client import error_of, eventually, fresh
-from tests.security import routes
 
 pytestmark = pytest.mark.xdist_group("queues-security")
 
@@ -85,11 +84,11 @@ def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin
 
 def test_the_http_api_needs_write_on_the_topic_for_dead_letters_too(broker, admin, queue, user):
     def name_topic():
-        change = routes.Route("PATCH", "/groups/{group}", "", {"configs": {DEAD_LETTERS: "dlq.absent"}}, {"group": queue.group})
-        status, body = routes.send(broker, change, user)
+        headers = {"Content-Type": "application/json", "X-Ouzel-Console": "1", **basic(user, password_of(user))}
+        status, body = broker.http("PATCH", f"/api/v1/groups/{queue.group}", headers, json.dumps({"configs": {DEAD_LETTERS: "dlq.absent"}}))[:2]
         return status, list(json.loads(body).get("warnings") or [])
 
-    for permission, expected in [(("AlterConfigs", "Group", queue.group), (routes.FORBIDDEN, [])), (("Write", "Topic", "dlq.absent"), (200, [DEAD_LETTERS]))]:
+    for permission, expected in [(("AlterConfigs", "Group", queue.group), (403, [])), (("Write", "Topic", "dlq.absent"), (200, [DEAD_LETTERS]))]:
         admin.grant(acl(user, *permission))
         assert name_topic() == expected
 
