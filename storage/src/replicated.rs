@@ -13,7 +13,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{DigestResponse, Write};
+use ouzel_protocol::peer::{DigestResponse, ReplicaState, Write};
 use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, SetId};
 
 use crate::cleanup::compaction::{self, CompactionProgress};
@@ -71,6 +71,20 @@ impl Store {
         core.sets.note_queued(set, write, index, core.journal.current_number());
         core.admit_waiting();
         Ack { core: core.clone(), index, durability: Durability::Disk }
+    }
+
+    /// Removes a retired set from memory and from later checkpoints. The set must get no further write. Recovery may
+    /// still return it, without entries. If cancelled, the set stays until the next start.
+    ///
+    /// # Errors
+    /// The log is poisoned or closed.
+    pub async fn remove_set(&self, set: SetId) -> Result<(), StorageError> {
+        // A snapshot ends the entries and their direct writes, also in a replay.
+        let write = Write::State { state: ReplicaState::default(), is_snapshot: true };
+        let reservation = self.reserve_for_set(write.bytes_max()).await?;
+        self.write_for_set(reservation, set, write, false).await?;
+        self.0.sets.forget(set);
+        Ok(())
     }
 
     /// Adds `bytes` to the reserve for the full disk. They are for a *drain*: the last batches that leaders have

@@ -38,6 +38,12 @@ impl SetLogs {
         self.durable.borrow().clone()
     }
 
+    /// Drops a set whose last write is durable.
+    pub(crate) fn forget(&self, set: SetId) {
+        self.durable.borrow_mut().remove(&set);
+        self.queued.borrow_mut().remove(&set);
+    }
+
     /// Notes a write with this index in the journal. `file` takes commits now.
     pub(crate) fn note_queued(&self, set: SetId, write: Write, journal_index: u64, file: u64) {
         if matches!(write, Write::Entry { .. }) {

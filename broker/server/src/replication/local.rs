@@ -5,11 +5,9 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role, first_state};
+use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{
-    LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, Write, operations,
-};
+use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, operations};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
@@ -214,16 +212,12 @@ impl LocalReplica {
         }
     }
 
-    /// Ends the replica of a retired set. Its tasks must have ended. Only its state stays in the journal, until the
-    /// next start.
+    /// Ends the replica of a retired set. Its tasks must have ended.
     pub(crate) async fn end(&self) {
         self.is_ended.set(true);
         self.event(Replica::damage);
-        let write = Write::State { state: first_state(self.config.id, &[]), is_snapshot: true };
         // A log that is poisoned or closed is replayed by a start that knows of the retirement.
-        if let Ok(reservation) = self.store.reserve_for_set(write.bytes_max()).await {
-            self.store.write_for_set(reservation, self.config.set, write, false);
-        }
+        let _ = self.store.remove_set(self.config.set).await;
     }
 
     /// Changes the state machine, and does everything that follows.

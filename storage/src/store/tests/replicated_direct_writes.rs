@@ -109,6 +109,18 @@ fn assert_two_direct_writes_survive(disturb: impl AsyncFnOnce(&Store)) {
 }
 
 #[test]
+fn a_removed_set_leaves_no_state_in_memory_and_no_entry_after_a_power_cut() {
+    let disk = SimDisk::new(1);
+    with_store(&disk, 1, config(), async |store| {
+        leave_two_direct_writes(store).await;
+        store.remove_set(SET).await.expect("removed");
+        store.0.shard.sleep(Duration::from_secs(1)).await;
+        assert!(store.stored_sets().is_empty());
+    });
+    assert_entries(&disk, &[]);
+}
+
+#[test]
 fn a_replica_writes_large_batches_once_whether_they_commit_before_or_after_its_flush() {
     for waits_for_flush in [false, true] {
         let disk = SimDisk::new(1);
