@@ -44,6 +44,7 @@ fn the_json_of_the_admin_port_equals_that_of_the_commands() {
     let mut billing = broker.json(&["group", "describe", "billing"]);
     (billing["left_out"], billing["members_left_out"]) = (0.into(), 0.into());
     billing["missing"] = Value::Null;
+    billing["jobs"] = Value::Null;
     let mut described = json(&broker, "/api/v1/groups/billing");
     for row in described["offsets"].as_array_mut().expect("offsets") {
         let seconds = row.as_object_mut().and_then(|row| row.remove("lag_seconds")?.as_f64()).expect("a time");

@@ -105,8 +105,7 @@ pub(super) async fn warnings(groups: &Rc<Groups>) -> Vec<Finding> {
         Some(Finding {
             what: format!("no topic takes the dead letters of group {}", group.group_id.escape_debug()),
             advice: format!(
-                "dead jobs pile up until the queue stops; `ouzel group settings GROUP` names the topic; run `ouzel \
-                 topic {remedy} TOPIC -c errors.deadletterqueue.group.enable=true`"
+                "dead jobs pile up until the queue stops; `ouzel group settings GROUP` names the topic; run {remedy}"
             ),
         })
     });
@@ -168,9 +167,13 @@ async fn rows_of<'a>(groups: impl IntoIterator<Item = (&'a str, JobsByTopic)>) -
     rows
 }
 
-/// Returns the subcommand of `ouzel topic` that gives a group its dead-letter topic, if the group lacks it.
+/// Returns the command that gives a group its dead-letter topic, if the group lacks it.
 fn dead_letter_remedy(image: &MetadataImage, group_id: &str) -> Option<&'static str> {
     let topic = &image.group_rules(group_id).dead_letters.as_ref()?.topic;
-    let remedy = if image.topic_named(topic).is_some() { "alter" } else { "create" };
+    let remedy = if image.topic_named(topic).is_some() {
+        "`ouzel topic alter TOPIC -c errors.deadletterqueue.group.enable=true`"
+    } else {
+        "`ouzel topic create TOPIC -c errors.deadletterqueue.group.enable=true`"
+    };
     image.dead_letter_topic(topic).is_none().then_some(remedy)
 }
