@@ -63,6 +63,11 @@ class Run(transactions.Run):
     def factor_of(self, topic):
         return 3
 
+    def add_queues(self):
+        super().add_queues()
+        # The operator moves this topic during each fault, which would replace the targets of a round's own reassignment.
+        self.reassigned.remove(queues.TOPIC)
+
     def create_topics(self):
         super().create_topics()
         if self.aging:

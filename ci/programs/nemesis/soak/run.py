@@ -15,7 +15,7 @@ VETERANS = 2
 ENDING = {"kill", "restart", *overlaps.DESTRUCTIVE}
 # The usual settings would leave over 100,000 objects after an hour.
 BUCKET_SETTINGS = {"remote.storage.upload.interval.ms": 5000, "remote.storage.delete.interval.ms": 120_000, "backup.interval.ms": 120_000}
-# With the usual defaults, `__consumer_offsets` would not be compacted within an hour.
+# With the usual defaults, no segment would end by its age, and no tombstone would leave within an hour.
 TOPIC_DEFAULTS = ("segment.ms=120000", "delete.retention.ms=120000")
 # The quota of the steady load, which stays below it.
 QUOTA = "100MiB"
