@@ -65,7 +65,7 @@ class Run(transactions.Run):
 
     def add_queues(self):
         super().add_queues()
-        # The operator moves this topic during each fault, which would replace the targets of a round's own reassignment.
+        # The operator moves this topic during each fault, which would replace the targets of a round's reassignment.
         self.reassigned.remove(queues.TOPIC)
 
     def create_topics(self):
