@@ -540,7 +540,7 @@ impl Replica {
         self.stalled_ticks = 0;
         self.node.mut_store().apply_next();
         if !self.is_damaged {
-            self.writes.push_progress(&self.node.store().state);
+            self.writes.push_applied(&self.node.store().state);
         }
     }
 }

@@ -14,6 +14,8 @@ pub struct Mark(u64);
 #[derive(Default)]
 pub(super) struct Writes {
     queue: VecDeque<(Write, Option<Mark>)>,
+    /// Entries in the queue that no state follows.
+    trailing_entry_count: usize,
     /// The flush that each `Ready` of the crate waits for, its number, and its messages.
     deferred: VecDeque<(Mark, u64, Vec<RaftMessage>)>,
     last: Mark,
@@ -49,13 +51,28 @@ impl Writes {
         self.push_snapshot(state);
     }
 
-    /// Queues a state that nobody waits for.
+    /// Queues a state that nobody waits for, behind all entries.
     pub(super) fn push_progress(&mut self, state: &ReplicaState) {
-        self.queue.pop_back_if(|(_, mark)| mark.is_none());
-        self.queue.push_back((Write::State { state: state.clone(), is_snapshot: false }, None));
+        self.trailing_entry_count = 0;
+        self.push_applied(state);
+    }
+
+    /// Queues a state that differs from the last one only by applied entries. Their writes have begun, so it passes the
+    /// entries that still wait. Checkpoints hold the applied ones until it is durable (rule G12).
+    pub(super) fn push_applied(&mut self, state: &ReplicaState) {
+        let write = Write::State { state: state.clone(), is_snapshot: false };
+        let position = self.queue.len() - self.trailing_entry_count;
+        match self.queue.range_mut(..position).next_back() {
+            Some((older, None)) => *older = write,
+            _ => self.queue.insert(position, (write, None)),
+        }
     }
 
     fn push(&mut self, write: Write) -> Mark {
+        match write {
+            Write::Entry { .. } => self.trailing_entry_count += 1,
+            Write::State { .. } => self.trailing_entry_count = 0,
+        }
         self.last.0 += 1;
         self.queue.push_back((write, Some(self.last)));
         self.last
@@ -67,12 +84,14 @@ impl Writes {
 
     pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<Mark>)> {
         let taken = self.queue.pop_front()?;
+        self.trailing_entry_count = self.trailing_entry_count.min(self.queue.len());
+
         // An entry may have been replaced while it waited, and may even have come back.
         let is_rewritten =
             |index| self.queue.iter().any(|(later, _)| matches!(later, Write::Entry { index: at, .. } if *at <= index));
         if let (Write::Entry { index, entry }, Some(mark)) = &taken
             && log.entry(*index).is_some_and(|present| present.term == entry.term)
-            && (*mark > self.last_vote || !is_rewritten(*index))
+            && (*mark > self.last_vote.max(self.last_snapshot) || !is_rewritten(*index))
         {
             self.begun = *index;
         }

@@ -199,6 +199,23 @@ fn a_leader_without_a_majority_takes_entries_only_up_to_its_limit() {
     });
 }
 
+/// Rule G12.
+#[test]
+fn a_follower_stores_its_applied_index_ahead_of_the_entries_that_wait_for_its_disk() {
+    let mut set = Set::of_three();
+    set.tick(2);
+    set.set_disk_state(C, DiskState::WriteStalled);
+    for _ in 0..10 {
+        set.propose(A).unwrap();
+    }
+
+    while set.store_next_write(C) {
+        assert!(set.disk(C).pending_count() <= 1, "the disk has an applied entry that it takes for pending");
+    }
+    set.tick(2);
+    assert_eq!(set[C].applied(), set[A].last());
+}
+
 /// Rule G14.
 #[test]
 fn a_replica_that_does_not_serve_refuses_a_proposal_and_keeps_nothing_of_it() {

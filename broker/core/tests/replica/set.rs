@@ -168,6 +168,16 @@ impl Set {
         self.settle();
     }
 
+    /// Makes one more write of a stalled disk durable. Returns whether one has waited.
+    pub(crate) fn store_next_write(&mut self, node: NodeId) -> bool {
+        let node = self.node(node);
+        let Some(write) = node.replica.take_write() else { return false };
+        node.unflushed.push(write);
+        node.flush();
+        self.settle();
+        true
+    }
+
     /// Lets the copies of a node last until [`Self::end_copy`].
     pub(crate) fn slow_copies(&mut self, node: NodeId) {
         self.node(node).copies_at_once = false;
@@ -308,6 +318,11 @@ impl Node {
 }
 
 impl Disk {
+    /// Returns the number of entries that a restart would apply, and that a checkpoint may have to hold.
+    pub(crate) fn pending_count(&self) -> usize {
+        self.entries.range(self.state.as_ref().map_or(0, |state| state.applied) + 1..).count()
+    }
+
     /// Returns the disk as recovery leaves it if it finds damage.
     pub(crate) fn after(mut self, loss: Loss) -> Self {
         let last = self.entries.last_key_value().map(|(index, entry)| LogPosition { term: entry.term, index: *index });

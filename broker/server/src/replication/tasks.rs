@@ -18,6 +18,8 @@ use crate::replication::pool::PoolShare;
 
 /// Pause before the next attempt to apply an entry or a snapshot.
 const RETRY: Duration = Duration::from_millis(200);
+/// Bytes of a backlog that are written in one turn. A turn for each small entry would keep a busy shard behind.
+const BACKLOG_SLICE_BYTES: usize = 1024 * 1024;
 
 /// The writes that the replica waits for, in the order of the journal.
 #[derive(Default)]
@@ -48,6 +50,7 @@ pub(crate) fn start(
 
 async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Flushes>) {
     let next_bytes = || local.state().next_write().map(Write::bytes_max);
+    let mut slice_bytes = 0;
     loop {
         let Some(bytes) = next_bytes() else {
             local.has_writes.notified().await;
@@ -73,13 +76,25 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             flushes.queue.borrow_mut().push_back((ack, mark));
             flushes.filled.notify_all();
         }
+
+        // The machine needs turns during a backlog, to find out whether it must wait for the store.
+        slice_bytes += bytes;
+        if slice_bytes >= BACKLOG_SLICE_BYTES && has_backlog(&local.state()) {
+            slice_bytes = 0;
+            local.shard.yield_now().await;
+        }
     }
 }
 
 /// Returns whether a replica above its limit must apply before it writes more (rule G12). New entries would otherwise
 /// take all capacity of a full journal, and each checkpoint would have to hold all of them.
 fn is_applying_first(local: &LocalReplica, machine: &dyn Machine) -> bool {
-    machine.waits_for_store() && !local.state().has_capacity(0) && !local.store.refuses_appends()
+    machine.waits_for_store() && has_backlog(&local.state()) && !local.store.refuses_appends()
+}
+
+/// Returns whether a replica is above its limit, and would write another entry next.
+fn has_backlog(replica: &Replica) -> bool {
+    matches!(replica.next_write(), Some(Write::Entry { .. })) && !replica.has_capacity(0)
 }
 
 async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
