@@ -84,8 +84,9 @@ async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Result<Outc
             responded => break responded?,
         }
     };
-    let (version, outcomes) =
-        read_outcomes(&response, commands.len()).map_err(|error| (ErrorCode::Unknown, error.to_string()))?;
+    let (version, outcomes) = read_outcomes(&response, commands.len())
+        .inspect_err(|error| tracing::error!(%error, "the leader of the metadata has sent an unreadable response"))
+        .map_err(|_| unknown())?;
     state.topics.until(|| state.published.get() >= version).await;
     if commands.iter().any(Command::adds_partitions) {
         let has_leaders =
