@@ -17,6 +17,8 @@ from harness.ports import free_ports
 from harness.program import Child
 
 READY_WITHIN_S = STOPPED_WITHIN_S = COMMAND_WITHIN_S = 120
+# The headers without which the HTTP API refuses a change.
+CHANGE_HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}
 
 
 def responds_as_kafka(port):

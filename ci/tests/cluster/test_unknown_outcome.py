@@ -6,16 +6,16 @@ import urllib.request
 
 import pytest
 
-pytestmark = [pytest.mark.timed, pytest.mark.slow]
+from harness.brokers import CHANGE_HEADERS
 
-HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}
+pytestmark = [pytest.mark.timed, pytest.mark.slow]
 
 
 def test_an_unconfirmed_change_is_not_reported_as_refused(testbed):
     cluster = testbed.cluster(3, shards=1)
     leader = cluster.node(cluster.nodes[0].replica_sets()[0]["leader"])
     asked = cluster.others(leader)[0]
-    request = urllib.request.Request(f"http://{asked.admin}/api/v1/topics", b'{"topic": "t"}', HEADERS)
+    request = urllib.request.Request(f"http://{asked.admin}/api/v1/topics", b'{"topic": "t"}', CHANGE_HEADERS)
     testbed.callback(leader.process.send_signal, signal.SIGCONT)
     leader.process.send_signal(signal.SIGSTOP)
 

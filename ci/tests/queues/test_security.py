@@ -5,6 +5,7 @@ import time
 import pytest
 
 from harness import queues
+from harness.brokers import CHANGE_HEADERS
 from harness.connections import acl, log_in
 from harness.queues import ACCEPT, DEAD_LETTERS, Session, jobs_of, records_of, values
 from harness.security.deployment import Deployment, basic, password_of
@@ -55,6 +56,7 @@ def test_a_revoked_permission_stops_a_running_session(broker, admin, queue, user
     assert records_of(waiting.receive("ShareFetch")) == records_of(session.fetch()) == []
     assert session.acknowledge((0, 0, ACCEPT)) == error_of(session.fetch((0, 0, ACCEPT))) == denial
     assert queue.progress() == (0, 2)
+    assert queues.Job(1, 1, "secret") in queue.session().take(), "the withheld job is free, and has used no attempt"
 
 
 def test_the_id_of_another_member_does_not_give_its_locks(broker, queue, user):
@@ -84,7 +86,7 @@ def test_naming_a_topic_for_dead_letters_needs_write_on_it(broker, client, admin
 
 def test_the_http_api_needs_write_on_the_topic_for_dead_letters_too(broker, admin, queue, user):
     def name_topic():
-        headers = {"Content-Type": "application/json", "X-Ouzel-Console": "1", **basic(user, password_of(user))}
+        headers = {**CHANGE_HEADERS, **basic(user, password_of(user))}
         status, body = broker.http("PATCH", f"/api/v1/groups/{queue.group}", headers, json.dumps({"configs": {DEAD_LETTERS: "dlq.absent"}}))[:2]
         return status, list(json.loads(body).get("warnings") or [])
 

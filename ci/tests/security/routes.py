@@ -5,13 +5,13 @@ import os
 import re
 
 from harness import command, install
+from harness.brokers import CHANGE_HEADERS
 from harness.connections import Kafka
 from harness.security.deployment import basic, password_of
 from tests.security import users
 from tests.security.cases import GROUP, PUBLIC, TOPIC
 
 SOURCE = os.path.join(command.ROOT, "broker", "admin", "src", "routes.rs")
-HEADERS = {"Content-Type": "application/json", "X-Ouzel-Console": "1"}
 UNAUTHORIZED, FORBIDDEN = 401, 403
 # The path is below /api/v1. A route without `needs` is for all users. `names` replaces the default parameters.
 Route = collections.namedtuple("Route", "method path needs body names", defaults=[None, {}])
@@ -86,7 +86,7 @@ def faults_of(node, route):
 def send(node, route, user):
     """Returns the status and the body of the response."""
     path = ("" if route.path == "/metrics" else "/api/v1") + route.path.format(**{**NAMES, **route.names})
-    headers = {**HEADERS, **(basic(user, password_of(user)) if user else {})}
+    headers = {**CHANGE_HEADERS, **(basic(user, password_of(user)) if user else {})}
     return node.http(route.method, path, headers, None if route.body is None else json.dumps(route.body))[:2]
 
 

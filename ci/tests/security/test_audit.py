@@ -10,6 +10,7 @@ import time
 import pytest
 
 from harness import command
+from harness.brokers import CHANGE_HEADERS
 from harness.connections import AUTHENTICATION_FAILED, Native, acl, connect, log_in, refusal
 from harness.security import audit
 from harness.security.ca import Provider, SigningKey
@@ -24,7 +25,7 @@ PAUSE_S_MAX = 1
 def request(node, source, method, path, headers, body=None):
     """Sends an HTTP request from the address `source`. Returns the response."""
     connection = http.client.HTTPSConnection(node.admin, context=node.deployment.tls(), source_address=(source, 0))
-    headers = {"X-Ouzel-Console": "1", "Content-Type": "application/json", **headers}
+    headers = {**CHANGE_HEADERS, **headers}
     connection.request(method, f"/api/v1/{path}", body and json.dumps(body), headers)
     return connection.getresponse()
 

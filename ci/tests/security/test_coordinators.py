@@ -5,6 +5,7 @@ import json
 import pytest
 
 from harness import logins, wire
+from harness.brokers import CHANGE_HEADERS
 from harness.results import until
 from harness.security.deployment import basic, password_of
 
@@ -82,7 +83,7 @@ def test_new_coordinators_know_the_holders_and_a_purge_lasts(deployment):
 def test_a_reset_over_http_is_charged_to_its_user_who_may_not_purge(deployment):
     node = deployment.node(shards=2)
     create_users(deployment, node, "tenant")
-    headers = {**basic("tenant", password_of("tenant")), "X-Ouzel-Console": "1", "Content-Type": "application/json"}
+    headers = {**basic("tenant", password_of("tenant")), **CHANGE_HEADERS}
     reset = json.dumps({"topic": TOPIC, "to": "earliest", "dry_run": False})
     assert node.http("POST", "/api/v1/groups/tenant-1/reset", headers, reset)[0] == 200
 
