@@ -16,6 +16,12 @@ def fill(path):
                     os.posix_fallocate(filler.fileno(), os.fstat(filler.fileno()).st_size, step)
 
 
+def free(path):
+    """Removes the file of `fill`, so that no power cut brings it back."""
+    os.remove(path)
+    subprocess.run(["sync", "-f", os.path.dirname(path)], check=True)
+
+
 @contextlib.contextmanager
 def until_full():
     try:

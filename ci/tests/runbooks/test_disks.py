@@ -57,7 +57,7 @@ def test_a_disk_fills_and_fails(testbed, new_cluster):
     with Section(FAILURES, "A full disk") as steps:
         assert steps.quote("disk-full") in steps.run_quoted(node, "ouzel cluster status", status=1)
         cluster.application.expect_progress()
-        os.remove(filler)
+        full_disk.free(filler)
         cluster.wait_until_healthy()
 
     with Section(FAILURES, "A failed fsync") as steps:
