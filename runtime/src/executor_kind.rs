@@ -13,7 +13,7 @@ pub enum ExecutorKind {
     IoUring,
     /// The own executor on epoll, with threads for files.
     Epoll,
-    /// The executor of glommio, which then also parks the thread. Needs io_uring and the cargo feature `glommio`.
+    /// The executor of glommio. Needs io_uring and the cargo feature `glommio`.
     Glommio,
 }
 

@@ -9,8 +9,6 @@
 mod completion;
 mod entries;
 mod epoll;
-#[cfg(feature = "glommio")]
-pub(crate) mod hosted;
 pub(crate) mod ops;
 pub(crate) mod owner;
 pub(crate) mod piece;
@@ -36,7 +34,6 @@ use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode};
 
-use crate::executor_kind::ExecutorKind;
 use crate::run_config::RunConfig;
 use crate::sys;
 use crate::time::Instant;
@@ -125,9 +122,7 @@ impl RingDriver {
             relief_due: Cell::new(Instant::monotonic()),
             closed: Cell::new(false),
         });
-        if config.executor != ExecutorKind::Glommio {
-            driver.watch_event();
-        }
+        driver.watch_event();
         Ok(driver)
     }
 
@@ -225,7 +220,7 @@ impl RingDriver {
 
     /// Submits and takes completions without blocking. Returns `true` only if `idle` is set and nothing is left but to
     /// wait.
-    pub(crate) fn look(&self, idle: bool) -> bool {
+    fn look(&self, idle: bool) -> bool {
         self.settle_crowded();
         self.sweep_pending_wakes();
         if self.flush_backlog() + self.drain() > 0 {

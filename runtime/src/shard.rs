@@ -49,7 +49,7 @@ where
         tracing::warn!(shard = config.shard, cpu, %error, "cannot pin the shard to its CPU");
     }
     workers::count_shard(config.shard);
-    let shared = ShardShared::new(config.executor)?;
+    let shared = ShardShared::new()?;
     let driver = RingDriver::new(&config, &shared)?;
     let core = Core::new(config.shard, Driver::Ring(Rc::clone(&driver)), shared);
     let main = main(Shard::of(&core));

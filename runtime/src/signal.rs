@@ -1,8 +1,5 @@
 //! SIGINT and SIGTERM as events that a task can wait for. The handler only sets bits and writes to a pipe, which the
 //! shard's ring reads. The caller decides how to stop. Signals are process-wide; one core waits for them.
-//!
-//! This is a pipe, not an eventfd, because the ring of a shard on glommio must not wait for an eventfd
-//! (`ring/hosted.rs`).
 
 use std::future::pending;
 use std::io;

@@ -65,15 +65,6 @@ pub(crate) fn poke(fd: &OwnedFd) {
     }
 }
 
-/// Takes all signals out of a non-blocking eventfd.
-#[cfg(feature = "glommio")]
-pub(crate) fn eventfd_clear(fd: &OwnedFd) {
-    let mut count: u64 = 0;
-    // SAFETY: `count` is eight writable bytes for the length of the call. EAGAIN means that there were no signals.
-    // After an interruption the signals are still there, and the next sleep ends early.
-    unsafe { libc::read(fd.as_raw_fd(), (&raw mut count).cast(), mem::size_of::<u64>()) };
-}
-
 /// A private, zeroed, page-aligned mapping outside the allocator.
 pub(crate) struct Region {
     ptr: NonNull<u8>,

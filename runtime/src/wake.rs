@@ -7,7 +7,6 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::{io, mem};
 
 use crate::account::Account;
-use crate::executor_kind::ExecutorKind;
 use crate::sys;
 
 /// The part of a shard that every other thread can see.
@@ -16,8 +15,7 @@ pub(crate) struct ShardShared {
     pub(crate) id: u32,
     /// The ring that receives messages. Negative on epoll, before the ring exists and after it was closed.
     pub(crate) ring_fd: AtomicI32,
-    /// Always valid, even if the shard has ended. On our own executor, the ring reads it. A shard on another executor
-    /// sleeps on it, and its ring signals it as well.
+    /// Always valid, even if the shard has ended. The ring reads it.
     pub(crate) event: Arc<OwnedFd>,
     /// Set while the shard blocks in the kernel, or is about to. It then looks at nothing until it is notified.
     pub(crate) parked: AtomicBool,
@@ -32,8 +30,8 @@ struct RemoteQueue {
 }
 
 impl ShardShared {
-    pub(crate) fn new(executor: ExecutorKind) -> io::Result<Arc<Self>> {
-        Ok(Self::with_event(Arc::new(sys::eventfd(executor != ExecutorKind::Glommio)?)))
+    pub(crate) fn new() -> io::Result<Arc<Self>> {
+        Ok(Self::with_event(Arc::new(sys::eventfd(true)?)))
     }
 
     /// Creates the state of a simulated shard. Such shards never park, so they share one eventfd that nobody writes.

@@ -1,7 +1,7 @@
 //! Measures the costs of the steady paths in both protocols: allocations and system calls for each request, allocations
 //! for each record, and how often user space copies a byte of payload. The client's thread is not counted. All other
 //! threads of the process belong to the broker, with its background work. The test always uses our own executor,
-//! because glommio allocates about twenty times for each sleep.
+//! because glommio adds allocations of its own.
 
 mod support;
 

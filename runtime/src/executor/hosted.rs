@@ -16,11 +16,9 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use glommio::io::PollableFd;
 use glommio::{LocalExecutorBuilder, Placement, TaskQueueHandle};
 
 use super::{Core, POLLS_PER_ROUND, ROUND};
-use crate::ring::hosted::{NotifierEvent, RingNotifier};
 use crate::ring::{RingDriver, fatal};
 use crate::wake::{TaskKey, TaskWaker};
 
@@ -50,7 +48,6 @@ pub(super) struct Host {
 
 /// Runs `main` and the core's tasks on a glommio executor until `main` is ready, then ends every task.
 pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: F) -> io::Result<F::Output> {
-    let (notifier, event) = RingNotifier::new(ring)?;
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .name("ouzel")
         .io_memory(IO_MEMORY_BYTES)
@@ -61,9 +58,7 @@ pub(crate) fn block_on<F: Future>(core: &Rc<Core>, ring: &Rc<RingDriver>, main: 
     executor.run(async {
         let queue = glommio::executor().current_task_queue();
         let host = core.host.get_or_init(|| Host::new(queue));
-        let event = PollableFd::new(event).map_err(io::Error::from)?;
-        let pump = glommio::spawn_local_into(pump(Rc::clone(core), Rc::clone(ring), notifier, event), queue)
-            .map_err(io::Error::from)?;
+        let pump = glommio::spawn_local_into(pump(Rc::clone(core), Rc::clone(ring)), queue).map_err(io::Error::from)?;
         // Tasks that were spawned before the run began are in the core's own queue.
         let mut early = std::mem::take(&mut *core.ready.borrow_mut());
         std::iter::from_fn(|| early.pop()).for_each(|(waker, _)| core.start_runner(host, waker));
@@ -105,23 +100,17 @@ async fn run_main<F: Future>(core: &Rc<Core>, host: &Host, mut main: Pin<&mut F>
     .await
 }
 
-/// Fires timers, takes wake-ups from other threads and completes operations. Lets glommio sleep when nothing is left to
-/// do.
-async fn pump(core: Rc<Core>, ring: Rc<RingDriver>, notifier: RingNotifier, event: PollableFd<NotifierEvent>) {
+/// Fires timers, takes wake-ups from other threads and completes operations. Blocks in the core's ring when no task is
+/// woken. So glommio's queue is never empty, and its reactor never runs: a late completion there would end a slice
+/// early (see [`TIME_SLICE`]).
+async fn pump(core: Rc<Core>, ring: Rc<RingDriver>) {
     let Some(host) = core.host.get() else { unreachable!("the host is set before its pump starts") };
     loop {
         core.look_around();
         host.polls.set(0);
         host.spent.take();
-        let idle = host.woken.get() == 0;
-        if ring.look(idle) && notifier.begin_sleep(core.next_deadline()) {
-            if let Err(error) = event.readable().await {
-                fatal(&format!("glommio cannot wait for the ring: {error}"));
-            }
-            notifier.end_sleep();
-        } else {
-            glommio::executor().yield_now().await;
-        }
+        ring.turn(host.woken.get() == 0, core.next_deadline());
+        glommio::executor().yield_now().await;
     }
 }
 
@@ -166,7 +155,7 @@ impl Host {
             self.spent.take();
             core.look_around();
             if let crate::driver::Driver::Ring(ring) = &core.driver {
-                ring.look(false);
+                ring.turn(false, None);
             }
         }
         output

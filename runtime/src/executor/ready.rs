@@ -61,12 +61,11 @@ impl ReadyQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::executor_kind::ExecutorKind;
     use crate::wake::{ShardShared, TaskKey};
 
     #[test]
     fn preferred_tasks_run_first_but_do_not_starve_the_others() {
-        let shared = ShardShared::new(ExecutorKind::Own).expect("an eventfd");
+        let shared = ShardShared::new().expect("an eventfd");
         let entry = |index, is_preferred| {
             let waker = TaskWaker::queued(TaskKey { index, generation: 0 }, &shared);
             waker.preferred.store(is_preferred, Ordering::Relaxed);

@@ -174,14 +174,14 @@ impl Op<()> {
         let (pointer, length) = address.as_raw();
         let entry = opcode::Connect::new(fd(socket), pointer, length).build();
         // SAFETY: `pointer` is the address of the box.
-        unsafe { Self::new(entry, Memory::Other(address), Owner::Other(Some(socket.clone()))) }
+        unsafe { Self::new(entry, Memory::Other(address), Owner::Other(socket.clone())) }
     }
 
     /// Waits until there are eight bytes in a pipe, and reads them.
     pub(crate) fn read_pipe(pipe: &Arc<OwnedFd>) -> Self {
         let (entry, memory) = read_counter(fd(pipe));
         // SAFETY: `read_counter` has made both, and the `Arc` keeps the pipe open.
-        unsafe { Self::new(entry, memory, Owner::Other(Some(Rc::new(Arc::clone(pipe))))) }
+        unsafe { Self::new(entry, memory, Owner::Other(Rc::new(Arc::clone(pipe)))) }
     }
 }
 
@@ -198,7 +198,7 @@ impl Op<BytesMut> {
         let target = buf.spare_capacity_mut()[..bytes].as_mut_ptr().cast();
         let entry = opcode::Recv::new(fd(socket), target, length(bytes)).flags(flags).build();
         // SAFETY: `target` has room for `bytes` bytes on the heap, in the spare memory of `buf`.
-        unsafe { Self::new(entry, Memory::Receive(buf), Owner::Other(Some(socket.clone()))) }
+        unsafe { Self::new(entry, Memory::Receive(buf), Owner::Other(socket.clone())) }
     }
 }
 
@@ -213,7 +213,7 @@ impl Op<Outgoing> {
             SendRange::Vectors(header) => opcode::SendMsg::new(fd, header).flags(SEND_FLAGS.cast_unsigned()).build(),
         };
         // SAFETY: `aim` points only to heap memory that `outgoing` owns, and nobody changes it before it is returned.
-        unsafe { Self::new(entry, Memory::Send(outgoing), Owner::Other(Some(socket.clone()))) }
+        unsafe { Self::new(entry, Memory::Send(outgoing), Owner::Other(socket.clone())) }
     }
 }
 
@@ -246,18 +246,6 @@ impl Op<NoFuture> {
         let entry = no_address.flags(libc::SOCK_CLOEXEC).build();
         // SAFETY: the entry points to no memory.
         unsafe { Self::new(entry, Memory::None, Owner::Acceptor(listener)) }
-    }
-
-    /// Waits until `deadline`.
-    #[cfg(feature = "glommio")]
-    pub(super) fn timeout(deadline: crate::time::Instant) -> Self {
-        use io_uring::types::{TimeoutFlags, Timespec};
-        let nanos = deadline.as_nanos();
-        let time = Box::new(Timespec::new().sec(nanos / 1_000_000_000).nsec((nanos % 1_000_000_000) as u32));
-        // Timeouts use the monotonic clock by default, as deadlines do.
-        let entry = opcode::Timeout::new(&raw const *time).flags(TimeoutFlags::ABS).build();
-        // SAFETY: the entry points to the box, and uses no descriptor.
-        unsafe { Self::new(entry, Memory::Other(time), Owner::Other(None)) }
     }
 
     /// Reads the shard's own eventfd, so that threads without a ring can wake the shard.

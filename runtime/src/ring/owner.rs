@@ -18,8 +18,8 @@ pub(super) enum Owner {
     Connection(Rc<dyn Connection>),
     Acceptor(Rc<dyn Acceptor>),
     Shard(#[expect(dead_code, reason = "held for the kernel, not read")] Arc<ShardShared>),
-    /// An owner that only keeps the descriptor open. `None` for an operation without a descriptor.
-    Other(#[expect(dead_code, reason = "held for the kernel, not read")] Option<Rc<dyn Any>>),
+    /// An owner that only keeps the descriptor open.
+    Other(#[expect(dead_code, reason = "held for the kernel, not read")] Rc<dyn Any>),
 }
 
 /// An open file.

@@ -34,13 +34,8 @@ pub(super) unsafe fn ring(config: &RunConfig, pool: &RecvPool) -> io::Result<Opt
 
 fn build(config: &RunConfig) -> io::Result<IoUring> {
     let entries = config.ring_entries.clamp(8, 32_768);
-    let mut builder = IoUring::builder();
-    // A shard on glommio sleeps on the ring's eventfd. With this flag, a socket's wake-up would signal that eventfd,
-    // and the kernel defers such a nested signal by an RCU grace period.
-    if config.executor != ExecutorKind::Glommio {
-        builder.setup_defer_taskrun();
-    }
-    let ring = builder
+    let ring = IoUring::builder()
+        .setup_defer_taskrun()
         .setup_single_issuer()
         .setup_coop_taskrun()
         .setup_taskrun_flag()

@@ -143,6 +143,8 @@ impl Drop for OpSlab {
 
 #[cfg(test)]
 mod tests {
+    use std::rc::Rc;
+
     use super::*;
 
     #[test]
@@ -158,12 +160,12 @@ mod tests {
     #[test]
     fn a_stale_key_finds_nothing_in_a_reused_slot() {
         let mut slab = OpSlab::default();
-        let first = slab.insert(Memory::None, Owner::Other(None));
+        let first = slab.insert(Memory::None, Owner::Other(Rc::new(())));
         assert!(slab.remove(first).is_none(), "the kernel still works on it");
         // SAFETY: the kernel never got the operation.
         unsafe { slab.complete(first, 0) };
         assert!(slab.remove(first).is_some());
-        let second = slab.insert(Memory::None, Owner::Other(None));
+        let second = slab.insert(Memory::None, Owner::Other(Rc::new(())));
         assert_eq!((second.index, slab.live()), (first.index, 1));
         assert!(slab.get_mut(first).is_none() && slab.remove(first).is_none());
         assert!(slab.get_mut(second).is_some());

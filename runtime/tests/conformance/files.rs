@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use ouzel_runtime::{ALIGN, AlignedBuf, OpenMode, RunConfig, Shard, TailChunk, probe, run};
+use ouzel_runtime::{ALIGN, AlignedBuf, File, OpenMode, RunConfig, Shard, TailChunk, probe, run};
 use tempfile::TempDir;
 
 use super::config;
@@ -314,4 +314,22 @@ fn this_host_supports_the_runtime() {
     let report = probe(dir.path(), crate::executor()).expect("this host can run the tests");
     assert!(report.direct_io_align <= ALIGN && report.open_files_max > 0 && !report.kernel.is_empty());
     assert_eq!(std::fs::read_dir(dir.path()).expect("listed").count(), 0, "the probe leaves nothing behind");
+}
+
+/// The threads of the kernel that sync race with each sleep. No timer would end a sleep that has missed them.
+#[test]
+fn a_shard_without_timers_wakes_for_each_of_many_concurrent_syncs() {
+    on_shard(|shard, dir| async move {
+        let mut files = Vec::new();
+        for number in 0..40 {
+            files.push(shard.fs().open(&dir.join(number.to_string()), OpenMode::Create).await.expect("created"));
+        }
+        for _ in 0..200 {
+            let sync = |file: File| shard.spawn(async move { file.fdatasync().await.expect("synced") });
+            let syncs: Vec<_> = files.iter().cloned().map(sync).collect();
+            for sync in syncs {
+                sync.join().await;
+            }
+        }
+    });
 }
