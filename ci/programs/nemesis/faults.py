@@ -10,8 +10,7 @@ import signal
 import subprocess
 import time
 
-from harness import network
-from harness.full_disk import fill
+from harness import full_disk, network
 from programs.nemesis import bucket, damage, machines
 from programs.nemesis.history import Fault
 
@@ -161,7 +160,7 @@ def full(cluster, chance):
     # Beside another fault, a node may not know the moves.
     has_copies = not cluster.spared and any(one["copies"] for one in node.api("cluster/moves")["nodes"] if one["id"] == node.id)
     log_start = os.path.getsize(node.log)
-    fill(filler)
+    full_disk.fill(filler)
     try:
         # A node that is empty, or is being emptied, writes nothing that could fail.
         yield (fault := Fault("another program fills the disk", [node.id], is_visible=has_copies and not cluster.moving()))
@@ -169,7 +168,7 @@ def full(cluster, chance):
         if cluster.bucket and b"disk has space again" in pathlib.Path(node.log).read_bytes()[log_start:]:
             fault.is_visible = False
     finally:
-        os.remove(filler)
+        full_disk.free(filler)
 
 
 @contextlib.contextmanager
