@@ -65,9 +65,9 @@ class Section:
         """Runs a line against a node, in the directory above the node's. It must end with `status`, unless that is
         None. `replaced` has the real values of the page's examples.
         """
-        print(f"  $ {line}")
         real = {DATA: node.data, **(replaced or {})}
         line = re.sub("|".join(map(re.escape, real)), lambda found: str(real[found[0]]), line)
+        print(f"  $ {line}")
         script = [f'ouzel() {{ {shlex.quote(node.binary)} "$@"; }}', *self.prelude, line]
         if line.startswith(("export ", "umask ")):
             self.prelude.append(line)
