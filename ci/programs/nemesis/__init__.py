@@ -28,6 +28,17 @@ With --mistakes, each round has a mistake of an operator in place of a wiped or 
   swap                      two nodes start on each other's directories
   removed, rescue           a removed node returns; the partitions of a node that only reboots are rescued
 
+At the end of the default scenario, an operator spends about a minute on procedures from the guides that discard or
+restore data. The seed selects them, and every replica is checked after each one:
+
+  upload-anew, tier-off     tiered topics are uploaded anew; tiering is switched off
+  lower-factor,             the replication factor is lowered to 1; while the replica that stays has unread damage;
+  lower-damaged,            while a node is down
+  lower-while-down
+  replace-disk, remove-node a node gets an empty disk; is decommissioned
+  remove-kept, copy-over    a node starts on its backup, and kept-* is removed; the backup is copied over its directory
+  restore-all, recover      all nodes are restored from copies; two nodes are lost, and `cluster recover` runs on the rest
+
 With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
 With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
 With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
@@ -56,6 +67,7 @@ from harness.network import UNSHARE
 from harness.results import Results, table
 from programs.nemesis import bucket, faults, machines, page
 from programs.nemesis.mistakes.kinds import MISTAKES
+from programs.nemesis.runbooks import procedures
 
 JOB, OUTCOME = "job.pickle", "outcome.pickle"
 SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
@@ -66,7 +78,8 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket soak keep")
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket soak keep "
+                                    "has_procedures procedures")
 
 
 def arguments():
@@ -78,6 +91,9 @@ def arguments():
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
+    parser.add_argument("--procedures", type=lambda text: text.split(","), metavar="LIST",
+                        help="end with these procedures, or with `all`, however long they take; also works with --serial")
+    parser.add_argument("--no-procedures", action="store_false", dest="has_procedures", help="end without procedures; --soak implies it")
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
     parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
@@ -120,7 +136,21 @@ def arguments():
     asked.moves |= asked.transactions
     if asked.scenario == "planted" and asked.nodes not in (None, [3]):
         parser.error("the planted faults need three nodes")
+    select_procedures(parser, asked)
     return asked
+
+
+def select_procedures(parser, asked):
+    if not asked.procedures:
+        asked.has_procedures &= asked.scenario == "overlaps" and not asked.soak
+        return
+    if not asked.has_procedures or asked.scenario not in WITH_FAULTS or asked.soak or asked.upgrade:
+        parser.error("--procedures needs a scenario with faults, and does not work with --no-procedures, --soak or --upgrade")
+
+    possible = procedures.possible(asked.has_bucket)
+    asked.procedures = possible if asked.procedures == ["all"] else list(dict.fromkeys(asked.procedures))
+    if unknown := set(asked.procedures) - set(possible):
+        parser.error(f"{', '.join(unknown)}: this run can only perform {', '.join(possible)}")
 
 
 def main():
@@ -138,7 +168,8 @@ def main():
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep)
+                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
+                asked.has_procedures, asked.procedures)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

@@ -8,11 +8,12 @@ import signal
 import sys
 
 from harness import install, logins
-from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, silent_leader, slow_links
+from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, runbooks, silent_leader, slow_links
 from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
 from programs.nemesis.overlaps import run as overlaps
+from programs.nemesis.runbooks.operator import Operator
 from programs.nemesis.soak import meter
 from programs.nemesis.soak import run as soak
 from programs.nemesis.transactions import run as transactions
@@ -71,6 +72,8 @@ def play(job, cluster, directory):
         one.add_queues()
     if job.has_bucket:
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
+    if job.has_procedures:
+        one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
     # The nodes that join have the new binary at once.
     cluster.binary = job.binary
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

@@ -6,12 +6,13 @@ import time
 
 from harness import network, wire
 from harness.results import until
-from programs.nemesis import damage, faults, load, mistakes, probes, records, slow_links
+from programs.nemesis import damage, faults, load, mistakes, probes, records, runbooks, slow_links
 from programs.nemesis.backups import planted as backups
 from programs.nemesis.history import CHECKS, NOTICED_WITHIN_S, STALL_S_MAX, Fault, Violation
 from programs.nemesis.mistakes import planted as planted_mistakes
 from programs.nemesis.overlaps import planted as overlaps
 from programs.nemesis.queues import planted as queues
+from programs.nemesis.runbooks import planted as planted_runbooks
 from programs.nemesis.soak import trends
 from programs.nemesis.transactions import planted as transactions
 
@@ -37,6 +38,7 @@ PLANTED = [
     ("progress", "two coordinators are paused", f"group {probes.GROUPS[0]}"),
     ("healing", "a node stays cut off", "not whole"),
     *planted_mistakes.PLANTED,
+    *planted_runbooks.PLANTED,
 ]
 # The check of the scenario `slow-links`, and measurements that break only this check.
 MEASUREMENTS = {"saturated": (0.1, 0, 0, []), "elections": (0.9, 1, 0, []), "lag": (0.9, 0, 9, []), "failed": (0.9, 0, 0, ["planted"])}
@@ -45,7 +47,7 @@ MEASUREMENTS = {"saturated": (0.1, 0, 0, []), "elections": (0.9, 1, 0, []), "lag
 def play(run):
     """Returns an outcome with one check for each planted fault. A fault that nobody has caught is a violation."""
     cluster = run.cluster
-    run.settled_within_s, run.checks = 0, CHECKS | mistakes.CHECKS
+    run.settled_within_s, run.checks = 0, CHECKS | mistakes.CHECKS | runbooks.CHECKS
     with run.loaded():
         time.sleep(2)
         plant_in_history(run)
@@ -58,6 +60,7 @@ def play(run):
     run.read_copy = lambda node, *place: records.copy_of(node, *place)[(node.id, *place) == (1, load.BULK, 1):]
     run.judge_records()
     planted_mistakes.plant(run)
+    planted_runbooks.plant(run)
     node = cluster.nodes[0]
     node.end(is_clean=True)
     run.note(records.verify_faults(node, 0))

@@ -39,8 +39,9 @@ class Run:
     # Whether the clients keep their own timeouts and back-offs.
     has_defaults = False
     checks = CHECKS
-    # The `Drill` of a run with a bucket, and the `Queues` of a run whose nodes all know share groups.
-    drill = queues = None
+    # The `Drill` of a run with a bucket, the `Queues` of a run whose nodes all know share groups, and the `Operator`
+    # of a run that ends with procedures from the guides.
+    drill = queues = runbooks = None
     # One of so many faults meets a burst of records. The pause between two backups.
     burst_every, backup_turn_s = 1, 4
 
@@ -76,7 +77,8 @@ class Run:
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
                 if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
-        for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket, self.judge_files)):
+        for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket,
+                                   self.runbooks and self.runbooks.play, self.judge_files)):
             with self.judging_anyway():
                 judge()
         return self.outcome()
@@ -108,7 +110,7 @@ class Run:
             for stream in self.streams:
                 stream.wait_for("read", 0)
             with self.more_load(), self.records, self.probes, contextlib.ExitStack() as parts:
-                for part in filter(None, (self.queues, self.drill)):
+                for part in filter(None, (self.queues, self.drill, self.runbooks)):
                     parts.enter_context(part.under_load())
                 self.began = time.monotonic()
                 yield
@@ -129,6 +131,8 @@ class Run:
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         if self.queues:
             self.queues.create()
+        if self.runbooks:
+            self.runbooks.create_topics()
         self.cluster.wait_until_whole()
 
     def with_tiering(self, topic, settings):
@@ -241,13 +245,15 @@ class Run:
         began, is_well = time.monotonic(), not node.complaint(STATUS_S_MAX)
         self.history.statuses.append(Call(began, time.monotonic(), node.id, is_well))
 
-    def heal(self, within_s=WHOLE_WITHIN_S):
-        """Starts the nodes that are down, and waits until the cluster is whole. Returns whether it is."""
-        failed = []
+    def heal(self, within_s=WHOLE_WITHIN_S, attend=None):
+        """Starts the nodes that are down, and waits until the cluster is whole. Returns whether it is. `attend` replaces
+        the method of that name.
+        """
+        attend, failed = attend or self.attend, []
 
         def lack():
             for node in self.cluster.nodes:
-                if node.has_failed() and not self.attend(node):
+                if node.has_failed() and not attend(node):
                     self.history.note("ended", f"node {node.id} ended with {node.process.returncode}: {node.last_words()}", time.monotonic())
                     # The run has failed. It goes on with an empty disk, because it may find more.
                     if node in failed:
