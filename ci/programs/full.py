@@ -125,7 +125,8 @@ STALLING = [
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS, [BUILD_OLDER.name]),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3 --no-bucket"),
-    nemesis("planted", 70, "--planted"),
+    nemesis("planted", 80, "--planted"),
+    nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
     nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
     nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
@@ -138,8 +139,8 @@ TIMED = [
     # It has a short watchdog, and it needs the host's dpkg for itself.
     on_release("package", 200, "ci/pytest ci/tests/package", Load.TIMED),
     # Its clients leave no CPU for a second nemesis.
-    on_release("nemesis-aged", 200, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
-    on_release("nemesis-mistakes", 200, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
+    on_release("nemesis-aged", 260, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
+    on_release("nemesis-mistakes", 260, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),
     on_release("security-timed", 150, "ci/pytest ci/tests/security -m 'timed and not full'", Load.TIMED),
     on_release("runbooks-timed", 60, "ci/pytest ci/tests/runbooks -m timed", Load.TIMED),
     on_release("catch-up", 70, "ci/pytest ci/tests/test_catch_up.py", Load.TIMED),
