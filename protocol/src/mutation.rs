@@ -237,6 +237,24 @@ pub enum Mutation {
     FinishBeforeDeadLetter,
     /// A share partition keeps the offsets that its log has lost in an unclean election.
     ShareStateNotCut,
+    /// An empty name next to a topic id counts as the topic's name.
+    EmptyNameHidesTopicId,
+    /// A move ends, and a node deletes its copy, although nobody has verified the replicas that remain (rule V10).
+    MoveWithoutVerification,
+    /// A directory that was set aside is deleted as soon as its partition has a leader (rule V10).
+    SetAsideWithoutVerification,
+    /// A tier is discarded although nobody has verified the replicas (rule B17).
+    DiscardWithoutVerification,
+    /// A verification reads blocks from memory if they are written but not synced yet (rule V10).
+    VerificationSkipsUnsynced,
+    /// A start deletes the journals of a later start (rule J19).
+    LaterJournalIgnored,
+    /// A shard counts producer ids from a fixed number, so a restored node hands them out again.
+    ProducerIdsRepeat,
+    /// A single node that starts on a copy of its directory carries on as if nothing had been lost.
+    SingleNodeRestoreIgnored,
+    /// Gossip that was relayed before a link ended still counts as a sign of life.
+    OldGossipCounts,
 }
 
 thread_local! {

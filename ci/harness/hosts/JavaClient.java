@@ -44,6 +44,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -564,7 +565,11 @@ public class JavaClient {
                 consumer = new KafkaConsumer<>(properties, new ByteArrayDeserializer(), new ByteArrayDeserializer());
                 List<String> topics = new ArrayList<>();
                 settings.path("topics").forEach(topic -> topics.add(topic.asText()));
-                consumer.subscribe(topics, this);
+                if (settings.hasNonNull("pattern")) {
+                    consumer.subscribe(new SubscriptionPattern(settings.path("pattern").asText()), this);
+                } else {
+                    consumer.subscribe(topics, this);
+                }
                 long committed = System.nanoTime();
                 while (!closing) {
                     for (var record : consumer.poll(Duration.ofMillis(100))) processed(record);

@@ -195,6 +195,18 @@ def test_members_share_added_partitions(new_group, client):
     assert group.faults(each_once=True) == {}
 
 
+@with_clients(["kafka-clients+consumer"])
+def test_a_subscription_pattern_reads_every_topic(new_group, client, prefix):
+    """The broker assigns topics by id, so Java has to ask Metadata for their names, all in one request."""
+    group = new_group({f"t{n}": 1 for n in range(3)}, pattern=f"^{prefix}-t[0-9]$")
+    group.start("a")
+    group.until_shared(3)
+
+    group.drained()
+    group.close_all()
+    assert group.faults(each_once=True) == {}
+
+
 @with_clients(["confluent-kafka", NATIVE], long=["confluent-kafka", NATIVE])
 def test_a_pattern_finds_later_topics(new_group, client, prefix):
     """One member reads 50 topics by a pattern, and two more topics that are created later."""

@@ -8,6 +8,7 @@
 use super::array::Array;
 use super::error::KafkaError;
 use super::table::structures;
+use super::topic_ref::TopicRef;
 use crate::ids::TopicId;
 
 /// The set of authorized operations if the client did not ask for them.
@@ -29,6 +30,14 @@ structures! {
         topic_id: TopicId => 10.., ignorable true;
         /// Name of the topic. It has no meaning if there is an id.
         name: Option<&'a str> => 0.., null 10.., default Some("");
+    }
+}
+
+impl<'a> MetadataRequestTopic<'a> {
+    /// Returns the topic that this row asks for.
+    #[must_use]
+    pub fn topic(&self) -> TopicRef<'a> {
+        TopicRef::from_fields(self.name, self.topic_id)
     }
 }
 

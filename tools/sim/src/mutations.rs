@@ -135,6 +135,15 @@ impl Simulator {
             | Mutation::AbortedBatchDelivered
             | Mutation::FinishBeforeDeadLetter
             | Mutation::ShareStateNotCut
+            | Mutation::EmptyNameHidesTopicId
+            | Mutation::MoveWithoutVerification
+            | Mutation::SetAsideWithoutVerification
+            | Mutation::DiscardWithoutVerification
+            | Mutation::VerificationSkipsUnsynced
+            | Mutation::LaterJournalIgnored
+            | Mutation::ProducerIdsRepeat
+            | Mutation::SingleNodeRestoreIgnored
+            | Mutation::OldGossipCounts
             | Mutation::StableFromStagedEnd => Self::Cluster,
             Mutation::StrangerOnFastPath
             | Mutation::MarkerIgnoresNumber

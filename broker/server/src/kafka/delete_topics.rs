@@ -3,11 +3,14 @@
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::kafka::{DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError};
+use ouzel_protocol::kafka::{
+    DeletableTopic, DeleteTopicsRequest, DeleteTopicsResponse, DeletedTopic, KafkaError, TopicRef,
+};
 use ouzel_protocol::{ErrorCode, TopicId};
 
 use super::refusal::{ApiError, change_all, error_code, error_message, repeated_paced};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::names;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
@@ -62,6 +65,7 @@ fn named(connection: &KafkaConnection, topic_request: &DeletableTopic<'_>) -> To
     let refused = |error, message: &str| Err(ApiError::new(error, message));
     let image = connection.state.topics.image();
     let authorizer = connection.gate.authorizer();
+    // Unlike Metadata, this API rejects a row that fills in both fields, as Kafka does.
     let topic = match (topic_request.name, topic_request.topic_id) {
         (Some(_), TopicId(1..)) => {
             return refused(KafkaError::INVALID_REQUEST, "You may not specify both topic name and topic id.");
@@ -69,10 +73,9 @@ fn named(connection: &KafkaConnection, topic_request: &DeletableTopic<'_>) -> To
         (None, TopicId(0)) => {
             return refused(KafkaError::INVALID_REQUEST, "Neither topic name nor id were specified.");
         }
-        (Some(name), _) => image.topic_named(name).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
-        (None, topic_id) => image.topic(topic_id).ok_or(KafkaError::UNKNOWN_TOPIC_ID),
+        (name, topic_id) => TopicRef::from_fields(name, topic_id),
     };
-    match (topic, topic_request.name) {
+    match (names::resolve(&image, topic), topic.name()) {
         (Ok(topic), _) if authorizer.check_cluster_or_topic(Operation::Delete, &topic.name).is_ok() => {
             Ok((topic.name.clone(), topic.topic_id))
         }

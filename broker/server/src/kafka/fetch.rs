@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_protocol::access::{Operation, QuotaKey};
 use ouzel_protocol::kafka::{
-    Array, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError,
+    Array, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError, TopicRef,
 };
 use ouzel_protocol::{ErrorCode, IsolationLevel};
 use ouzel_runtime::sync::Permit;
@@ -328,9 +328,9 @@ fn read_requests(
     topic: &FetchTopic<'_>,
     topics_by: TopicNaming,
 ) -> impl Iterator<Item = ReadRequest> {
-    let topic_id = match topics_by {
-        TopicNaming::Id => topic.topic_id,
-        TopicNaming::Name => names::topic_id(connection, Operation::Read, topic.topic),
+    let topic_id = match topics_by.topic(topic.topic, topic.topic_id) {
+        TopicRef::Id(topic_id) => topic_id,
+        TopicRef::Name(name) => names::topic_id(connection, Operation::Read, name),
     };
     topic.partitions.iter().map(move |request| read_request(topic_id, &request))
 }

@@ -8,10 +8,10 @@ use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ClusterKey, Partition, Topic};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
-    AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataRequestTopic,
-    MetadataResponse, MetadataTopic,
+    AUTHORIZED_OPERATIONS_NONE, KafkaError, MetadataBroker, MetadataPartition, MetadataRequest, MetadataResponse,
+    MetadataTopic, TopicRef,
 };
-use ouzel_protocol::{NodeId, PartitionIndex, SetId, TopicId, check_topic_name};
+use ouzel_protocol::{NodeId, PartitionIndex, SetId, check_topic_name};
 
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departed_nodes};
 use crate::kafka::connection::KafkaConnection;
@@ -28,9 +28,9 @@ use crate::shard::state::ShardState;
 const EMPTY_IS_ALL: i16 = 0;
 
 /// The result of looking up one topic.
-enum TopicLookup {
+enum TopicLookup<'a> {
     Known(Arc<Topic>),
-    Refused { error: KafkaError, name: Option<String>, topic_id: TopicId },
+    Refused { error: KafkaError, topic: TopicRef<'a> },
 }
 
 pub(super) async fn handle(
@@ -44,27 +44,30 @@ pub(super) async fn handle(
         None => {
             refresh(state).await;
             let image = state.topics.image();
-            if let Err(error) = permit.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup>()).await {
+            if let Err(error) =
+                permit.claim(connection, 2 * image.topics().count() * size_of::<TopicLookup<'_>>()).await
+            {
                 return refuse(connection, request, permit, error).await;
             }
             let seen = image.topics().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name)).await;
             seen.into_iter().cloned().map(TopicLookup::Known).collect()
         }
         Some(topics) => {
-            names::look_up(state, topics.iter().filter_map(|topic| name_of(&topic))).await;
-            let is_unknown = |topic_id| state.topics.image().topic(topic_id).is_none();
-            if topics.iter().any_paced(|topic| name_of(&topic).is_none() && is_unknown(topic.topic_id)).await {
+            let topics = || topics.iter().map(|row| row.topic());
+            names::look_up(state, topics().filter_map(TopicRef::name)).await;
+            let is_unknown_id = |topic| matches!(topic, TopicRef::Id(id) if state.topics.image().topic(id).is_none());
+            if topics().any_paced(is_unknown_id).await {
                 refresh(state).await;
             }
             // Each topic is described once, as in Kafka, because a response can be thousands of times as long as its
             // request.
             let mut seen = BTreeSet::new();
             let mut found = Vec::new();
-            for (index, topic) in topics.iter().enumerate() {
+            for (index, topic) in topics().enumerate() {
                 pace_at(index).await;
                 connection.gate.check_login()?;
-                if seen.insert(topic.name.ok_or(topic.topic_id)) {
-                    found.push(find(connection, request, &topic, body.allow_auto_topic_creation).await);
+                if seen.insert(topic) {
+                    found.push(find(connection, request, topic, body.allow_auto_topic_creation).await);
                 }
             }
             found
@@ -94,7 +97,7 @@ pub(super) async fn handle(
 
 /// Returns whether a request would try to create a topic now.
 pub(super) async fn creates_topics(state: &ShardState, request: &MetadataRequest<'_>) -> bool {
-    let named = request.topics.iter().flatten().filter_map(|topic| name_of(&topic));
+    let named = request.topics.iter().flatten().filter_map(|row| row.topic().name());
     request.allow_auto_topic_creation
         && creates_on_first_use(state)
         && has_controller(state)
@@ -104,12 +107,6 @@ pub(super) async fn creates_topics(state: &ShardState, request: &MetadataRequest
 /// Returns whether the settings let a request create a missing topic.
 pub(super) fn creates_on_first_use(state: &ShardState) -> bool {
     state.topics.setting(ClusterKey::AutoCreate) > 0
-}
-
-/// Returns the name by which a request asks for a topic, or `None` if it asks by id. Java's clients send an empty name
-/// with an id.
-fn name_of<'a>(topic_request: &MetadataRequestTopic<'a>) -> Option<&'a str> {
-    topic_request.name.filter(|_| topic_request.topic_id == TopicId(0))
 }
 
 /// Returns whether this node is alone, or knows a leader of the metadata.
@@ -146,32 +143,22 @@ fn broker(advertised: &AdvertisedNode) -> MetadataBroker<'_> {
     }
 }
 
-async fn find(
+async fn find<'a>(
     connection: &KafkaConnection,
     request: &KafkaRequest,
-    topic_request: &MetadataRequestTopic<'_>,
+    topic: TopicRef<'a>,
     may_create: bool,
-) -> TopicLookup {
+) -> TopicLookup<'a> {
     let state = &connection.state;
-    let refused = |error| TopicLookup::Refused {
-        error,
-        name: topic_request.name.map(str::to_owned),
-        topic_id: topic_request.topic_id,
-    };
-    let Some(name) = name_of(topic_request) else {
-        let topic_id = topic_request.topic_id;
-        if connection.gate.check_topic(Operation::Describe, topic_id).is_err() {
-            return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
-        }
-        let known = state.topics.image().topic(topic_id).cloned();
-        return known.map_or_else(|| refused(KafkaError::UNKNOWN_TOPIC_ID), TopicLookup::Known);
-    };
-    if connection.gate.authorizer().check(Operation::Describe, Resource::topic(name)).is_err() {
+    let refused = |error| TopicLookup::Refused { error, topic };
+    if names::is_denied(connection, Operation::Describe, topic) {
         return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
     }
-    if let Some(topic) = names::topic(state, name) {
-        return TopicLookup::Known(topic);
+    if let Ok(known) = names::resolve(&state.topics.image(), topic) {
+        return TopicLookup::Known(Arc::clone(known));
     }
+
+    let TopicRef::Name(name) = topic else { return refused(KafkaError::UNKNOWN_TOPIC_ID) };
     if check_topic_name(name).is_err() {
         return refused(KafkaError::INVALID_TOPIC_EXCEPTION);
     }
@@ -198,7 +185,7 @@ async fn find(
 fn topic_metadata<'a>(
     connection: &KafkaConnection,
     nodes: &[AdvertisedNode],
-    found: &'a TopicLookup,
+    found: &'a TopicLookup<'_>,
     has_operations: bool,
 ) -> MetadataTopic<'a> {
     match found {
@@ -213,10 +200,10 @@ fn topic_metadata<'a>(
                 .collect(),
             topic_authorized_operations: operations(connection, Resource::topic(&topic.name), has_operations),
         },
-        TopicLookup::Refused { error, name, topic_id } => MetadataTopic {
+        TopicLookup::Refused { error, topic } => MetadataTopic {
             error_code: *error,
-            name: Some(name.as_deref().unwrap_or_default()),
-            topic_id: *topic_id,
+            name: Some(topic.name().unwrap_or_default()),
+            topic_id: topic.id_or_zero(),
             ..MetadataTopic::default()
         },
     }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::access::Resource;
-use ouzel_broker_core::{Partition, Topic};
+use ouzel_broker_core::{MetadataImage, Partition, Topic};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::kafka::{KafkaError, TopicRef};
 use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId, check_topic_name};
 
 use crate::connection::Connection;
@@ -27,6 +28,31 @@ pub(crate) async fn look_up<'a>(state: &ShardState, names: impl Iterator<Item = 
 /// Returns the topic with this name, as this shard knows it.
 pub(crate) fn topic(state: &ShardState, name: &str) -> Option<Arc<Topic>> {
     state.topics.image().topic_named(name).cloned()
+}
+
+/// Returns the topic that a request refers to, or the error for an unknown one.
+pub(crate) fn resolve<'i>(image: &'i MetadataImage, topic: TopicRef<'_>) -> Result<&'i Arc<Topic>, KafkaError> {
+    match topic {
+        TopicRef::Name(name) => image.topic_named(name),
+        TopicRef::Id(topic_id) => image.topic(topic_id),
+    }
+    .ok_or(unknown(topic))
+}
+
+/// Returns the error that says that there is no such topic.
+pub(crate) fn unknown(topic: TopicRef<'_>) -> KafkaError {
+    match topic {
+        TopicRef::Name(_) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+        TopicRef::Id(_) => KafkaError::UNKNOWN_TOPIC_ID,
+    }
+}
+
+/// Returns whether the client's ACLs forbid an operation on a topic.
+pub(crate) fn is_denied(connection: &Connection, operation: Operation, topic: TopicRef<'_>) -> bool {
+    match topic {
+        TopicRef::Name(name) => topic_id(connection, operation, name) == DENIED_TOPIC,
+        TopicRef::Id(topic_id) => connection.gate.check_topic(operation, topic_id).is_err(),
+    }
 }
 
 /// Returns the id of the topic with this name, on which the client wants to do `operation`. Returns [`DENIED_TOPIC`] if

@@ -1,6 +1,8 @@
 //! The two protocols that clients speak, and their requests by name. Data alone.
 
+use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::kafka::TopicRef;
 use ouzel_protocol::native::Api;
 use strum::{IntoStaticStr, VariantArray};
 
@@ -54,5 +56,13 @@ impl TopicNaming {
     /// Returns how a request of `version` names topics. Versions from `ids_from` on use ids.
     pub(crate) fn of(version: i16, ids_from: i16) -> Self {
         if version >= ids_from { Self::Id } else { Self::Name }
+    }
+
+    /// Returns the topic that a row of such a request refers to.
+    pub(crate) fn topic(self, name: &str, topic_id: TopicId) -> TopicRef<'_> {
+        match self {
+            Self::Name => TopicRef::Name(name),
+            Self::Id => TopicRef::Id(topic_id),
+        }
     }
 }

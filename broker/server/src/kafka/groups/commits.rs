@@ -8,13 +8,13 @@ use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_groups::{
     Caller, DeleteTopicOffsets, Generation, GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
+use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::kafka::{
     KafkaError, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
-    OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopicResponse,
+    OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopicResponse, TopicRef,
 };
-use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, remote_oneshot};
 
 use super::commit_plan::CommitPlan;
@@ -27,7 +27,6 @@ use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{EVENT_ROW_COUNT_MAX, LOGGED_ROW_COUNT_MAX};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
-use crate::requests::partition_requests::DENIED_TOPIC;
 use crate::requests::wire_protocol::TopicNaming;
 
 /// First version of OffsetCommit with errors for a stale member epoch and for an unknown group.
@@ -39,19 +38,6 @@ const RESET_GROUP_COUNT_MAX: usize = 64;
 /// Rows of an event that a topic counts as in OffsetDelete. Each member is asked whether it subscribes to the topic.
 const DELETED_TOPIC_ROW_COUNT: usize = 32;
 
-pub(super) fn topic_of<'i>(
-    image: &'i MetadataImage,
-    topics_by: TopicNaming,
-    name: &str,
-    topic_id: TopicId,
-) -> Option<&'i Topic> {
-    let topic = match topics_by {
-        TopicNaming::Name => image.topic_named(name),
-        TopicNaming::Id => image.topic(topic_id),
-    };
-    topic.map(|topic| &**topic)
-}
-
 /// The topics of a request, as they were checked before its wait for the coordinator.
 pub(super) struct CheckedTopics {
     image: Arc<MetadataImage>,
@@ -60,9 +46,9 @@ pub(super) struct CheckedTopics {
 }
 
 impl CheckedTopics {
-    pub(super) async fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = (&'a str, TopicId)>) -> Self {
+    pub(super) async fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = TopicRef<'a>>) -> Self {
         let image = connection.state.topics.image();
-        let allowed = topics.map(|(name, topic_id)| !is_denied(connection, Operation::Read, name, topic_id));
+        let allowed = topics.map(|topic| !names::is_denied(connection, Operation::Read, topic));
         Self { image, allowed: allowed.collect_paced().await }
     }
 
@@ -70,29 +56,19 @@ impl CheckedTopics {
     pub(super) fn admit<'i>(
         &self,
         position: usize,
-        topic: Option<&'i Topic>,
-        topics_by: TopicNaming,
+        image: &'i MetadataImage,
+        topic: TopicRef<'_>,
     ) -> Result<&'i Topic, KafkaError> {
         if !self.allowed[position] {
             return Err(KafkaError::TOPIC_AUTHORIZATION_FAILED);
         }
+
+        let known = names::resolve(image, topic)?;
         // A newer topic must not get the offsets of its namesake (rule Q3).
-        topic.filter(|topic| self.image.topic(topic.topic_id).is_some()).ok_or(unknown_topic(topics_by))
-    }
-}
-
-/// Checks an operation on a topic that a request names by its id, or by its name if the id is 0.
-pub(super) fn is_denied(connection: &KafkaConnection, operation: Operation, name: &str, topic_id: TopicId) -> bool {
-    if topic_id == TopicId(0) {
-        return names::topic_id(connection, operation, name) == DENIED_TOPIC;
-    }
-    connection.gate.check_topic(operation, topic_id).is_err()
-}
-
-fn unknown_topic(topics_by: TopicNaming) -> KafkaError {
-    match topics_by {
-        TopicNaming::Name => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
-        TopicNaming::Id => KafkaError::UNKNOWN_TOPIC_ID,
+        if self.image.topic(known.topic_id).is_none() {
+            return Err(names::unknown(topic));
+        }
+        Ok(known)
     }
 }
 
@@ -103,7 +79,9 @@ pub(in crate::kafka) async fn commit(
 ) -> HandlerResult {
     let body: OffsetCommitRequest<'_> = request.message_paced().await?;
     let refused = |frame: &Frame, error| commit_response(frame, std::iter::repeat(error));
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
+    let topics_by = TopicNaming::of(request.version, IDS_FROM);
+    let topics = body.topics.iter().map(|row| topics_by.topic(row.name, row.topic_id));
+    let checked = CheckedTopics::of(connection, topics).await;
     let checksum = crc32c(body.group_id.as_bytes());
     if !body.member_id.is_empty() || connection.reset_groups.borrow().contains(&checksum) {
         let work = |coordinator, frame| commit_here(coordinator, frame, checked, |_| {});
@@ -158,7 +136,7 @@ async fn commit_here(
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let mut plan = CommitPlan::default();
     for (position, topic) in request.topics.iter().enumerate() {
-        let known = checked.admit(position, topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by);
+        let known = checked.admit(position, &image, topics_by.topic(topic.name, topic.topic_id));
         topic.partitions.iter().for_each_paced(|partition| plan.add(known, &partition)).await;
         pace_at(position).await;
     }
@@ -229,7 +207,7 @@ pub(in crate::kafka) async fn delete(
         return permit.respond(connection, &OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() });
     }
     let requester = request.requester(connection);
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, TopicId(0)))).await;
+    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| TopicRef::Name(topic.name))).await;
     let work = |coordinator, frame| delete_here(coordinator, frame, checked, requester);
     at_group(connection, request, permit, body.group_id, false, work, delete_refused).await
 }

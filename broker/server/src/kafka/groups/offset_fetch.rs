@@ -14,10 +14,11 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::pace;
 
-use super::commits::{IDS_FROM, is_denied, topic_of};
+use super::commits::IDS_FROM;
 use super::read_group;
 use crate::groups::{errors, offsets_topic};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::names;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{EVENT_ROW_COUNT_MAX, TEXT_COPY_COUNT};
@@ -173,11 +174,11 @@ async fn fetch_piece(
         let seen = topics.into_iter().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name));
         return Ok((seen.await, error));
     }
-    for topic in
-        topics.iter_mut().filter(|topic| is_denied(connection, Operation::Describe, &topic.name, topic.topic_id))
-    {
-        topic.error = KafkaError::TOPIC_AUTHORIZATION_FAILED;
-        topic.partitions.iter_mut().for_each(|(_, commit)| *commit = None);
+    for topic in &mut topics {
+        if names::is_denied(connection, Operation::Describe, topics_by.topic(&topic.name, topic.topic_id)) {
+            topic.error = KafkaError::TOPIC_AUTHORIZATION_FAILED;
+            topic.partitions.iter_mut().for_each(|(_, commit)| *commit = None);
+        }
     }
     Ok((topics, error))
 }
@@ -237,7 +238,8 @@ fn work_bytes(
         return of_topics + offsets.iter().map(|(_, _, commit)| OFFSET_BYTES + text_bytes(commit)).sum::<usize>();
     };
     let of_topics = requested.iter().map(|topic| {
-        let name = topic_of(image, topics_by, &topic.name, topic.topic_id).map_or(&topic.name, |known| &known.name);
+        let known = names::resolve(image, topics_by.topic(&topic.name, topic.topic_id));
+        let name = known.map_or(&topic.name, |known| &known.name);
         let partitions = topic.indexes.iter().map(|index| PartitionIndex(index.cast_unsigned()));
         partitions.filter_map(|partition| offsets.fetch(name, None, partition)).map(text_bytes).sum::<usize>()
     });
@@ -259,7 +261,7 @@ fn fetched(
     };
     if let Some(requested) = requested {
         let topic = |RequestedTopic { name, topic_id, indexes }: &RequestedTopic| {
-            let known = topic_of(image, topics_by, name, *topic_id);
+            let known = names::resolve(image, topics_by.topic(name, *topic_id)).ok();
             let is_unknown = topics_by == TopicNaming::Id && known.is_none();
             let name = known.map_or(name, |known| &known.name).clone();
             let partitions =

@@ -15,7 +15,7 @@ use ouzel_protocol::{ErrorCode, ProducerIdentity};
 use ouzel_runtime::pace;
 
 use super::commit_plan::CommitPlan;
-use super::commits::{CheckedTopics, topic_of};
+use super::commits::CheckedTopics;
 use super::{EncodeResult, Frame, at_group, encode_codes};
 use crate::coordinators::Framing;
 use crate::groups::{CoordinatorRef, errors};
@@ -55,7 +55,9 @@ pub(in crate::kafka) async fn commit(
         Ok(producer) => producer,
         Err(error) => return refuse_with(connection, request, permit, error, error.sentence()).await,
     };
-    let checked = CheckedTopics::of(connection, body.topics.iter().map(|topic| (topic.name, topic.topic_id))).await;
+    let topics_by = TopicNaming::of(request.version, IDS_FROM);
+    let topics = body.topics.iter().map(|row| topics_by.topic(row.name, row.topic_id));
+    let checked = CheckedTopics::of(connection, topics).await;
     let work = async move |coordinator: CoordinatorRef, frame| {
         let state = Rc::clone(coordinator.state());
         let committed = state.to_the_end(commit_here(coordinator, frame, producer, checked)).await;
@@ -76,7 +78,7 @@ async fn commit_here(
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
     let mut plan = CommitPlan::default();
     for (position, topic) in request.topics.iter().enumerate() {
-        let known = checked.admit(position, topic_of(&image, topics_by, topic.name, topic.topic_id), topics_by);
+        let known = checked.admit(position, &image, topics_by.topic(topic.name, topic.topic_id));
         topic.partitions.iter().for_each_paced(|partition| plan.add(known, &plain(&partition))).await;
         pace_at(position).await;
     }

@@ -19,13 +19,14 @@ use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
 use ouzel_runtime::{Instant, pace};
 
 use super::admin::describe_each;
-use super::commits::is_denied;
 use crate::groups::share_calls;
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::names::is_denied;
 use crate::kafka::refused_response::refuse;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::Paced;
+use ouzel_protocol::kafka::TopicRef;
 
 /// First version whose response has the lag (KIP-1226).
 const LAG_FROM: i16 = 1;
@@ -123,7 +124,7 @@ async fn listed<'a>(
 
     for topic in topics {
         let name = topic.topic_name;
-        let (topic_id, error) = match is_denied(connection, Operation::Describe, name, TopicId(0)) {
+        let (topic_id, error) = match is_denied(connection, Operation::Describe, TopicRef::Name(name)) {
             true => (TopicId(0), KafkaError::TOPIC_AUTHORIZATION_FAILED),
             false => (image.topic_named(name).map_or(TopicId(0), |topic| topic.topic_id), KafkaError::NONE),
         };

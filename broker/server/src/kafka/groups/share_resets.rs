@@ -15,16 +15,18 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
 
-use super::commits::{in_words, is_denied};
+use super::commits::in_words;
 use super::{EncodeResult, Frame, at_group, encode_response};
 use crate::groups::{CoordinatorRef, errors, is_any_group_kept, share_calls};
 use crate::kafka::connection::KafkaConnection;
+use crate::kafka::names::is_denied;
 use crate::kafka::refusal::{ApiError, check_count};
 use crate::kafka::refused_response::refuse_with;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::{features, names};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
+use ouzel_protocol::kafka::TopicRef;
 
 /// A topic of a request as it was before the wait for the coordinator (rule Q3), or the error of its rows.
 type CheckedTopic = Result<TopicView, KafkaError>;
@@ -182,7 +184,7 @@ fn delete_refused(frame: &Frame, error_code: KafkaError, error_message: Option<&
 async fn check_topics<'a>(connection: &KafkaConnection, named: impl Iterator<Item = &'a str>) -> Vec<CheckedTopic> {
     let named = named.collect_paced().await;
     names::look_up(&connection.state, named.iter().copied()).await;
-    let checked = named.into_iter().map(|name| match is_denied(connection, Operation::Read, name, TopicId(0)) {
+    let checked = named.into_iter().map(|name| match is_denied(connection, Operation::Read, TopicRef::Name(name)) {
         true => Err(KafkaError::TOPIC_AUTHORIZATION_FAILED),
         false => connection.state.topics.image().find(name).ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
     });
