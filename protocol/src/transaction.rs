@@ -109,15 +109,22 @@ impl ProducerIdentity {
 }
 
 impl ProducerId {
-    /// Returns the id of a transactional producer. It names the partition of its coordinator, so the leader of any
-    /// partition finds the coordinator from the header of a batch.
+    /// Returns the id of an idempotent producer, which consists of the lowest 52 bits of `number`.
+    #[must_use]
+    pub fn idempotent(number: u64) -> Self {
+        Self(number % TRANSACTIONAL_ID_BIT)
+    }
+
+    /// Returns the id of a transactional producer, from the lowest 46 bits of `allocated`. It names the partition of
+    /// its coordinator, so the leader of any partition finds the coordinator from the header of a batch.
     ///
     /// # Panics
-    /// A number does not fit into its bits.
+    /// The index of the coordinator does not fit into its bits.
     #[must_use]
     pub fn transactional(allocated: ProducerId, coordinator: PartitionIndex) -> Self {
-        assert!(allocated.0 < TRANSACTIONAL_ID_BIT >> COORDINATOR_BITS && coordinator.0 < 1 << COORDINATOR_BITS);
-        Self(TRANSACTIONAL_ID_BIT | allocated.0 << COORDINATOR_BITS | u64::from(coordinator.0))
+        assert!(coordinator.0 < 1 << COORDINATOR_BITS);
+        let number = allocated.0 % (TRANSACTIONAL_ID_BIT >> COORDINATOR_BITS);
+        Self(TRANSACTIONAL_ID_BIT | number << COORDINATOR_BITS | u64::from(coordinator.0))
     }
 
     /// Returns the partition of `__transaction_state` that coordinates this producer; `None` if it is not

@@ -535,6 +535,16 @@ impl Store {
         self.0.excess.lines.replace(lines.clone());
     }
 
+    /// Stores durably that this start is committed, with a version that the metadata log has. Call it on shard 0 before
+    /// the node serves, so that [`crate::later_journals`] can tell these journals from those of an interrupted start.
+    ///
+    /// # Errors
+    /// The error of the disk.
+    pub async fn note_committed_start(&self, version: MetadataVersion) -> Result<(), StorageError> {
+        self.note_metadata_version(version);
+        crate::write::witness::write_witness(&self.0, false).await
+    }
+
     /// Notes that the metadata log has this version durably. The witness stores it, and the next recovery reports it.
     pub fn note_metadata_version(&self, version: MetadataVersion) {
         self.0.witness.metadata_version.set(version);

@@ -211,8 +211,6 @@ pub(crate) const UNPACED_BYTES_MAX: usize = 32 * 1024;
 pub(crate) const LOGGED_ROW_COUNT_MAX: usize = 1_000;
 /// Partitions that a shard drops at once. Their journal entries share a commit.
 pub(crate) const DROP_COUNT_MAX: usize = 64;
-/// Producer ids that a shard takes at once. The metadata changes once for this many producers.
-pub(crate) const PRODUCER_ID_BLOCK: u32 = 1000;
 /// Pause between two searches of retention or compaction, unless there are many partitions.
 pub(crate) const CLEANUP_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Pause for each topic and partition that a search has visited. A visit takes less than a hundredth of it.

@@ -15,7 +15,7 @@ use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionC
 
 use crate::coordinators::{CoordinatorRef, Coordinators};
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::metadata_changes::{create_with_defaults, new_producer_id, refresh};
+use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
 pub(crate) use machine::SharedByTransactions;
@@ -115,7 +115,7 @@ async fn handle(
     loop {
         match coordinator.ask(|ids, now, waiter| ids.used_by(&holder).handle(now, waiter, id, request.clone())).await? {
             Response::NeedsProducerId => {
-                let allocated = new_producer_id(state).await.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+                let allocated = state.producer_ids.take();
                 request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
             }
             // A producer gives up at such a refusal, and a successor may know better (rule G22).

@@ -62,16 +62,17 @@
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
 use ouzel_protocol::{Incarnation, Offset, PartitionId};
-use ouzel_runtime::Shard;
+use ouzel_runtime::{OpenMode, Shard};
 
 use crate::config::{PartitionConfig, StoreConfig};
 use crate::copies::list_replicas;
-use crate::error::{IoContext, NEWER_FORMAT, StorageError};
-use crate::format::witness::SegmentDamage;
+use crate::error::{IoContext, NEWER_FORMAT, StorageError, is_lost};
+use crate::format::witness::{self, SegmentDamage, Witness};
 use crate::recovery::agreement;
 use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
@@ -278,6 +279,49 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
     }
 }
 
+/// Returns the journal directories of the starts after `last` that were committed (rule J19). There are none, unless
+/// older files were copied over the data directory or its node state was lost.
+///
+/// The journals of a start that died before its commit do not count, because nothing was acknowledged from them. Only a
+/// committed start has a metadata version in its witness: see [`crate::Store::note_committed_start`].
+///
+/// # Errors
+/// [`StorageError::Io`] if the disk fails.
+pub async fn later_journals(shard: &Shard, data_dir: &Path, last: Incarnation) -> Result<Vec<PathBuf>, StorageError> {
+    let parent = data_dir.join("journals");
+    let entries = match shard.fs().read_dir(&parent).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        listed => listed.during("list journals", &parent)?,
+    };
+
+    let mut later = Vec::new();
+    for entry in entries.iter().filter(|entry| entry.is_dir) {
+        let Some(incarnation) = incarnation_of(&entry.name).filter(|incarnation| *incarnation > last) else { continue };
+        if was_committed(shard, &journal_dir(data_dir, incarnation, 0)).await? {
+            later.push(parent.join(&entry.name));
+        }
+    }
+    Ok(later)
+}
+
+async fn was_committed(shard: &Shard, journal: &Path) -> Result<bool, StorageError> {
+    let path = journal.join(witness::FILE_NAME);
+    let read = async { shard.fs().open(&path, OpenMode::Read).await?.read_new(witness::FILE_BYTES, 0).await };
+    match read.await {
+        Ok((bytes, buf)) => {
+            let (witness, _) = Witness::decode(buf.get(..bytes).unwrap_or_default(), None);
+            Ok(witness.is_some_and(|witness| witness.metadata_version.0 > 0))
+        }
+        Err(error) if is_lost(&error) => Ok(false),
+        Err(error) => Err(StorageError::io("read witness", &path, error)),
+    }
+}
+
+/// Returns the start to which a journal directory belongs; `None` for any other name.
+fn incarnation_of(name: &str) -> Option<Incarnation> {
+    u64::from_str_radix(name.get(..16)?, 16).ok().map(Incarnation)
+}
+
 /// Removes the remains of earlier starts: their journals, and reserves of shards that no longer exist. Call it after
 /// the start `current` is committed. It may be interrupted at any point, and the next start completes it.
 ///
@@ -288,8 +332,8 @@ pub async fn retire_old(shard: &Shard, data_dir: &Path, current: Incarnation) ->
     let journals = data_dir.join("journals");
     let mut shards = Vec::new();
     for entry in fs.read_dir(&journals).await.during("retire", &journals)? {
-        let incarnation = entry.name.get(..16).and_then(|hex| u64::from_str_radix(hex, 16).ok());
-        if entry.is_dir && incarnation.is_some_and(|incarnation| incarnation != current.0) {
+        let incarnation = incarnation_of(&entry.name);
+        if entry.is_dir && incarnation.is_some_and(|incarnation| incarnation != current) {
             let path = journals.join(&entry.name);
             fs.remove_dir_all(&path).await.during("retire", &path)?;
         } else if incarnation.is_some() {

@@ -47,7 +47,7 @@ pub enum Command {
     NodeStarted { node: NodeId, incarnation: Incarnation, shards: u16 },
     /// Gives an id to a cluster that has none. The id never changes.
     NameCluster { cluster_id: ClusterId },
-    /// Takes a block of ids for idempotent producers.
+    /// Takes a block of producer ids. Only older binaries send it, since shards now draw their ids at random.
     AllocateProducerIds { count: u32 },
     /// Adds a node to the cluster, or updates its addresses. A new directory of a known node must name the present
     /// member in `replaces`, so that a late command cannot displace a newer member. Unless it `may_lose`

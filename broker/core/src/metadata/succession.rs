@@ -10,13 +10,12 @@ use ouzel_protocol::{
 
 use super::{Member, MetadataImage, NodeState, Partition, Registration, ReplicaSet, TierStep};
 use crate::limits::{
-    FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PARTITION_ID_MAX, PRODUCER_ID_MAX, RESTORE_INCARNATION_COUNT,
-    RESTORE_TERM_COUNT,
+    FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PARTITION_ID_MAX, RESTORE_INCARNATION_COUNT, RESTORE_TERM_COUNT,
 };
 
 /// Epochs that lost nodes may have used without the knowledge of the others.
 const SKIPPED_EPOCH_COUNT: u64 = 100_000;
-/// Unclean elections, and ids of each kind, that the old cluster may have had without the knowledge of the survivors.
+/// Unclean elections, and partition ids, that the old cluster may have had without the knowledge of the survivors.
 const SKIPPED_UNCLEAN_ELECTION_COUNT: u64 = 9;
 const SKIPPED_ID_COUNT: u64 = 1_000_000_000;
 
@@ -65,7 +64,6 @@ impl MetadataImage {
             raised_level: Some(FeatureLevel::NEWEST),
             cluster_id: Some(cluster_id),
             next_partition_id: self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX),
-            next_producer_id: (self.next_producer_id + SKIPPED_ID_COUNT).min(PRODUCER_ID_MAX),
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
             nodes: survivors.keys().map(|node| (*node, unstarted)).collect(),
             names: self.names.clone(),
@@ -135,16 +133,15 @@ impl MetadataImage {
         self.nodes.values().map(|state| state.incarnation).max() == Some(Incarnation(0))
     }
 
-    /// Skips the ids, and the epochs of the node's only replicas, that the cluster may have used after its backup.
+    /// Skips the partition ids, and the epochs of the node's only replicas, that the cluster may have used after its backup.
     /// Does nothing unless the start of `node` has skipped incarnations since its state `before`, as a restore does.
     pub(super) fn skip_after_restore(&mut self, node: NodeId, before: NodeState) {
         let skipped = self.nodes[&node].incarnation.0 - before.incarnation.0;
-        if skipped < RESTORE_INCARNATION_COUNT / 2 || self.members.len() < 2 || self.level() < FeatureLevel::HISTORY {
+        if skipped < RESTORE_INCARNATION_COUNT / 2 || self.level() < FeatureLevel::HISTORY {
             return;
         }
 
         self.next_partition_id = self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX);
-        self.next_producer_id = (self.next_producer_id + SKIPPED_ID_COUNT).min(PRODUCER_ID_MAX);
         for mut topic in self.topics.clone().values().cloned() {
             for partition in Arc::make_mut(&mut topic).partitions.iter_mut().filter(|one| one.leader == Some(node)) {
                 partition.leader_epoch = far_above(partition.leader_epoch, 0, LEADER_EPOCH_MAX);

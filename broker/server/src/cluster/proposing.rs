@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_broker_core::{Command, Decommission, MetadataError, Record, encode_entry};
+use ouzel_broker_core::{Command, Decommission, MetadataError, encode_entry};
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId, ShardIndex};
 use ouzel_runtime::{Inbox, timeout_at};
@@ -104,9 +104,7 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
     for _ in 0..count {
         let (code, length) = reader.read("outcome")?;
         outcomes.push(match (code, reader.take("outcome", length)?) {
-            (ErrorCode::None, record) => {
-                Ok(AppliedChange { record: Record::decode(record)?, shortfall: String::new() })
-            }
+            (ErrorCode::None, _) => Ok(AppliedChange { shortfall: String::new() }),
             (code, text) => Err(ProposeError::Cluster(code, String::from_utf8_lossy(text).into_owned())),
         });
     }

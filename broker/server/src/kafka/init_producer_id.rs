@@ -8,7 +8,6 @@ use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::kafka::transactions;
 use crate::requests::error_map;
-use crate::shard::metadata_changes::new_producer_id;
 
 pub(super) async fn handle(
     connection: &KafkaConnection,
@@ -18,7 +17,7 @@ pub(super) async fn handle(
     let body: InitProducerIdRequest<'_> = request.message()?;
     let taken = match body.transactional_id {
         Some(id) => transactions::init(connection, &permit, id, &body).await?,
-        None => idempotent(connection).await,
+        None => idempotent(connection),
     };
     let response = match taken.map(ProducerIdentity::to_wire) {
         Ok((producer_id, producer_epoch)) => {
@@ -29,12 +28,11 @@ pub(super) async fn handle(
     permit.respond(connection, &response)
 }
 
-async fn idempotent(connection: &KafkaConnection) -> Result<ProducerIdentity, KafkaError> {
+fn idempotent(connection: &KafkaConnection) -> Result<ProducerIdentity, KafkaError> {
     let state = &connection.state;
     connection.gate.authorizer().check_idempotence().map_err(|denial| error_map::kafka(denial.code))?;
     if state.stopping.is_set() {
         return Err(KafkaError::COORDINATOR_NOT_AVAILABLE);
     }
-    let id = new_producer_id(state).await.map_err(|(error, _)| error_map::without_producer_id(error))?;
-    Ok(ProducerIdentity { id, epoch: ProducerEpoch(0) })
+    Ok(ProducerIdentity { id: state.producer_ids.take(), epoch: ProducerEpoch(0) })
 }

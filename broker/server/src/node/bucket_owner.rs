@@ -34,7 +34,7 @@ impl OwnerWatch {
     /// cluster keep those ids, and know only in their first start that they are copies.
     pub(super) fn new(shard: &Shard, setup: &ShardSetup, identity: &Identity) -> Option<Self> {
         let is_single = setup.cluster.peer.is_none();
-        let is_copy = identity.origin == Origin::Restored || (identity.origin == Origin::Own && identity.is_copy);
+        let is_copy = identity.origin == Origin::Restored;
         (setup.remote.bucket.is_some() || is_copy).then(|| Self {
             claimant: Claimant {
                 id: OwnerId(if is_single { identity.registration.directory_id.0 } else { shard.random() }),

@@ -4,6 +4,7 @@
 use futures_util::future::{Either, select};
 use ouzel_broker_core::history::History;
 use ouzel_broker_core::{MetadataImage, Registration};
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::HistoryStatus;
 use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, ReplicaId};
 use ouzel_runtime::Shard;
@@ -53,7 +54,7 @@ pub(crate) enum Origin {
     Own,
     /// The directory has just joined a cluster. Its votes, logs and replicas are those of another member.
     NewMember,
-    /// All members run on copies, which may be from different times.
+    /// All nodes run on copies, which may be from different times. A single node on a copy is the simplest case.
     Restored,
 }
 
@@ -62,8 +63,6 @@ pub(crate) enum Origin {
 pub(crate) struct Identity {
     pub(crate) registration: Registration,
     pub(crate) origin: Origin,
-    /// Set in the first start on a copy of the directory.
-    pub(crate) is_copy: bool,
     fingerprint: Fingerprint,
 }
 
@@ -109,11 +108,13 @@ pub(crate) async fn establish(
     let is_copy = setup.cluster.is_restored
         || (file.state().is_some_and(|old| old.fingerprint != fingerprint) && !setup.cluster.is_moved);
     let register = |directory_id| addresses.registration(directory_id, setup.cluster.rack.clone());
-    let identity =
-        |directory_id, origin| Identity { registration: register(directory_id), origin, is_copy, fingerprint };
+    let identity = |directory_id, origin| Identity { registration: register(directory_id), origin, fingerprint };
+    // Without peers, nobody has the records that a copy may be missing, so starting on one is a restore.
+    let origin_alone =
+        if is_copy && !Mutation::SingleNodeRestoreIgnored.is_active() { Origin::Restored } else { Origin::Own };
     let drawn = DirectoryId(shard.random());
     let stored = file.state().map(|old| old.directory_id);
-    let alone = identity(stored.filter(|_| !is_copy).unwrap_or(drawn), Origin::Own);
+    let alone = identity(stored.filter(|_| !is_copy).unwrap_or(drawn), origin_alone);
     let Some((port, history_file)) = peer else { return Ok(Some(alone)) };
 
     let list = &JoinList::new(&setup.cluster.join, addresses);
@@ -130,7 +131,7 @@ pub(crate) async fn establish(
             Resumption::AsBefore => {
                 bootstrap::listen(port, known, bootstrap::LISTENING).await?;
                 let is_restored = setup.history.lock().standing == HistoryStatus::Restored;
-                let origin = if is_restored { Origin::Restored } else { Origin::Own };
+                let origin = if is_restored { Origin::Restored } else { origin_alone };
                 return Ok(Some(identity(member.registration.directory_id, origin)));
             }
             Resumption::AsNewMember(image) => {
@@ -149,7 +150,7 @@ pub(crate) async fn establish(
         None => {
             let Some(image) = joining_node.join().await? else {
                 bootstrap::listen(port, known, bootstrap::LISTENING_AFTER_LIST).await?;
-                return Ok(Some(identity(drawn, Origin::Own)));
+                return Ok(Some(identity(drawn, origin_alone)));
             };
             image
         }

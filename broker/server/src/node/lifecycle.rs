@@ -253,6 +253,7 @@ impl Lifecycle {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
         let Self { shard, setup, .. } = &*self;
+        recovery::check_not_mixed(shard, setup, &node_state).await?;
         let security = &setup.security;
         let peer = self.peer.as_ref().map(|listener| PeerPort { shard, listener, security });
         let repair = MetadataRepair { shard, setup, member: peer.zip(node_state.state()) };
@@ -313,6 +314,7 @@ impl Lifecycle {
         self.owner_watch = OwnerWatch::new(&self.shard, &self.setup, &identity);
         recovery::commit_start(controller, (node_state, identity), &self.setup, incarnation).await?;
         let store = self.store.as_ref().expect("the stores are open before the start is committed");
+        store.note_committed_start(controller.image().version()).await?;
         recovery::retire(&self.shard, store, incarnation, old_files).await;
         if let Some((file, cluster_id)) = self.history.as_mut().zip(controller.image().cluster_id()) {
             self.setup.history.lock().begin((cluster_id, directory_id), incarnation, self.shard.random() as u64);

@@ -15,7 +15,7 @@ use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
     AssignedIds, AssignmentEpoch, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard,
-    RecoveryProgress, RecoveryResult, Store, recover_watched,
+    RecoveryProgress, RecoveryResult, Store, later_journals, recover_watched,
 };
 
 use crate::config::setup::ShardSetup;
@@ -29,9 +29,6 @@ use crate::shard::set_aside::SetAside;
 use crate::shard::topic_table::{next_assignment_epoch, partition_config};
 use crate::startup::data_dir::{groups_dir, incarnation_of, journals_dir, partitions_dir};
 use crate::startup::error::{MetadataMismatch, StartError};
-
-/// Producer ids that a single node skips with an accepted loss, which may include the end of its metadata log.
-const LOST_PRODUCER_ID_COUNT: u32 = 100_000_000;
 
 /// The way in which the start before this one ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
@@ -126,6 +123,20 @@ impl OldFiles {
     }
 }
 
+/// Refuses a data directory over which an older copy of itself was copied (rule J19). A start would go back to the old
+/// journals, and delete the newer ones.
+pub(crate) async fn check_not_mixed(
+    shard: &Shard,
+    setup: &ShardSetup,
+    node_state: &NodeStateFile,
+) -> Result<(), StartError> {
+    let Some(state) = node_state.state().filter(|_| !Mutation::LaterJournalIgnored.is_active()) else { return Ok(()) };
+    match later_journals(shard, &setup.data_dir, state.incarnation).await?.pop() {
+        Some(journal) => Err(StartError::MixedDirectory { path: setup.data_dir.clone(), journal }),
+        None => Ok(()),
+    }
+}
+
 /// Recovers every partition of this node.
 pub(crate) async fn recover(
     shard: &Shard,
@@ -160,7 +171,9 @@ pub(crate) async fn recover(
         Some(last) if origin == Origin::NewMember => {
             give_up_replicas(shard, setup, image, last, &mut recovered).await?
         }
-        _ => Vec::new(),
+        Some(_) => Vec::new(),
+        // Without its node state, a directory starts empty, but its journals may still have records.
+        None => later_journals(shard, &setup.data_dir, Incarnation(0)).await?,
     };
     let report = &recovered.report;
     let after = match &committed {
@@ -348,9 +361,6 @@ pub(crate) async fn commit_start(
     setup: &ShardSetup,
     incarnation: Incarnation,
 ) -> Result<(), StartError> {
-    if setup.accept_loss && controller.image().members().is_empty() {
-        commit(controller, Command::AllocateProducerIds { count: LOST_PRODUCER_ID_COUNT }).await?;
-    }
     let node_state = identity::record(node_state, &identity, setup, controller.image(), incarnation).await?;
     if !controller.image().members().is_empty() {
         // A majority must commit the record, and the start does not wait for one (`cluster::join`).

@@ -110,15 +110,6 @@ pub(crate) fn of_produce(code: ErrorCode, topics_by: TopicNaming) -> KafkaError 
     }
 }
 
-/// Maps the error of allocating producer ids. Without a leader of the metadata, the code is the one that Kafka's
-/// brokers use while they wait for ids.
-pub(crate) fn without_producer_id(cause: ErrorCode) -> KafkaError {
-    match cause {
-        ErrorCode::NotController | ErrorCode::RequestTimedOut => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        cause => kafka(cause),
-    }
-}
-
 /// Maps the error of creating an internal topic to the code for a client without a coordinator. Clients look for a
 /// coordinator again as long as there may be one.
 pub(crate) fn without_coordinator(cause: ErrorCode) -> KafkaError {

@@ -273,7 +273,7 @@ impl Controller {
         let mut decided = Vec::new();
         for command in commands {
             match (command.uncharged(), &room) {
-                (Command::CreateTopic { .. } | Command::AllocateProducerIds { .. }, Err(error)) => {
+                (Command::CreateTopic { .. }, Err(error)) => {
                     decided.push(Err(ProposeError::Log(error.clone())));
                 }
                 _ => decided
@@ -287,7 +287,7 @@ impl Controller {
         let outcome = |decided: Result<Record, ProposeError>| {
             let record = decided?;
             let shortfall = shortfall_of(&record, stored.as_ref().map_err(Clone::clone)?);
-            Ok(AppliedChange { record, shortfall })
+            Ok(AppliedChange { shortfall })
         };
         decided.into_iter().map(outcome).collect()
     }

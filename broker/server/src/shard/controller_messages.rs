@@ -1,6 +1,6 @@
 //! Requests to the controller, and its responses. Data alone.
 
-use ouzel_broker_core::{Command, MetadataError, MetadataImage, Record};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage};
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_storage::StorageError;
@@ -20,7 +20,6 @@ pub(crate) enum ControllerMessage {
 /// A change that every shard has applied.
 #[derive(Clone, Debug)]
 pub(crate) struct AppliedChange {
-    pub(crate) record: Record,
     /// Message about steps that failed although the change is committed, such as dropping a partition. Usually empty.
     pub(crate) shortfall: String,
 }

@@ -5,16 +5,14 @@ use std::sync::Arc;
 
 use ouzel_broker_core::limits::TIER_CHANGE_COUNT_MAX;
 use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_broker_core::{Command, Record, TierChange, Topic};
-use ouzel_protocol::{ErrorCode, MetadataVersion, ProducerId, TopicId};
+use ouzel_broker_core::{Command, TierChange, Topic};
+use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 
-use crate::limits;
 use crate::requests::change_log::{self, Requester};
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposalSize, ProposeError};
 use crate::shard::forming;
-use crate::shard::producer_ids;
 use crate::shard::state::ShardState;
 
 /// The change, or the reason why it was not made, as a code and as a message.
@@ -169,19 +167,4 @@ pub(crate) async fn refresh(state: &ShardState) {
 pub(crate) async fn catch_up(state: &ShardState) -> bool {
     // A command without an effect writes nothing, but its response waits for the leader's version.
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()
-}
-
-/// Returns an id for an idempotent producer. No other producer ever gets it.
-pub(crate) async fn new_producer_id(state: &ShardState) -> Result<ProducerId, (ErrorCode, String)> {
-    let allocate = async || {
-        let command = Command::AllocateProducerIds { count: limits::PRODUCER_ID_BLOCK };
-        let changed = propose_all(state, vec![command]).await.pop().expect("each command has an outcome")?;
-        match changed.record {
-            Record::ProducerIdBlock { first, count } => {
-                Ok((producer_ids::in_cluster(state.cluster_id(), first), count))
-            }
-            other => unreachable!("ids were asked for, not {other:?}"),
-        }
-    };
-    state.producer_ids.take(allocate).await
 }

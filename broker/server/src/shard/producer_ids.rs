@@ -1,49 +1,33 @@
-//! The ids of idempotent producers that a shard may hand out. Owns the rest of one block. The metadata records which
-//! block belongs to which shard. Never hands out an id twice: the rest of a block is lost when the broker stops. Lives
-//! on every shard.
+//! Hands out producer ids. Each shard counts up from a random number that it draws when it starts.
+//!
+//! A counter on disk cannot keep ids unique, because a restored backup or a rolled-back snapshot brings an old value
+//! back. A producer that stayed up would then share its id with a new one, and the broker would acknowledge its batches
+//! but drop them as duplicates. Random ranges need no memory of the past: if 1,000 starts of shards have handed out a
+//! million ids between them, the chance that any two ranges overlap is about 1 in 4 million.
 
-use std::cell::RefCell;
-use std::ops::Range;
+use std::cell::Cell;
 
-use ouzel_protocol::{ClusterId, ProducerId};
-use ouzel_runtime::sync::Semaphore;
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{NodeId, ProducerId, ShardIndex};
+use ouzel_runtime::Shard;
 
-/// A quarter of the ids that fit into the id of a transactional producer.
-const QUARTER: u64 = 1 << 44;
-
-/// Returns the id with this number in the metadata. Each cluster begins at a large random id, because a producer keeps
-/// its id if its address leads to another cluster. There, its batches would pass for those of another producer.
-pub(crate) fn in_cluster(cluster: ClusterId, number: ProducerId) -> ProducerId {
-    ProducerId(QUARTER + cluster.0 as u64 % (2 * QUARTER) + number.0)
-}
-
-/// The unused rest of the shard's block of ids.
+/// The ids that one shard hands out.
 pub(crate) struct ProducerIds {
-    left: RefCell<Range<u64>>,
-    /// Ensures that only one task at a time asks for a new block.
-    refill: Semaphore,
+    next: Cell<u64>,
 }
 
 impl ProducerIds {
-    pub(crate) fn new() -> Self {
-        Self { left: RefCell::new(0..0), refill: Semaphore::new(1) }
+    pub(crate) fn new(shard: &Shard, node: NodeId, index: ShardIndex) -> Self {
+        let first = if Mutation::ProducerIdsRepeat.is_active() {
+            u64::from(node.0) << 40 | u64::from(index.0) << 30
+        } else {
+            shard.random() as u64
+        };
+        Self { next: Cell::new(first) }
     }
 
-    /// Returns an id that no other producer has. `allocate` gets the next block from the metadata, as its first id and
-    /// the number of ids. Cancel-safe: at worst ids are lost.
-    pub(crate) async fn take<E>(
-        &self,
-        allocate: impl AsyncFnOnce() -> Result<(ProducerId, u32), E>,
-    ) -> Result<ProducerId, E> {
-        if let Some(id) = self.left.borrow_mut().next() {
-            return Ok(ProducerId(id));
-        }
-        let _one_at_a_time = self.refill.acquire(1).await;
-        if let Some(id) = self.left.borrow_mut().next() {
-            return Ok(ProducerId(id));
-        }
-        let (first, count) = allocate().await?;
-        *self.left.borrow_mut() = first.0 + 1..first.0 + u64::from(count);
-        Ok(first)
+    /// Returns an id for an idempotent producer, which [`ProducerId::transactional`] can turn into a transactional one.
+    pub(crate) fn take(&self) -> ProducerId {
+        ProducerId::idempotent(self.next.replace(self.next.get().wrapping_add(1)))
     }
 }

@@ -197,7 +197,7 @@ impl ShardState {
             access_changed: Notify::new(),
             budget,
             size_limits: setup.size_limits,
-            producer_ids: ProducerIds::new(),
+            producer_ids: ProducerIds::new(shard, setup.node, setup.index),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),

@@ -69,6 +69,13 @@ pub enum StartError {
          names the damage; `ouzel serve --accept-loss` starts without those records, and copies all others from the cluster"
     )]
     OnlyReplicaDamaged { path: PathBuf, topics: String },
+    #[error(
+        "data directory {path} mixes old and new files, probably because a backup was copied over it: {journal} is newer \
+         than the file `node-state`, and may have the only copy of acknowledged records; nothing was changed. To restore \
+         the backup, move this directory aside and copy the backup to the empty path. `ouzel inspect --records` reads \
+         the newer records"
+    )]
+    MixedDirectory { path: PathBuf, journal: PathBuf },
     #[error("cannot join the cluster: {0}")]
     Join(String),
     #[error(

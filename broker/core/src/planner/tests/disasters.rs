@@ -67,7 +67,7 @@ fn a_recovery_takes_the_newest_metadata_and_the_best_replica_of_each_partition()
     assert_eq!(Vec::from_iter(assignments), [(1, 9), (3, 6), (1, 5), (3, 0)]);
     assert_eq!((image.partition_count(), locked_out.len()), (6, 3));
     assert!(image.partitions().all(|(.., partition)| follows_loss(partition.leader_epoch, LeaderEpoch(100_007))));
-    assert!(image.next_partition_id().0.min(image.next_producer_id().0) > 1_000_000);
+    assert!(image.next_partition_id().0 > 1_000_000);
 
     [1, 3, 0].into_iter().for_each(|node| join(&mut image, node, 2, None));
     let moves = plan(&image, &BTreeSet::new(), None);
@@ -102,7 +102,7 @@ fn the_start_of_a_restored_node_skips_ids_and_the_epochs_of_its_only_replicas() 
     let mut image = cluster(2, &[2]);
     let incarnation = ouzel_protocol::Incarnation(crate::limits::RESTORE_INCARNATION_COUNT);
     run(&mut image, Command::NodeStarted { node: NodeId(0), incarnation, shards: 2 });
-    assert!(image.next_producer_id().0 > 1_000_000 && image.next_partition_id().0 > 1_000_000);
+    assert!(image.next_partition_id().0 > 1_000_000);
     for (.., partition) in image.partitions() {
         assert_eq!(follows_loss(partition.leader_epoch, LeaderEpoch(0)), partition.leader == Some(NodeId(0)));
     }
