@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future;
 use ouzel_broker_core::MetadataImage;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Call, Hello, HistoryReport, Message, Refusal, Request};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
@@ -328,6 +329,11 @@ fn note_departure(member: &Rc<ShardPeers>, peer: Peer) {
         leaders.linked.remove(&peer.0);
         leaders.departed.insert(peer.0);
     });
+    // Only gossip that is relayed from now on shows that the node is still running. Otherwise a node that has just died
+    // would count as reachable through a third one for a moment, and could be given new partitions.
+    if !Mutation::OldGossipCounts.is_active() {
+        member.relayed_at.borrow_mut().remove(&peer.0);
+    }
     member.version_heard.notify_all();
     let state = Rc::clone(&member.state);
     let link = member.link(peer);

@@ -126,13 +126,6 @@ async fn new_partitions_with_one_replica_avoid_a_node_that_is_down() {
     let mut nodes = Nodes::new([1; 3]);
     nodes.kill(2);
     nodes.settle();
-    // A node that has just left the in-sync replicas may still count as reached.
-    for node in 0..2 {
-        let address = nodes.broker(node).addresses().admin.expect("an admin port");
-        let is_down = || http::json(address, "/api/v1/cluster")["nodes"][2]["live"] == false;
-        until("the node counts as down", || is_down().then_some(()));
-    }
-
     let admin = connect(&nodes, 0).await.admin();
     let topic = in_time(admin.create_topic(NewTopic::named("t").partitions(3).replication_factor(1))).await;
     in_time(admin.alter_topic("t", TopicChange::default().partitions(Some(6)).configs(Vec::new()))).await;

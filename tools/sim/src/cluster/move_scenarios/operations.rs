@@ -50,7 +50,6 @@ fn an_unclean_election_gives_a_lost_only_replica_an_empty_assignment_and_its_old
         let mut fixture = Fixture::new(4, &[3]);
         let id = fixture.first.id;
         fixture.kill(3);
-        // A node that has just been heard on a relay route counts as live a little longer than its link.
         fixture.run_ms(500);
         assert_eq!(unclean_election(&mut fixture, &[3]), 4);
         fixture.first.ledger.borrow_mut().is_void = true;
