@@ -14,9 +14,9 @@ use crate::format::assignment_epoch::parse_dir_name;
 pub enum Proof {
     /// The partition was deleted.
     Deleted,
-    /// A move has ended, so other nodes have synced all records.
+    /// A move has ended, and the replicas that remain were verified during it.
     Moved,
-    /// The replica is a duplicate, and its original has lost nothing and serves.
+    /// The directory was set aside, and the replicas that remain have been verified since.
     Duplicate,
 }
 

@@ -51,6 +51,8 @@ pub struct PartitionFinding {
     pub topic: String,
     pub partition: u32,
     pub differences: Vec<Difference>,
+    /// The oldest records that a replica has dropped, although another one has them and the bucket does not.
+    pub late_starts: Vec<Difference>,
     pub not_compared: Option<String>,
     pub can_repair: bool,
     pub is_repaired: bool,

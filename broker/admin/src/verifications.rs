@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{VerificationOptions, VerificationReport};
+use ouzel_broker::handle::{NodeDifference, VerificationOptions, VerificationReport};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 
 use super::Admin;
@@ -44,21 +44,14 @@ pub(super) async fn report(
 }
 
 fn response(report: VerificationReport) -> api::Verification {
-    let findings = report.findings.into_iter().map(|finding| {
-        let differences = finding.differences.iter().map(|difference| api::Difference {
-            node: difference.node,
-            first_offset: difference.first_offset,
-            last_offset: difference.last_offset,
-            records: difference.records,
-        });
-        api::PartitionFinding {
-            topic: finding.topic,
-            partition: finding.partition,
-            not_compared: finding.not_compared,
-            can_repair: finding.can_repair,
-            is_repaired: finding.is_repaired,
-            differences: differences.collect(),
-        }
+    let findings = report.findings.into_iter().map(|finding| api::PartitionFinding {
+        topic: finding.topic,
+        partition: finding.partition,
+        not_compared: finding.not_compared,
+        can_repair: finding.can_repair,
+        is_repaired: finding.is_repaired,
+        differences: finding.differences.iter().map(difference).collect(),
+        late_starts: finding.late_starts.iter().map(difference).collect(),
     });
 
     api::Verification {
@@ -78,4 +71,8 @@ fn response(report: VerificationReport) -> api::Verification {
         chunk_failures: report.chunk_failures,
         chunk_findings: report.chunk_findings,
     }
+}
+
+fn difference(&NodeDifference { node, first_offset, last_offset, records }: &NodeDifference) -> api::Difference {
+    api::Difference { node, first_offset, last_offset, records }
 }

@@ -55,24 +55,28 @@ impl DriverInput<'_> {
         (!partitions.is_empty()).then(|| Command::BeginMoves { seen: self.image.version(), partitions })
     }
 
-    /// Returns the command that freezes the moves that can end at once. `is_ready` says that of a new replica on a
-    /// node.
+    /// Returns the command that freezes the moves that can end at once. `copies` says whether each new replica is
+    /// ready, and whether each node that leaves has finished verifying the replicas that remain.
     ///
     /// `failures` returns how often the freeze of a partition was lifted, or `None` if the partition must rest. Such
     /// partitions are frozen in ever smaller groups, so that one of them cannot hold up the others.
-    pub fn freeze(
-        &self,
-        failures: impl Fn(PartitionId) -> Option<u32>,
-        is_ready: impl Fn(PartitionId, NodeId) -> bool,
-    ) -> Option<Command> {
+    pub fn freeze(&self, failures: impl Fn(PartitionId) -> Option<u32>, copies: &CopyProgress) -> Option<Command> {
         let mut assignments = BTreeMap::<_, Vec<_>>::new();
         for (id, moving) in self.image.begun_moves().filter(|(_, moving)| moving.phase == Phase::Copying) {
             let Some(failure_count) = failures(id) else { continue };
             let partition = self.partition(id);
             let keeps_up = |node: &NodeId| match partition.set {
-                _ if self.image.is_arriving(partition, *node) => is_ready(id, *node),
+                _ if self.image.is_arriving(partition, *node) => {
+                    copies.get(&(id, *node)).is_some_and(|copy| copy.is_ready)
+                }
                 Some(set) => self.statuses.get(&set).is_some_and(|status| status.in_sync.contains(node)),
                 None => true,
+            };
+            // Waiting lets a damaged replica be repaired while its sources exist. A node that is down or stuck need not
+            // hold the move up, because it keeps its copy until it has verified the others (rule V10).
+            let is_verifying = |node: NodeId| {
+                self.published.get(&node) >= Some(&moving.since)
+                    && copies.get(&(id, node)).is_some_and(|progress| !progress.is_ready)
             };
             let can_serve = moving.set.is_none_or(|set| self.leader_of(set).is_some());
             if self.is_known(moving)
@@ -80,6 +84,7 @@ impl DriverInput<'_> {
                 && can_serve
                 && self.laggards(partition, moving).next().is_none()
                 && moving.nodes.iter().all(keeps_up)
+                && !self.image.leaving(id).any(is_verifying)
             {
                 assignments.entry(self.image.assignment(partition)).or_default().push((failure_count, id));
             }
@@ -117,7 +122,8 @@ impl DriverInput<'_> {
         if let Some(node) = self.laggards(partition, moving).find(|node| self.published.contains_key(node)) {
             return Some(format!("node {node} has not stored the last step of the move: its disk may hang or be full"));
         }
-        let mut own = moving.nodes.iter().filter_map(|node| copies.get(&(id, *node)));
+        let nodes = moving.nodes.iter().copied().chain(self.image.leaving(id));
+        let mut own = nodes.filter_map(|node| copies.get(&(id, node)));
         if let Some(copy) = own.find(|copy| !copy.obstacle.is_empty()) {
             return Some(copy.obstacle.clone());
         }

@@ -9,7 +9,7 @@ use ouzel_protocol::{NodeId, PartitionId};
 const WINDOW_MS: u64 = 30_000;
 const SAMPLE_MS: u64 = 500;
 
-/// The progress of each new replica, by partition and node.
+/// The progress of moves by partition and node: that of each new replica, and of each node that gives its replica up.
 pub type CopyProgress = BTreeMap<(PartitionId, NodeId), MoveProgress>;
 
 /// The recent progress of the moves.

@@ -22,6 +22,7 @@
 //! | `allowance` | Decides how much each holder may add to the state of coordinators. |
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
+//! | `verification` | Checks the replicas that remain, before any other copy of their records is discarded. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `group_settings` | Defines all settings of groups and the rules that follow from them. |
 //! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
@@ -56,6 +57,7 @@ mod tagged;
 mod topic_config;
 pub mod traffic;
 pub mod unclean_election;
+pub mod verification;
 
 pub use cluster_settings::{ClusterKey, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};

@@ -78,6 +78,7 @@ pub(crate) fn start(
     member.spawn(gossip::spread(Rc::clone(member)));
     member.spawn(log_starts::follow(Rc::clone(member)));
     member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
+    member.spawn_in_background(moves::leaving::verify(Rc::clone(&member.state)));
     member.spawn(tick(Rc::clone(member)));
 }
 

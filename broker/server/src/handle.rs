@@ -26,7 +26,7 @@ pub use snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
-pub use verifications::{VerificationOptions, VerificationReport};
+pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
 pub use view::{SetSummary, View};
 
 pub use crate::coordinators::{CoordinatorError, partition_of};

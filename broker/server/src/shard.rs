@@ -12,6 +12,7 @@ pub(crate) mod forming;
 pub(crate) mod large_reads;
 pub(crate) mod leader_wait;
 pub(crate) mod leaders;
+pub(crate) mod leaving;
 pub(crate) mod loss_batch;
 pub(crate) mod lost_chunk;
 pub(crate) mod memory;

@@ -52,6 +52,7 @@ structures! {
         content: u32;
         /// The hash of a record's key.
         key: Option<u64>;
+        /// Set for a record without a value. In the digest of a batch, it marks a [placeholder](Digest::of_placeholder).
         is_tombstone: bool;
     }
 
@@ -91,6 +92,13 @@ impl Digest {
     pub fn of_batch(offset: Offset, header: &BatchHeader, batch: &[u8]) -> Self {
         let content = XxHash32::oneshot(header.base_offset.0 as u32, batch.get(HASHED_FROM..).unwrap_or_default());
         Self { offset, content, key: None, is_tombstone: false }
+    }
+
+    /// Returns the digest of a placeholder batch, which says that a replica relies on the bucket for offsets just below
+    /// `end`. The digest has the last of these offsets.
+    #[must_use]
+    pub fn of_placeholder(end: Offset) -> Self {
+        Self { offset: Offset(end.0.saturating_sub(1)), content: 0, key: None, is_tombstone: true }
     }
 
     /// Returns the digest of a record. It stays the same when compaction rewrites the batch.

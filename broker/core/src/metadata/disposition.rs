@@ -7,7 +7,7 @@ use super::succession::follows_loss;
 use super::{MetadataImage, Partition, ReplicaAssignment};
 use crate::limits::LEADER_EPOCH_MAX;
 
-/// The disposition of the records in an unused replica.
+/// Where the records of an unused replica should be. A node still verifies the replicas there before it deletes its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaDisposition {
     /// Their topic was deleted.
@@ -39,7 +39,12 @@ impl MetadataImage {
 
         match held {
             Some((image, old)) if image.replicas(old).contains(&node) && !self.replicas(now).contains(&node) => {
-                ReplicaDisposition::Moved
+                // An only replica that loses records at a start gives them up, and then looks intact.
+                let may_have_lost = now.leader.is_some_and(|only| self.has_restarted(image, only));
+                if may_have_lost { ReplicaDisposition::Unknown } else { ReplicaDisposition::Moved }
+            }
+            _ if before.zip(now.leader).is_some_and(|(image, only)| self.has_replaced(image, only)) => {
+                ReplicaDisposition::Unknown
             }
             Some((image, old)) if old.leader.is_some_and(|only| self.has_replaced(image, only)) => {
                 ReplicaDisposition::Unknown
@@ -50,6 +55,12 @@ impl MetadataImage {
             }
             _ => self.assignment(now).map_or(ReplicaDisposition::Unknown, ReplicaDisposition::AlsoIn),
         }
+    }
+
+    /// Returns whether a node has started again since the image `before`, with the same data directory or another one.
+    fn has_restarted(&self, before: &Self, node: NodeId) -> bool {
+        let incarnation = |image: &Self| image.node(node).map(|state| state.incarnation);
+        incarnation(self) != incarnation(before) || self.has_replaced(before, node)
     }
 
     /// Returns whether a member has another data directory than in the image `before`.

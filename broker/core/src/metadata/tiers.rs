@@ -8,7 +8,7 @@ use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{FeatureLevel, PartitionId};
 
 use super::tier::{Tier, TierChange, TierStep};
-use super::{MetadataImage, Record, Topic};
+use super::{Command, MetadataImage, Record, Topic};
 use crate::cluster_settings::ClusterKey;
 use crate::error::{MetadataError, malformed};
 use crate::limits::TIER_CHANGE_COUNT_MAX;
@@ -101,6 +101,18 @@ impl MetadataImage {
             return Ok(());
         };
         Err(MetadataError::InvalidConfig { key, value: value.to_owned(), expected: expected.to_owned() })
+    }
+
+    /// Returns the topic whose chunks a command would discard, because it switches `remote.storage.enable` off.
+    pub fn switched_off_by(&self, command: &Command) -> Option<&Topic> {
+        let Command::AlterTopic { name, configs, .. } = command.uncharged() else { return None };
+        let topic = self.topic_named(name).filter(|topic| topic.config.rules().tiering.is_enabled)?;
+        let mut config = topic.config.clone();
+        for (key, value) in configs {
+            config.set(key, value.as_deref()).ok()?;
+        }
+        self.check_tiering(topic, &config).ok()?;
+        (!config.rules().tiering.is_enabled && topic.partition_ids().any(|id| self.has_chunks(id))).then_some(topic)
     }
 
     pub(super) fn apply_tiers(&mut self, tiers: &[(PartitionId, Tier)]) -> Result<(), MetadataError> {

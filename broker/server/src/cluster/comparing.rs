@@ -3,6 +3,7 @@
 
 pub(crate) mod background;
 pub(super) mod marks;
+pub(crate) mod remaining;
 pub(super) mod replica;
 
 use std::cell::Cell;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::comparison::{Comparison, Progress, Question};
 use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
-use ouzel_protocol::{FeatureLevel, NodeId, SetId};
+use ouzel_protocol::{FeatureLevel, NodeId, Offset, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::peers::calls::{ApplyVerdict, BACKGROUND_COMPARISON_WAIT, GetDigests, GetLegacyDigests, PeerCall};
@@ -37,6 +38,8 @@ pub(crate) enum StopReason {
     Behind(NodeId),
     #[error("node {0} cannot read its replica: {1}")]
     Unreadable(NodeId, String),
+    #[error("the replica on node {0} differs from another one; run `ouzel cluster verify --repair`")]
+    Differs(NodeId),
     #[error("keys are replaced faster than they can be compared")]
     Outrun,
 }
@@ -45,9 +48,11 @@ impl StopReason {
     /// Returns the node that is at fault.
     pub(crate) fn node(&self) -> Option<NodeId> {
         match self {
-            Self::Unreachable(node) | Self::Silent(node) | Self::Behind(node) | Self::Unreadable(node, _) => {
-                Some(*node)
-            }
+            Self::Unreachable(node)
+            | Self::Silent(node)
+            | Self::Behind(node)
+            | Self::Unreadable(node, _)
+            | Self::Differs(node) => Some(*node),
             Self::Outrun => None,
         }
     }
@@ -109,6 +114,35 @@ impl Replicas {
         let verdicts = differences.iter().map(|difference| (difference.node, Some(*difference))).chain(cleared);
         let told = join_all(verdicts.map(|(node, difference)| self.tell(node, difference, false))).await;
         Outcome { obstacle: marked.err().or_else(|| told.into_iter().find_map(Result::err)), differences }
+    }
+
+    /// Returns the replicas whose logs start later than another one, although the tier does not have the records in
+    /// between. Consumers would skip those records as soon as such a replica leads.
+    ///
+    /// # Errors
+    /// A node does not respond.
+    pub(crate) async fn late_starts(&self) -> Result<Vec<Difference>, StopReason> {
+        let shard = &self.state.shard;
+        // A new log start does not reach all replicas at the same moment.
+        let deadline = shard.now() + PATIENCE;
+        loop {
+            let responses = self.ask(Question { offsets: Offset::MAX..Offset::MAX, is_by_record: false }).await?;
+            let image = self.state.topics.image();
+            let partition = image.partition(self.at.topic_id, self.at.partition);
+            let tier = partition.map(|partition| image.tier_or_default(partition.partition_id)).unwrap_or_default();
+            let from = responses.iter().map(|response| response.log_start).fold(Offset::MAX, Offset::min).max(tier.end);
+
+            let mut late = Vec::new();
+            for (&node, DigestResponse { log_start: end, .. }) in self.nodes.iter().zip(responses) {
+                if end > from {
+                    late.push(Difference { node, from, end, record_count: end.0 - from.0 });
+                }
+            }
+            if late.is_empty() || shard.now() > deadline {
+                return Ok(late);
+            }
+            shard.sleep(10 * RETRY).await;
+        }
     }
 
     /// Returns whether a replica is left that the others can copy from.

@@ -1,10 +1,14 @@
-//! Moves partitions to other nodes (rules V in `docs/rules.md`). `driver.rs` takes the steps on the leader of the
-//! metadata, `copier.rs` copies the records on each new node, and `calls.rs` responds to both. `unclean_election.rs`
-//! takes partitions out of assignments that cannot take these steps any more. `measuring.rs` measures the traffic.
+//! Moves partitions to other nodes (rules V in `docs/rules.md`).
+//!
+//! `driver.rs` takes the steps on the metadata leader. Meanwhile `copier.rs` copies the records on each new node,
+//! `leaving.rs` verifies the remaining replicas on each node that gives its own up, and `calls.rs` responds to the
+//! driver. `unclean_election.rs` takes partitions out of assignments that cannot take these steps any more, and
+//! `measuring.rs` measures the traffic.
 
 pub(crate) mod calls;
 pub(super) mod copier;
 pub(super) mod driver;
+pub(super) mod leaving;
 pub(super) mod measuring;
 pub(crate) mod unclean_election;
 

@@ -37,6 +37,7 @@ use crate::shard::calls::{Call, PreparedCall};
 use crate::shard::metadata_changes;
 use crate::shard::queues::ShardAddress;
 use crate::shard::status::ShardStatus;
+use crate::tiers::switch_off;
 use crate::transactions::Transactions;
 
 /// The senders into one shard.
@@ -165,6 +166,7 @@ impl ShardHandle {
         command: Command,
     ) -> PendingResponse<Result<String, (ErrorCode, String)>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
+            switch_off::check(&here.state, &command, here.state.shard.now() + switch_off::WAIT_MAX).await?;
             metadata_changes::change(&here.state, &requester, command).await
         }))
     }

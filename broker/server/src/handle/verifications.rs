@@ -79,13 +79,17 @@ pub struct Finding {
     pub topic: String,
     pub partition: u32,
     pub differences: Vec<NodeDifference>,
+    /// The oldest records that a replica has dropped, although another one has them and the bucket does not.
+    pub late_starts: Vec<NodeDifference>,
     /// The reason why the comparison has not reached its end.
     pub not_compared: Option<String>,
     pub can_repair: bool,
     pub is_repaired: bool,
 }
 
+/// The offsets in which the replica of one node differs.
 #[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
 pub struct NodeDifference {
     pub node: u32,
     pub first_offset: u64,
@@ -207,14 +211,29 @@ impl Verification {
     async fn verify(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
         let Some(replicas) = Replicas::of_any_count(&self.state, at) else { return self.note_single_replica() };
         let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
-        let outcome = self.compare(&replicas).await;
+        let mut outcome = self.compare(&replicas).await;
+        let mut late_starts = Vec::new();
+        if outcome.obstacle.is_none() && replicas.nodes.len() > 1 {
+            match replicas.late_starts().await {
+                Ok(late) => late_starts = late,
+                Err(reason) => outcome.obstacle = Some(reason),
+            }
+        }
         let is_deleted = outcome.obstacle.is_some() && Replicas::of_any_count(&self.state, at).is_none();
         if is_deleted || (replicas.nodes.len() == 1 && outcome.is_agreed()) {
             return self.note_single_replica();
         }
         let can_repair = replicas.can_repair(&outcome);
         let is_repaired = self.options.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
-        self.note(topic, at, outcome, can_repair, is_repaired);
+        self.note(Finding {
+            topic: topic.name.clone(),
+            partition: at.partition.0,
+            differences: outcome.differences.iter().map(NodeDifference::from).collect(),
+            late_starts: late_starts.iter().map(NodeDifference::from).collect(),
+            not_compared: outcome.obstacle.map(|obstacle| obstacle.to_string()),
+            can_repair,
+            is_repaired,
+        });
     }
 
     /// Reads and checks the chunks of a partition.
@@ -293,29 +312,24 @@ impl Verification {
         self.report.borrow_mut().single_copy += 1;
     }
 
-    fn note(&self, topic: &Topic, at: PartitionRef, outcome: Outcome, can_repair: bool, is_repaired: bool) {
+    fn note(&self, finding: Finding) {
         let report = &mut *self.report.borrow_mut();
-        match (outcome.differences.is_empty(), &outcome.obstacle) {
-            (true, None) => return report.agreeing += 1,
-            (true, Some(_)) => report.not_compared += 1,
-            (false, _) if is_repaired => {
+        let differs = !finding.differences.is_empty() || !finding.late_starts.is_empty();
+        match (differs, &finding.not_compared) {
+            (false, None) => return report.agreeing += 1,
+            (false, Some(_)) => report.not_compared += 1,
+            (true, _) if finding.is_repaired && finding.late_starts.is_empty() => {
                 report.agreeing += 1;
                 report.repaired += 1;
             }
-            (false, _) => report.differing += 1,
+            (true, _) => report.differing += 1,
         }
+
         // The partitions of a node that is down must not crowd out the differences.
-        let count_max = if outcome.differences.is_empty() { FINDING_COUNT_MAX / 2 } else { FINDING_COUNT_MAX };
+        let count_max = if differs { FINDING_COUNT_MAX } else { FINDING_COUNT_MAX / 2 };
         if report.findings.len() >= count_max {
             return report.left_out += 1;
         }
-        report.findings.push(Finding {
-            topic: topic.name.clone(),
-            partition: at.partition.0,
-            differences: outcome.differences.iter().map(NodeDifference::from).collect(),
-            not_compared: outcome.obstacle.map(|obstacle| obstacle.to_string()),
-            can_repair,
-            is_repaired,
-        });
+        report.findings.push(finding);
     }
 }

@@ -18,6 +18,7 @@ use crate::requests::paced::{Paced, offload_if};
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes;
 use crate::shard::state::ShardState;
+use crate::tiers::switch_off;
 
 /// Longest message, in bytes. A message repeats text from the request, which may be long.
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -88,7 +89,14 @@ pub(super) async fn change_all<T>(
     let mut commands = Vec::with_capacity(changes.size_hint().0);
     let mut values = Vec::with_capacity(changes.size_hint().0);
     let mut partition_count = 0;
-    for change in changes {
+    let deadline = state.shard.now() + switch_off::WAIT_MAX;
+    for mut change in changes {
+        if let Ok((_, command)) = &change
+            && !validate_only
+            && let Err((code, message)) = Box::pin(switch_off::check(state, command, deadline)).await
+        {
+            change = Err(ApiError::new(error_map::kafka(code), message));
+        }
         values.push(change.and_then(|(value, command)| {
             partition_count += command.partition_count(&state.topics.image());
             if partition_count > PARTITION_COUNT_MAX {

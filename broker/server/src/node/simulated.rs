@@ -199,6 +199,11 @@ impl SimulatedShard {
         self.0.topics.leaders().leader(set)
     }
 
+    /// Returns whether this shard takes a node to be running.
+    pub fn is_live(&self, node: NodeId) -> bool {
+        self.0.topics.leaders().is_live(node)
+    }
+
     /// Returns the leader epoch of a partition that this shard names to clients.
     pub fn epoch(&self, partition: &Partition) -> LeaderEpoch {
         self.0.topics.resolve(partition).leader_epoch

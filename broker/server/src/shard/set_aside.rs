@@ -3,7 +3,7 @@
 //!
 //! | Prefix | Stays until |
 //! |---|---|
-//! | `set-aside-<incarnation>-` | other nodes are known to have its records (`node/set_aside.rs`) |
+//! | `set-aside-<incarnation>-` | the remaining replicas of its records are verified (`node/set_aside.rs`) |
 //! | `kept-<incarnation>-` | the operator removes it |
 
 use std::cell::RefCell;

@@ -23,6 +23,7 @@ use crate::limits;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::controller_messages::Shortfall;
 use crate::shard::leaders::Leaders;
+use crate::shard::leaving::LeavingReplicas;
 use crate::shard::remains;
 use crate::shard::set_aside::{SetAside, SetAsideList};
 use crate::shard::short_logs::ShortLogs;
@@ -39,6 +40,7 @@ pub(crate) struct TopicTable {
     leaders: RefCell<Arc<Leaders>>,
     /// The time at which each partition here has lost its freeze, as long as that can matter for a batch.
     unfrozen: RefCell<BTreeMap<PartitionId, i64>>,
+    pub(crate) leaving: LeavingReplicas,
     pub(crate) set_aside: SetAsideList,
     pub(crate) short_logs: ShortLogs,
     /// Signals a new image or new leaders.
@@ -69,6 +71,7 @@ impl TopicTable {
             image: RefCell::new(image),
             leaders,
             unfrozen: RefCell::default(),
+            leaving: LeavingReplicas::default(),
             set_aside: SetAsideList::default(),
             short_logs: ShortLogs::default(),
             changed,
@@ -267,6 +270,7 @@ impl TopicTable {
         if image.members().is_empty() {
             store.note_metadata_version(image.version());
         }
+        let verified = self.leaving.follow(&image, shard.now());
         *self.image.borrow_mut() = Arc::clone(&image);
         self.hear(|leaders| {
             leaders.is_started = has_start(&image, self.node, self.incarnation);
@@ -274,14 +278,16 @@ impl TopicTable {
         });
         self.changed.notify_all();
         self.short_logs.skip_tiered_offsets(store).await;
-        self.give_up(&old, plan.dropped, (shard, store)).await
+        self.give_up(&old, plan.dropped, &verified, (shard, store)).await
     }
 
-    /// Deletes the replicas that have a proof, and sets the others aside (rule V10).
+    /// Deletes the replicas of deleted topics, and those that have moved to `verified` replicas which are still up. Sets
+    /// all others aside (rule V10).
     async fn give_up(
         &self,
         old: &Arc<MetadataImage>,
         copies: Vec<(TopicId, PartitionId)>,
+        verified: &BTreeSet<PartitionId>,
         (shard, store): (&Shard, &Store),
     ) -> Vec<Shortfall> {
         let image = self.image();
@@ -291,11 +297,10 @@ impl TopicTable {
         for (topic_id, id) in copies {
             match image.disposition(Some(old), self.node, id) {
                 ReplicaDisposition::Deleted => proven.push((topic_id, id, Proof::Deleted)),
-                ReplicaDisposition::Moved => proven.push((topic_id, id, Proof::Moved)),
-                ReplicaDisposition::AlsoIn(assignment) if self.leaders().has_leader(assignment) => {
-                    proven.push((topic_id, id, Proof::Duplicate))
+                ReplicaDisposition::Moved if verified.contains(&id) && self.are_replicas_live(&image, id) => {
+                    proven.push((topic_id, id, Proof::Moved));
                 }
-                ReplicaDisposition::AlsoIn(_) => duplicates.push(id),
+                ReplicaDisposition::Moved | ReplicaDisposition::AlsoIn(_) => duplicates.push(id),
                 ReplicaDisposition::Unknown => kept.push(id),
             }
         }
@@ -311,6 +316,13 @@ impl TopicTable {
             }
         }
 
+        // A node that was down may have acknowledged its last entries without learning that they were committed.
+        if !duplicates.is_empty() {
+            let is_duplicate = |id| duplicates.binary_search(&id).is_ok();
+            if let Err(error) = remains::apply_stored(store, &store.stored_sets(), old, is_duplicate).await {
+                tracing::warn!(shard = self.shard.0, %error, "replicas are set aside without their last records");
+            }
+        }
         for (prefix, ids) in
             [(SetAside::kept(self.incarnation), kept), (SetAside::until_copied(self.incarnation), duplicates)]
         {
@@ -322,6 +334,13 @@ impl TopicTable {
             }
         }
         shortfalls
+    }
+
+    fn are_replicas_live(&self, image: &MetadataImage, id: PartitionId) -> bool {
+        let leaders = self.leaders();
+        image
+            .locate(id)
+            .is_some_and(|(.., partition)| image.replicas(partition).iter().all(|node| leaders.is_live(*node)))
     }
 
     /// Completes the replicas of uncleanly elected partitions, whether they are chosen or set aside. Nobody serves them

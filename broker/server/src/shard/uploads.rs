@@ -3,10 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
+use ouzel_broker_core::verification::ReplicaVerification;
 use ouzel_broker_core::{ChunkEntry, MetadataImage, PendingChunks, TierChange};
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::{Offset, PartitionId, TopicId};
 use ouzel_runtime::Instant;
+use ouzel_runtime::sync::Event;
 
 /// See the module. Each map has at most one entry for each partition of the shard.
 #[derive(Default)]
@@ -18,10 +21,22 @@ pub(crate) struct Uploads {
     pub(crate) oldest_chunks: RefCell<BTreeMap<PartitionId, (Offset, ChunkEntry)>>,
     pub(crate) upload_obstacles: RefCell<BTreeMap<PartitionId, Obstacle>>,
     pub(crate) expiry_obstacles: RefCell<BTreeMap<PartitionId, Obstacle>>,
+    /// The tiers that this shard is about to discard, each with the reason why it could not do so yet (rule B17).
+    pub(crate) discards: RefCell<BTreeMap<PartitionId, Option<String>>>,
+    /// The topics for which a client has asked to switch tiered storage off. Only shard 0 keeps them.
+    pub(crate) switch_offs: RefCell<BTreeMap<TopicId, SwitchOff>>,
     /// An estimate of the bytes that this shard has to bring into tiers.
     pub(crate) untiered_bytes: Cell<u64>,
     /// The memory of the chunks and packs that are being uploaded.
     pub(crate) memory_bytes: Cell<usize>,
+}
+
+/// The verification of a topic's replicas, which may take longer than the request that has begun it.
+pub(crate) enum SwitchOff {
+    /// The event is set when it ends.
+    Running(Rc<Event>),
+    /// The verifications of the partitions with chunks, or the reason why the topic cannot be switched off.
+    Ended { at: Instant, outcome: Result<BTreeMap<PartitionId, ReplicaVerification>, String> },
 }
 
 /// A problem of one partition. An outage of the bucket is none.

@@ -1,21 +1,18 @@
-//! Finds the tiers that lack a chunk, and discards those whose records the leader can upload anew (rule B16). Lives on
-//! shard 0 of every node with a bucket, and calls the shards that lead the partitions.
+//! Finds the tiers that are missing a chunk, and has them uploaded again if the replicas have all their records (rule
+//! B16). Lives on shard 0 of every node with a bucket, and calls the shards that lead the partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::{ClusterKey, TierChange, TierStep};
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_remote::find_gaps;
 use ouzel_runtime::pace;
 
-use super::uploader::READ_BYTES;
-use crate::partitions::tiered::fetch::first_placeholder;
+use super::discard::{self, Cause};
 use crate::partitions::tiered::upkeep::probe;
 use crate::remote::shard_bucket::ShardBucket;
-use crate::shard::large_reads::LargeReadPermit;
-use crate::shard::metadata_changes::change_tiers;
 use crate::shard::state::ShardState;
 
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
@@ -61,53 +58,16 @@ pub(crate) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>) {
 }
 
 /// Checks the gaps of the partitions that this shard leads. Returns the others, and those that need another attempt.
-async fn settle(state: &ShardState, gaps: Gaps) -> Gaps {
+async fn settle(state: &Rc<ShardState>, gaps: Gaps) -> Gaps {
     let mut open = Gaps::new();
     for (id, offset) in gaps {
         pace().await;
         let leads = state.topics.image().locate(id).is_some_and(|(.., partition)| state.topics.leads(partition));
         if !leads || state.stopping.is_set() {
             open.insert(id, offset);
-        } else if !probe(state, id, offset).await
-            && let Some(change) = plan_discard(state, id, offset).await
-        {
-            // The change has no effect if an upload overtakes it.
+        } else if !probe(state, id, offset).await && !discard::begin(state, id, Cause::LostChunk(offset)) {
             open.insert(id, offset);
-            if change_tiers(state, &[change]).await.is_ok() {
-                tracing::warn!(partition = id.0, offset = offset.0, "a chunk is missing; its tier is uploaded anew");
-            }
         }
     }
     open
-}
-
-/// Returns the change that discards a tier with the offset `lost`, after reading each of its records from the log.
-async fn plan_discard(state: &ShardState, id: PartitionId, lost: Offset) -> Option<TierChange> {
-    let first_epoch = state.topics.image().locate(id)?.2.leader_epoch;
-    let mut proven_end = Offset::ZERO;
-    while !state.stopping.is_set() {
-        let keeps_records = !state.topics.image().locate(id)?.0.config.rules().tiering.is_enabled;
-        let tier = state.topics.tier(id).filter(|tier| keeps_records && tier.contains(lost))?;
-        if state.store.log_start(id).ok()? > tier.start {
-            return None;
-        }
-        let from = proven_end.max(tier.start);
-        if from >= tier.end {
-            return Some(TierChange {
-                partition: id,
-                first_epoch,
-                step: TierStep::Discard { seen: tier.newest_id()? },
-            });
-        }
-
-        let _loan = LargeReadPermit::take(state, id, from).await;
-        let _turn = state.store.background_turn().await;
-        let read = state.store.read_proven(id, from..tier.end, READ_BYTES, true).await.ok()?;
-        if read.end <= from || first_placeholder(state, id, from, &[&read.batches]).is_some() {
-            return None;
-        }
-        proven_end = read.end;
-        state.shard.yield_now().await;
-    }
-    None
 }

@@ -6,6 +6,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -14,6 +15,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 use ouzel_remote::{ChunkError, ChunkReader, ManifestWalk, Span};
 use ouzel_runtime::pace;
 
+use super::discard::{self, Cause};
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 use crate::shard::uploads::Obstacle;
@@ -40,9 +42,10 @@ struct ChunkRetention {
     local_start: Offset,
 }
 
-/// Returns the changes that retention and compaction need. Begins no read after one interval, or after an outage.
-pub(super) async fn changes(state: &ShardState) -> Vec<TierChange> {
-    let (mut changes, candidates) = look(state).await;
+/// Returns the changes that retention needs. Begins no read after one interval, or after an outage.
+pub(super) async fn changes(state: &Rc<ShardState>) -> Vec<TierChange> {
+    let candidates = look(state).await;
+    let mut changes = Vec::new();
     // On a full disk, the metadata log has room only for changes that free space.
     let Some(bucket) = state.bucket.as_deref().filter(|_| !state.store.refuses_appends()) else { return changes };
 
@@ -72,12 +75,12 @@ pub(super) async fn changes(state: &ShardState) -> Vec<TierChange> {
     changes
 }
 
-/// Returns the changes that need no manifest, and the tiers that need one. Forgets partitions that have left.
-async fn look(state: &ShardState) -> (Vec<TierChange>, Vec<Candidate>) {
+/// Returns the tiers whose manifests have to be read. Also begins to discard the tiers of compacted topics, and forgets
+/// the partitions that have left.
+async fn look(state: &Rc<ShardState>) -> Vec<Candidate> {
     let image = state.topics.image();
     let known_chunks = state.uploads.oldest_chunks.take();
     let mut obstacles = BTreeMap::new();
-    let mut changes = Vec::new();
     let mut candidates = Vec::new();
     for (id, &tier) in image.tiers() {
         pace().await;
@@ -89,11 +92,13 @@ async fn look(state: &ShardState) -> (Vec<TierChange>, Vec<Candidate>) {
         let rules = topic.config.rules();
 
         if rules.compaction.is_some() {
+            let mut reason = "some of its records may be only in the bucket".to_owned();
             if local_start <= tier.start && !rules.tiering.is_enabled {
-                changes.push(TierChange { partition: id, first_epoch, step: TierStep::Discard { seen: newest.id } });
-                continue;
+                discard::begin(state, id, Cause::Compaction);
+                let Some(Some(failure)) = state.uploads.discards.borrow().get(&id).cloned() else { continue };
+                reason = failure;
             }
-            let problem = "is not compacted, because some of its records may be only in the bucket".to_owned();
+            let problem = format!("is not compacted, because {reason}");
             let remedy = format!("with cleanup.policy=compact,delete, delete the records before offset {}", tier.end);
             obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
             if !rules.is_deleting {
@@ -122,7 +127,7 @@ async fn look(state: &ShardState) -> (Vec<TierChange>, Vec<Candidate>) {
     let first = state.shard.random() as usize % candidates.len().max(1);
     candidates.rotate_left(first);
     state.uploads.expiry_obstacles.replace(obstacles);
-    (changes, candidates)
+    candidates
 }
 
 /// Counts the bytes of a tier, and applies the rules. Returns the step, and the oldest chunk that stays.

@@ -33,7 +33,7 @@ const UPLOAD_COUNT_MAX: usize = 4;
 /// Chunks of one partition before the others get their turn.
 const TURN_CHUNK_COUNT: usize = 4;
 /// Bytes of one read of the log.
-pub(super) const READ_BYTES: usize = 256 * 1024;
+const READ_BYTES: usize = 256 * 1024;
 
 /// The plan for the next chunk of a partition.
 struct DueChunk {

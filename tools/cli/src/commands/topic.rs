@@ -395,7 +395,15 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
         admin.set_replication_factor(&args.topic, factor).await?;
     }
     if args.replication_factor.is_none() || args.partitions.is_some() || !configs.is_empty() {
-        admin.alter_topic(&args.topic, TopicChange::default().partitions(args.partitions).configs(configs)).await?;
+        let may_switch_off = configs.iter().any(|(key, _)| key == "remote.storage.enable");
+        let change = TopicChange::default().partitions(args.partitions).configs(configs);
+        while let Err(error) = admin.alter_topic(&args.topic, change.clone()).await {
+            // Before tiered storage is switched off, every replica reads its records, which can outlast a request.
+            if !may_switch_off || !error.to_string().contains("that check is still running") {
+                return Err(error.into());
+            }
+            print_note("waiting until every replica has verified its records on disk");
+        }
     }
     let mut warnings = warnings_after_change(admin, &args.topic).await;
     warnings.extend(rounded_factor(args.replication_factor));

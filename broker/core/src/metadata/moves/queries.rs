@@ -7,6 +7,14 @@ use crate::limits::SHARD_COUNT_MAX;
 use crate::metadata::{MetadataImage, Partition};
 
 impl MetadataImage {
+    /// Returns the nodes that will discard their replicas of a partition when the move that has begun ends.
+    pub fn leaving(&self, id: PartitionId) -> impl Iterator<Item = NodeId> {
+        let moving = self.begun_move(id).zip(self.locate(id));
+        moving.into_iter().flat_map(|(moving, (.., partition))| {
+            self.replicas(partition).iter().copied().filter(|node| !moving.nodes.contains(node))
+        })
+    }
+
     /// Returns all moves, first those that have begun.
     pub fn moves(&self) -> impl Iterator<Item = (PartitionId, &Move)> {
         self.begun_moves().chain(self.queued_moves())

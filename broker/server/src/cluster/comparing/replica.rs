@@ -30,7 +30,7 @@ pub(in crate::cluster) async fn handle(state: &Rc<ShardState>, call: Call, body:
     at_owner(state, at, move |owner, id| digests(owner, id, call, request)).await
 }
 
-/// Runs `work` on the shard that stores a partition.
+/// Runs `work` on the shard that has a replica of a partition, or the new copy of a move.
 async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
     state: &Rc<ShardState>,
     at: PartitionRef,
@@ -38,7 +38,7 @@ async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
 ) -> PeerResponse {
     let image = state.topics.image();
     let partition = image.partition(at.topic_id, at.partition);
-    let owner = partition.and_then(|partition| image.shard_on(partition, state.node, state.links.len() as u16));
+    let owner = partition.and_then(|partition| image.holding_shard(partition, state.node, state.links.len() as u16));
     let (Some(partition), Some(owner)) = (partition, owner) else {
         return Err((ErrorCode::UnknownTopicOrPartition, "it does not know the partition".to_owned()));
     };
@@ -59,7 +59,8 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
     if from == Offset::ZERO && !is_background {
         state.store.check_files(id).await.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
     }
-    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests };
+    let tiered_end = state.topics.tier(id).map_or(Offset::ZERO, |tier| tier.end);
+    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests, syncs: !is_background, tiered_end };
     let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {

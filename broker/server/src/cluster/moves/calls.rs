@@ -2,7 +2,7 @@
 //! shard of its partitions. Every call can be repeated.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -70,17 +70,29 @@ pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerR
     }
 }
 
-/// Returns the progress of each new copy on the nodes that respond in time. Runs on shard 0.
+/// Returns the progress of the moves on all nodes that get a replica or give one up. Runs on shard 0.
 pub(crate) async fn progress(state: &ShardState) -> CopyProgress {
     let image = state.topics.image();
-    let mut nodes: Vec<NodeId> = image.begun_moves().flat_map(|(_, moving)| moving.nodes.iter().copied()).collect();
-    nodes.sort_unstable();
-    nodes.dedup();
-    let of_node = async |node| {
-        let all = ask(state, node, &GetMoveProgress).await.ok()?;
-        Some(all.into_iter().map(move |progress| ((progress.partition, node), progress)))
-    };
-    join_all(nodes.into_iter().map(of_node)).await.into_iter().flatten().flatten().collect()
+    let mut nodes = BTreeSet::new();
+    for (id, moving) in image.begun_moves() {
+        nodes.extend(moving.nodes.iter().copied().chain(image.leaving(id)));
+    }
+    let responses = join_all(nodes.iter().map(|node| ask(state, *node, &GetMoveProgress))).await;
+
+    let mut copies = CopyProgress::new();
+    for (node, response) in nodes.into_iter().zip(responses) {
+        match response {
+            Ok(all) => copies.extend(all.into_iter().map(|progress| ((progress.partition, node), progress))),
+            // A node that is merely slow to respond may still be verifying.
+            Err(_) if state.topics.leaders().linked.contains(&node) => {
+                for (partition, _) in image.begun_moves().filter(|(id, _)| image.leaving(*id).any(|one| one == node)) {
+                    copies.insert((partition, node), MoveProgress { partition, ..MoveProgress::default() });
+                }
+            }
+            Err(_) => {}
+        }
+    }
+    copies
 }
 
 /// Returns the measurements of the members that respond in time. A drained node still has the history of its former
@@ -131,9 +143,9 @@ pub(super) async fn call<C: PeerCall>(state: &ShardState, node: NodeId, call: &C
 async fn own_progress(state: &ShardState) -> Vec<MoveProgress> {
     let of_shard = |there: &ShardState| {
         let copied = |progress: &MoveProgress| there.store.stored_bytes(progress.partition).unwrap_or(0);
-        Vec::from_iter(
-            there.arrivals.borrow().values().map(|one| MoveProgress { copied_bytes: copied(one), ..one.clone() }),
-        )
+        let arrivals = there.arrivals.borrow();
+        let arriving = arrivals.values().map(|one| MoveProgress { copied_bytes: copied(one), ..one.clone() });
+        arriving.chain(super::leaving::progress(there)).collect()
     };
     of_all_shards(state, of_shard).await.unwrap_or_default()
 }

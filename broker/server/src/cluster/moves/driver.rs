@@ -220,12 +220,11 @@ impl Driver {
             let progress = calls::progress(state).await;
             let known = ClusterView::of(member, self.lifted);
             self.observe(state, &known, &progress);
-            let is_ready = |id, node| progress.get(&(id, node)).is_some_and(|progress| progress.is_ready);
             let failures = |id| match self.backoffs.get(&id) {
                 Some(backoff) => (backoff.rests_until <= state.shard.now()).then_some(backoff.count),
                 None => Some(0),
             };
-            let Some(command) = known.situation().freeze(failures, is_ready) else { return };
+            let Some(command) = known.situation().freeze(failures, &progress) else { return };
             carry_out(state, command).await;
         }
         let known = ClusterView::of(member, self.lifted);

@@ -69,6 +69,7 @@ fn progress(report: &Verification) -> String {
 fn text(report: &Verification, args: &VerifyArgs) -> String {
     let mut lines: Vec<String> =
         report.findings.iter().flat_map(|finding| finding_lines(finding, args.repair)).collect();
+    lines.extend(report.findings.iter().flat_map(late_start_lines));
     let mut not_compared: BTreeMap<(&str, &str), Vec<u32>> = BTreeMap::new();
     for finding in &report.findings {
         if let Some(reason) = &finding.not_compared {
@@ -136,4 +137,23 @@ fn finding_lines(finding: &PartitionFinding, repairs: bool) -> Vec<String> {
         ),
     };
     described.chain([format!("  {remedy}")]).collect()
+}
+
+/// Returns a line for each replica that is missing the oldest records of its partition, and the remedy.
+fn late_start_lines(finding: &PartitionFinding) -> Vec<String> {
+    let PartitionFinding { topic, partition, late_starts, .. } = finding;
+    let Some(end) = late_starts.iter().map(|late| late.last_offset.saturating_add(1)).max() else { return Vec::new() };
+
+    let mut lines = Vec::new();
+    for Difference { node, first_offset, last_offset, .. } in late_starts {
+        lines.push(format!(
+            "topic {topic}, partition {partition}: node {node} is missing offsets {first_offset} to {last_offset}, which \
+             another replica has and the bucket does not"
+        ));
+    }
+    lines.push(format!(
+        "  consumers skip these records while that node leads. Save them with `ouzel consume` if you need them, then \
+         run `ouzel topic delete-records {topic} --partition {partition} --before {end}`"
+    ));
+    lines
 }

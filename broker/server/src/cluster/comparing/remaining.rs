@@ -1,0 +1,93 @@
+//! Verifies the replicas that remain, before another copy of their records is discarded (rule V10). Moves, directories
+//! that were set aside and tiers all come here. `ouzel_broker_core::verification` decides. Runs on any shard.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::comparison::Question;
+use ouzel_broker_core::verification::{ReplicaVerification, VerificationError};
+use ouzel_protocol::peer::DigestResponse;
+use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
+
+use super::{PATIENCE, RETRY, Replicas, StopReason};
+use crate::requests::partition_requests::PartitionRef;
+use crate::shard::state::ShardState;
+
+/// Partitions that one caller verifies concurrently.
+pub(crate) const CONCURRENT_COUNT_MAX: usize = 8;
+/// Time after which [`advance`] returns, so that a large partition does not keep the others waiting.
+const SLICE: Duration = Duration::from_millis(500);
+
+/// Begins to verify the replicas of a partition on `nodes`, which must have the records below `end`.
+pub(crate) fn begin(image: &MetadataImage, id: PartitionId, nodes: Vec<NodeId>, end: Offset) -> ReplicaVerification {
+    let is_compacted =
+        image.locate(id).is_some_and(|(topic, ..)| topic.is_internal() || topic.config.rules().compaction.is_some());
+    ReplicaVerification::new(id, nodes, is_compacted, end)
+}
+
+/// Continues a verification for a short while, and returns whether it is complete. Even a complete one asks every
+/// replica once more. Cancel-safe.
+///
+/// # Errors
+/// The replica that holds the verification up. Reading has told a damaged replica of its damage, so it is being
+/// repaired, and a later call continues at the same offset.
+pub(crate) async fn advance(state: &ShardState, verification: &mut ReplicaVerification) -> Result<bool, StopReason> {
+    if let Some(&node) = verification.nodes().iter().find(|node| !state.topics.leaders().is_live(**node)) {
+        verification.restart();
+        return Err(StopReason::Unreachable(node));
+    }
+
+    let deadline = state.shard.now() + SLICE;
+    loop {
+        let responses = ask(state, verification).await?;
+        verification.step(&responses).map_err(|error| match error {
+            VerificationError::Behind(node) => StopReason::Behind(node),
+            VerificationError::Differs(node) => StopReason::Differs(node),
+        })?;
+        if verification.is_complete() || state.shard.now() >= deadline {
+            return Ok(verification.is_complete());
+        }
+    }
+}
+
+/// Continues a verification until it is complete. Cancel-safe.
+///
+/// # Errors
+/// The error of [`advance`], if a node is down or the verification has been stuck for a few seconds.
+pub(crate) async fn complete(state: &ShardState, verification: &mut ReplicaVerification) -> Result<(), StopReason> {
+    let mut moved_at = state.shard.now();
+    loop {
+        let before = verification.question().start;
+        let outcome = advance(state, verification).await;
+        if verification.question().start > before {
+            moved_at = state.shard.now();
+        }
+
+        match outcome {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(reason @ StopReason::Unreachable(_)) => return Err(reason),
+            Err(reason) if state.shard.now() > moved_at + PATIENCE => return Err(reason),
+            Err(_) => state.shard.sleep(RETRY).await,
+        }
+    }
+}
+
+/// Sends the next question to all nodes. It goes through shard 0, the only shard that has a link to each of them.
+async fn ask(state: &ShardState, verification: &ReplicaVerification) -> Result<Vec<DigestResponse>, StopReason> {
+    let image = state.topics.image();
+    let Some((topic, partition, _)) = image.locate(verification.partition()) else {
+        return Err(StopReason::Unreadable(state.node, "the topic has been deleted".to_owned()));
+    };
+    let at = PartitionRef { topic_id: topic.topic_id, partition };
+    let nodes = verification.nodes().to_vec();
+    let question = Question { offsets: verification.question(), is_by_record: false };
+
+    let work = async move |state: Rc<ShardState>| {
+        let replicas = Replicas { state, at, set: SetId::METADATA, nodes, is_compacted: false, is_background: false };
+        Box::pin(replicas.ask(question)).await
+    };
+    let responses = state.metadata_link().requests.call(image.version(), work).await;
+    responses.unwrap_or(Err(StopReason::Silent(state.node)))
+}
