@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use ouzel_protocol::kafka::Message;
 use ouzel_protocol::kafka::{ApiKey, FRAME_LENGTH_BYTES};
+use ouzel_protocol::native::encode_control;
 use ouzel_protocol::native::{
     Api, FEATURE_FOLLOWER_READS, FRAME_HEADER_BYTES, FetchPartition, FetchRequest, FetchResponse, FetchResult,
     FrameHeader, HelloRequest, PROTOCOL_VERSION, request_frame,
@@ -98,6 +100,17 @@ impl Connection {
     pub(super) async fn heartbeat(&mut self, group: u8) -> Option<i16> {
         let response = self.call_kafka(ApiKey::Heartbeat, 0, &[0, 1, group, 0, 0, 0, 1, 0, 1, b'm']).await?;
         Some(i16::from_be_bytes(*response.last_chunk()?))
+    }
+
+    /// Sends one of Kafka's requests, and returns what `read` makes of the response.
+    pub(super) async fn control<'a, T>(
+        &mut self,
+        version: i16,
+        request: &impl Message<'a>,
+        read: impl FnOnce(&[u8]) -> T,
+    ) -> T {
+        let request = encoded(|out| encode_control(out, version, "", request).expect("the request fits its version"));
+        read(&self.call(Api::Control, &[request]).await.pop().expect("the node responds"))
     }
 
     /// Sends one of Kafka's requests, in a version without tagged fields.

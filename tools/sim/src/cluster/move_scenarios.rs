@@ -9,12 +9,14 @@ mod arrivals;
 mod assignment_epochs;
 mod buckets;
 mod copies;
+mod discards;
 mod fixture;
 mod follower_reads;
 mod freezes;
 mod last_replicas;
 #[cfg(test)]
 mod operations;
+mod silent_losses;
 #[cfg(test)]
 mod waits;
 
@@ -69,6 +71,15 @@ move_scenarios! {
     a_set_continues_at_the_end_of_another_assignment: StagedIsTrusted => assignment_epochs::return_to_a_set;
     a_start_replays_only_the_last_assignment: DropIsReplayed => assignment_epochs::return_to_a_node;
     a_node_that_returns_keeps_its_last_replicas: RescueIsProof => last_replicas::return_after_an_unclean_election;
+    a_lower_factor_first_repairs_the_replica_that_stays: MoveWithoutVerification => discards::damage_in_the_replica_that_stays;
+    a_verification_reads_blocks_that_are_not_synced_yet: VerificationSkipsUnsynced => discards::damage_in_unsynced_blocks;
+    a_node_that_was_down_keeps_the_last_intact_copy: SetAsideWithoutVerification => discards::return_after_a_lower_factor;
+    tiering_stays_on_while_a_follower_needs_the_bucket: DiscardWithoutVerification => discards::switch_off_after_a_full_disk;
+    a_start_deletes_no_newer_journal: LaterJournalIgnored => silent_losses::old_files_over_new_ones;
+    metadata_has_every_topic_that_java_asks_for_by_id: EmptyNameHidesTopicId => silent_losses::metadata_by_ids;
+    a_snapshot_brings_no_producer_id_back: ProducerIdsRepeat => silent_losses::producer_ids_after_a_snapshot;
+    a_single_node_on_a_copy_is_restored: SingleNodeRestoreIgnored => silent_losses::single_node_on_a_copy;
+    a_node_that_has_just_died_gets_no_partition: OldGossipCounts => silent_losses::creation_after_a_kill;
     a_node_forgets_the_groups_of_an_earlier_assignment: OldGroupSnapshot => assignment_epochs::old_groups;
     a_node_on_an_old_snapshot_elects_no_leader: HistoryNotChecked => mistakes::old_snapshot_in_an_outage;
     a_leader_with_a_stalled_disk_denies_no_offset_of_its_follower: ReadBeforeApply => follower_reads::stalled_leader;

@@ -76,13 +76,16 @@ pub(super) fn waiting_batch() {
         memory.take();
     }));
     drop(owner);
-    fixture.run_ms(50);
+    // The reservations make the journal recycle. Until that has ended, a batch can still get in between two of them.
+    fixture.run_ms(500);
+    let end = |fixture: &Fixture| shard(&fixture.cluster.nodes, 1, SLOT).store().end_offset(fixture.first.id).ok();
+    let end_before = end(&fixture);
     fixture.send(&fixture.first, 0, 1);
     fixture.run_ms(50);
     fixture.reassign(&[1, 2, 3]);
     fixture.until_cut_over();
     fixture.run_ms(50);
-    assert!(fixture.cluster.waiting_client().is_some(), "the batch has not waited");
+    assert_eq!(end(&fixture), end_before, "the batch has not waited");
     released.set();
     fixture.finish();
 }

@@ -10,7 +10,7 @@ use super::fixture::{Fixture, shard};
 use crate::cluster::nodes::PATIENCE;
 
 /// The node that has the last replica.
-const KEEPER: usize = 3;
+pub(super) const KEEPER: usize = 3;
 
 /// A node returns after the unclean election of its only replica, whose batch is only in the journal. The power fails
 /// meanwhile.
@@ -53,7 +53,7 @@ fn rescued() -> Fixture {
 }
 
 /// Checks that the first batch stays in a kept directory.
-fn assert_kept(fixture: &mut Fixture) {
+pub(super) fn assert_kept(fixture: &mut Fixture) {
     fixture.run_ms(3_000);
     let kept = copies(fixture, "kept-").pop().expect("the last copy is kept");
     let disk = fixture.cluster.world.disk(fixture.cluster.machines[KEEPER]);
@@ -63,7 +63,7 @@ fn assert_kept(fixture: &mut Fixture) {
 }
 
 /// Returns the keeper's directories of the first partition that have this prefix.
-fn copies(fixture: &Fixture, prefix: &str) -> Vec<PathBuf> {
+pub(super) fn copies(fixture: &Fixture, prefix: &str) -> Vec<PathBuf> {
     let parent = Path::new("/data/partitions");
     let names =
         fixture.cluster.world.disk(fixture.cluster.machines[KEEPER]).read_dir(parent).expect("the node has started");
