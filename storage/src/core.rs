@@ -346,6 +346,7 @@ impl Core {
     /// Ends the active segment of a partition, so that all of it can be written back.
     pub(crate) fn end_segment(&self, partition: &mut Partition) {
         self.change(partition, Partition::end_segment);
+        self.partitions.note(Condition::Writable, partition);
         self.metrics.count(|stats| stats.segments_ended += 1);
     }
 

@@ -322,7 +322,11 @@ impl Partition {
 
     /// Returns the bytes that could be written into segments now.
     pub(crate) fn writable_bytes(&self) -> u64 {
-        align_down(self.durable).saturating_sub(self.written)
+        // No commit has the zeros that end a segment, so `durable` stays before them until the next batch.
+        let has_ended = self.appended == align_up(self.durable)
+            && self.segments.iter().nth_back(1).is_some_and(|ended| ended.end == self.durable);
+        let end = if has_ended { self.appended } else { align_down(self.durable) };
+        end.saturating_sub(self.written)
     }
 
     /// Places one batch at the end of the log. Rolls the segment first if the batch would exceed its limit. The stored

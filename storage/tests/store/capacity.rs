@@ -11,11 +11,11 @@ use std::time::Duration;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::{Codec, Durability, Incarnation, LeaderEpoch, Offset, PartitionId, ShardIndex};
-use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
+use ouzel_runtime::{Shard, timeout_at};
 use ouzel_storage::{
-    AssignedIds, CommittedStart, PartitionConfig, ProducerLimits, RecoveredPartition, StorageError, Store, StoreConfig,
-    recover,
+    AssignedIds, CommittedStart, PartitionConfig, ProducerLimits, RecoveredPartition, Retention, StorageError, Store,
+    StoreConfig, recover,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -334,6 +334,30 @@ fn batches_that_exceed_the_journal_are_all_copied() {
             }
         });
         assert_eq!(outcome, SimOutcome::Done(()), "seed {seed}");
+    }
+}
+
+/// Idle partitions end with a remainder, with whole blocks, or with a segment that has ended by time.
+#[test]
+fn idle_partitions_never_keep_a_batch_waiting_for_memory() {
+    for seed in 0..40 {
+        let outcome = run_sim(seed, SimDisk::new(seed), |shard| async move {
+            let sizes = Sizes::small(8);
+            let store = sizes.open(&shard, None, 1).await;
+            let mut rng = SmallRng::seed_from_u64(seed);
+            for id in 0..sizes.partitions {
+                append(&store, id, rng.random_range(1..10 * KIB)).await.await.expect("durable");
+                shard.sleep(Duration::from_millis(10)).await;
+                if rng.random_bool(0.3) {
+                    store.roll(PartitionId(id), Retention { segment_ms_max: 1, ..Retention::KEEP_ALL }).expect("open");
+                }
+            }
+
+            // The batch exceeds the budget, so it waits until all memory that can be freed is free.
+            store.set_memory_budget(0);
+            timeout_at(&shard, shard.now() + QUIET_MAX, store.reserve(sizes.store.cache_bytes_max / 4)).await.is_ok()
+        });
+        assert_eq!(outcome, SimOutcome::Done(true), "seed {seed}");
     }
 }
 
