@@ -26,6 +26,7 @@ use crate::store::Store;
 use crate::write::ack::Ack;
 use crate::write::output::{Output, OutputSize};
 use crate::write::removal::{remove_replaced, remove_segment_files};
+use crate::write::sync::sync_partition;
 use crate::write::write_back::write_back_and_sync;
 
 /// Size of a read while nobody appends.
@@ -60,13 +61,38 @@ impl Store {
         self.0.damage.changed.notified().await;
     }
 
-    /// Looks for missing or short files of a replicated partition, and notes them as damage. Reads only the side
+    /// Looks for missing or short files of a partition, and notes them as damage. Reads only the side
     /// files of open segments, and rewrites those that are damaged.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`], [`StorageError::Io`].
     pub async fn check_files(&self, id: PartitionId) -> Result<(), StorageError> {
         check_files(&self.0, id).await
+    }
+
+    /// Syncs the blocks of a partition that are written but not synced yet, if a read at `from` would get to them.
+    /// Until then reads take those blocks from memory, so a check would miss their damage. Returns whether there
+    /// were any. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`StorageError::UnknownPartition`], or the error of the disk.
+    pub async fn sync_before_check(&self, id: PartitionId, from: Offset) -> Result<bool, StorageError> {
+        let is_due = {
+            let handle = self.0.partitions.find(id)?;
+            let partition = handle.borrow();
+            let synced_end = partition.tail.end_offset_at(partition.synced, partition.end_offset);
+            partition.written > partition.synced && from.max(partition.log_start) >= synced_end
+        };
+        if !is_due {
+            return Ok(false);
+        }
+
+        // A task of its own, because a sync must not be cancelled.
+        match self.0.to_the_end(async move |core| sync_partition(&core, id).await).await {
+            // The journal keeps these records until there is space again.
+            Err(error) if error.needs_space() => Ok(false),
+            synced => synced.map(|()| true),
+        }
     }
 
     /// Notes the batches that begin in a range of offsets as damaged, although they match their checksums. No replica

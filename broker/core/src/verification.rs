@@ -26,6 +26,8 @@ pub struct ReplicaVerification {
     lowest: Option<Range<Offset>>,
     /// The replica that is missing the most old records, and the offset from which it has them all.
     latest_start: Option<(Offset, NodeId)>,
+    /// The end of the last placeholder batch on any replica.
+    placeholder_end: Offset,
 }
 
 /// The reason why a verification cannot take its next step.
@@ -42,7 +44,16 @@ impl ReplicaVerification {
     /// at least those below `end`, which is the end of the copy that will be discarded if that is known.
     pub fn new(partition: PartitionId, nodes: Vec<NodeId>, is_compacted: bool, end: Offset) -> Self {
         assert!(!nodes.is_empty(), "some replica must remain");
-        Self { partition, nodes, is_compacted, goal: end, next: Offset::ZERO, lowest: None, latest_start: None }
+        Self {
+            partition,
+            nodes,
+            is_compacted,
+            goal: end,
+            next: Offset::ZERO,
+            lowest: None,
+            latest_start: None,
+            placeholder_end: Offset::ZERO,
+        }
     }
 
     /// Returns the partition.
@@ -70,6 +81,12 @@ impl ReplicaVerification {
         self.next = Offset::ZERO;
         self.lowest = None;
         self.latest_start = None;
+        self.placeholder_end = Offset::ZERO;
+    }
+
+    /// Includes the records below `end`, which were written after the verification began.
+    pub fn extend(&mut self, end: Offset) {
+        self.goal = self.goal.max(end);
     }
 
     /// Returns the offsets whose batch digests the next step needs. An empty range asks only for log starts and ends.
@@ -125,20 +142,27 @@ impl ReplicaVerification {
         (offset > start).then_some((node, offset))
     }
 
+    /// Returns whether the replicas have given up records in the middle of their log, which an old copy may still have.
+    pub fn has_hole(&self) -> bool {
+        self.placeholder_end > self.lowest_start()
+    }
+
     fn note_offsets(&mut self, responses: &[DigestResponse]) {
         let is_first = self.lowest.is_none();
         let mut lowest = Offset::MAX..Offset::MAX;
+        // The policy of the topic may have changed since its replicas were compacted.
+        self.is_compacted |= responses.iter().any(|response| response.compacted_to > Offset::ZERO);
         for (node, response) in self.nodes.iter().zip(responses) {
             lowest = lowest.start.min(response.log_start)..lowest.end.min(response.end);
-            // The policy of the topic may have changed since its replicas were compacted.
-            self.is_compacted |= response.compacted_to > Offset::ZERO;
             if is_first {
                 self.goal = self.goal.max(response.end);
             }
 
-            let placeholder = response.digests.iter().rfind(|digest| digest.is_tombstone);
-            let start = placeholder.map_or(response.log_start, |digest| Offset(digest.offset.0.saturating_add(1)));
-            self.latest_start = self.latest_start.max(Some((start.max(response.log_start), *node)));
+            // A copy of a compacted log fills the gaps with placeholders, although no record is missing.
+            let placeholder = response.digests.iter().rfind(|digest| digest.is_tombstone && !self.is_compacted);
+            let placeholder_end = placeholder.map_or(Offset::ZERO, |digest| Offset(digest.offset.0.saturating_add(1)));
+            self.placeholder_end = self.placeholder_end.max(placeholder_end);
+            self.latest_start = self.latest_start.max(Some((placeholder_end.max(response.log_start), *node)));
         }
         self.lowest = Some(lowest);
     }
@@ -219,13 +243,15 @@ mod tests {
     fn a_higher_log_start_or_a_placeholder_shows_that_a_replica_relies_on_the_bucket() {
         let whole: &[u32] = &[1, 2, 3, 4, 5];
         let with_hole: &[u32] = &[1, 2, PLACEHOLDER, 4, 5];
-        for (logs, expected) in [
-            ([(1, whole), (1, whole)], None),
-            ([(4, whole), (1, whole)], Some((NodeId(0), Offset(4)))),
-            ([(1, with_hole), (1, with_hole)], Some((NodeId(1), Offset(3)))),
+        for (logs, is_compacted, expected, has_hole) in [
+            ([(1, whole), (1, whole)], false, None, false),
+            ([(4, whole), (1, whole)], false, Some((NodeId(0), Offset(4))), false),
+            ([(1, with_hole), (1, with_hole)], false, Some((NodeId(1), Offset(3))), true),
+            ([(1, whole), (1, with_hole)], true, None, false),
         ] {
-            let mut verification = begin(2, false, 0);
+            let mut verification = begin(2, is_compacted, 0);
             assert_eq!(run(&mut verification, &logs), Ok(()));
+            assert_eq!(verification.has_hole(), has_hole);
             assert_eq!(verification.missing_start(verification.lowest_start()), expected);
         }
     }

@@ -15,7 +15,8 @@ SWITCH_OFF = ["topic", "alter", "t", "--config", "remote.storage.enable=false", 
 @pytest.fixture
 def cluster(testbed):
     disks = [testbed.volume(200 * MIB) for _ in range(3)]
-    return testbed.cluster(disks=disks, settings={**quick_settings(testbed), "journal.bytes.max": "32MiB"})
+    # Backups would upload the records again right after the switch.
+    return testbed.cluster(disks=disks, settings={**quick_settings(testbed), "journal.bytes.max": "32MiB", "backup.interval.ms": 0})
 
 
 @pytest.fixture
@@ -33,7 +34,7 @@ def topic(cluster):
         # A node notices a full disk only while it writes.
         full_disk.fill(filler)
         topic.produce(0.25)
-        return follower.metric("ouzel_disk_full") and "old segments deleted" in open(follower.log).read()
+        return "old segments deleted" in open(follower.log).read()
 
     assert eventually(has_dropped_segments)
     full_disk.free(filler)

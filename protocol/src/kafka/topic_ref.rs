@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_wins_over_whatever_is_in_the_name_field() {
+    fn an_id_wins_over_any_name_next_to_it() {
         for name in [None, Some(""), Some("orders")] {
             assert_eq!(TopicRef::from_fields(name, TopicId(7)), TopicRef::Id(TopicId(7)));
         }

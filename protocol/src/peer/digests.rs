@@ -52,7 +52,7 @@ structures! {
         content: u32;
         /// The hash of a record's key.
         key: Option<u64>;
-        /// Set for a record without a value. In the digest of a batch, it marks a [placeholder](Digest::of_placeholder).
+        /// Set for a record without a value. Among digests of batches, it marks a [`Digest::of_placeholder`].
         is_tombstone: bool;
     }
 
@@ -94,7 +94,7 @@ impl Digest {
         Self { offset, content, key: None, is_tombstone: false }
     }
 
-    /// Returns the digest of a placeholder batch, which says that a replica relies on the bucket for offsets just below
+    /// Returns the digest of a placeholder batch, which says that a replica has no records at the offsets just below
     /// `end`. The digest has the last of these offsets.
     #[must_use]
     pub fn of_placeholder(end: Offset) -> Self {

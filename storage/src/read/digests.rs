@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_protocol::batch::check_batch;
-use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Digest, DigestResponse};
 use ouzel_protocol::{BatchError, Offset, PartitionId, batches};
 
@@ -17,7 +16,6 @@ use crate::read::large::scan_turn_at;
 use crate::read::outcomes::Outcomes;
 use crate::read::{execute, plan_check};
 use crate::state::partition::Partition;
-use crate::write::sync::sync_partition;
 
 /// Bytes that are read for one response, unless the first batch is larger.
 const READ_BYTES_MAX: usize = 256 * 1024;
@@ -33,10 +31,8 @@ pub struct DigestScope {
     pub is_by_record: bool,
     /// Set if a digest covers the leader epoch. Binaries of feature level 6 leave it out.
     pub has_epoch: bool,
-    /// Set if written blocks are synced first, because until then a read takes them from memory and misses their damage.
-    pub syncs: bool,
-    /// The end of the partition's tier. A placeholder batch below it gets a [`Digest::of_placeholder`].
-    pub tiered_end: Offset,
+    /// Set if each placeholder batch gets a [`Digest::of_placeholder`].
+    pub has_placeholders: bool,
 }
 
 /// See [`crate::Store::digests`].
@@ -56,9 +52,6 @@ pub(crate) async fn digests(
     };
     let mut response = DigestResponse { reached: offsets.start, ..DigestResponse::default() };
     if !offsets.is_empty() {
-        if scope.syncs {
-            sync_written(core, id, offsets.start).await?;
-        }
         match read(core, id, offsets, scope, &mut response).await {
             // Retention has deleted the records meanwhile.
             Err(StorageError::OffsetOutOfRange { log_start, .. }) => response.reached = log_start,
@@ -76,32 +69,12 @@ pub(crate) async fn digests(
     })
 }
 
-/// Syncs the blocks of a partition that are written but not synced, once a reader has come to them.
-async fn sync_written(core: &Rc<Core>, id: PartitionId, from: Offset) -> Result<(), StorageError> {
-    let has_reached_unsynced = {
-        let handle = core.partitions.find(id)?;
-        let partition = handle.borrow();
-        partition.written > partition.synced
-            && from >= partition.tail.end_offset_at(partition.synced, partition.end_offset)
-    };
-    if !has_reached_unsynced || Mutation::VerificationSkipsUnsynced.is_active() {
-        return Ok(());
-    }
-
-    // A task of its own, because a sync must not be cancelled.
-    match core.to_the_end(async move |core| sync_partition(&core, id).await).await {
-        // The journal keeps these records until there is space again.
-        Err(error) if error.needs_space() => Ok(()),
-        synced => synced,
-    }
-}
-
 /// Adds the digests of one read to a response.
 async fn read(
     core: &Rc<Core>,
     id: PartitionId,
     offsets: Range<Offset>,
-    DigestScope { is_by_record, has_epoch, tiered_end, .. }: DigestScope,
+    DigestScope { is_by_record, has_epoch, has_placeholders }: DigestScope,
     response: &mut DigestResponse,
 ) -> Result<(), StorageError> {
     let _place = scan_turn_at(core, id, offsets.start).await;
@@ -122,8 +95,8 @@ async fn read(
             continue;
         }
         if header.is_placeholder() {
-            if !is_by_record && wanted.start < tiered_end {
-                response.digests.push(Digest::of_placeholder(wanted.end.min(tiered_end)));
+            if !is_by_record && has_placeholders {
+                response.digests.push(Digest::of_placeholder(wanted.end));
             }
             continue;
         }

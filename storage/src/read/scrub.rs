@@ -74,7 +74,7 @@ pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), Stor
         let partition = handle.borrow();
         let synced_bytes = |segment: &Segment| partition.synced.clamp(segment.start, segment.end) - segment.start;
         let segments = partition.segments.iter().map(|segment| (segment.id(id), synced_bytes(segment)));
-        segments.filter(|(_, bytes)| *bytes > 0 && partition.config.is_repairable).collect()
+        segments.filter(|(_, bytes)| *bytes > 0).collect()
     };
     if expected.is_empty() {
         return Ok(());
@@ -87,9 +87,13 @@ pub(crate) async fn check_files(core: &Core, id: PartitionId) -> Result<(), Stor
     let sizes: BTreeMap<&str, u64> = entries.iter().map(|entry| (&*entry.name, entry.bytes)).collect();
     for (segment, bytes) in expected {
         let size = |kind| sizes.get(&*format!("{}.{kind}", segment.file_stem())).copied().unwrap_or(0);
-        if (size("segment") < bytes || size("check") == 0) && handle.borrow().phase == Phase::Open {
+        let (is_open, is_repairable) = (handle.borrow().phase == Phase::Open, handle.borrow().config.is_repairable);
+        if is_open && size("segment") < bytes {
+            // An open descriptor still reads a file that was removed, but the next start would not.
+            core.list_segment(segment, "a file is missing or too short");
+        } else if is_open && size("check") == 0 {
             core.suspect(segment, "a file is missing or too short");
-        } else {
+        } else if is_repairable {
             core.segments.check_sides(segment, align_up(bytes)).await?;
         }
     }

@@ -7,7 +7,7 @@ use super::succession::follows_loss;
 use super::{MetadataImage, Partition, ReplicaAssignment};
 use crate::limits::LEADER_EPOCH_MAX;
 
-/// Where the records of an unused replica should be. A node still verifies the replicas there before it deletes its own.
+/// The place where the records of an unused replica should be. Its node still verifies that before it deletes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaDisposition {
     /// Their topic was deleted.
@@ -37,14 +37,14 @@ impl MetadataImage {
             return ReplicaDisposition::Unknown;
         }
 
+        // An only replica that loses records at a start gives them up, and then looks intact.
+        if before.zip(now.leader).is_some_and(|(image, only)| only != node && self.has_restarted(image, only)) {
+            return ReplicaDisposition::Unknown;
+        }
+
         match held {
             Some((image, old)) if image.replicas(old).contains(&node) && !self.replicas(now).contains(&node) => {
-                // An only replica that loses records at a start gives them up, and then looks intact.
-                let may_have_lost = now.leader.is_some_and(|only| self.has_restarted(image, only));
-                if may_have_lost { ReplicaDisposition::Unknown } else { ReplicaDisposition::Moved }
-            }
-            _ if before.zip(now.leader).is_some_and(|(image, only)| self.has_replaced(image, only)) => {
-                ReplicaDisposition::Unknown
+                ReplicaDisposition::Moved
             }
             Some((image, old)) if old.leader.is_some_and(|only| self.has_replaced(image, only)) => {
                 ReplicaDisposition::Unknown

@@ -133,8 +133,8 @@ impl MetadataImage {
         self.nodes.values().map(|state| state.incarnation).max() == Some(Incarnation(0))
     }
 
-    /// Skips the partition ids, and the epochs of the node's only replicas, that the cluster may have used after its backup.
-    /// Does nothing unless the start of `node` has skipped incarnations since its state `before`, as a restore does.
+    /// Skips the partition ids, and the epochs of the node's only replicas, that the cluster may have used after its
+    /// backup. Does nothing unless the start of `node` has skipped incarnations since `before`, as a restore does.
     pub(super) fn skip_after_restore(&mut self, node: NodeId, before: NodeState) {
         let skipped = self.nodes[&node].incarnation.0 - before.incarnation.0;
         if skipped < RESTORE_INCARNATION_COUNT / 2 || self.level() < FeatureLevel::HISTORY {

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use ouzel_broker_core::Topic;
 use ouzel_broker_core::comparison::{Comparison, Progress, Question};
 use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
 use ouzel_protocol::{FeatureLevel, NodeId, Offset, SetId};
@@ -98,7 +99,7 @@ impl Replicas {
             at,
             set: partition.set.unwrap_or(SetId::METADATA),
             nodes: image.replicas(partition).to_vec(),
-            is_compacted: topic.is_internal() || topic.config.rules().compaction.is_some(),
+            is_compacted: is_compacted(topic),
             is_background: false,
         })
     }
@@ -229,4 +230,8 @@ impl Replicas {
         let body = response.map_err(|_| StopReason::Silent(node))??;
         C::decode_response(&body).map_err(|error| StopReason::Unreadable(node, error.to_string()))
     }
+}
+
+fn is_compacted(topic: &Topic) -> bool {
+    topic.is_internal() || topic.config.rules().compaction.is_some()
 }

@@ -9,7 +9,8 @@ use ouzel_protocol::units::human_bytes;
 use crate::shard::set_aside::is_kept;
 
 const WAITING_ADVICE: &str = "the node deletes these files once it has caught up and has verified every remaining \
-    replica of their partitions, so start the nodes that are down";
+    replica of their partitions, so start the nodes that are down; it keeps them for you if one of those may have lost \
+    records";
 const KEPT_ADVICE: &str = "these files may have records that no other node has: on that node, `ouzel inspect DIR` lists \
     them for a data directory, and `ouzel inspect --records DIR` reads one of them; then remove the directories kept-*";
 

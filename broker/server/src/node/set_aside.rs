@@ -1,5 +1,5 @@
-//! Watches the directories that are set aside (`shard/set_aside.rs`). Measures them for the status, and deletes one once
-//! it has verified the remaining replicas of all its records (rule V10). Lives on every shard.
+//! Watches the directories that are set aside (`shard/set_aside.rs`). Measures them for the status, and deletes one
+//! once it has verified the remaining replicas of all its records (rule V10). Lives on every shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -43,6 +43,8 @@ struct Verifications {
     running: BTreeMap<PartitionId, ReplicaVerification>,
     /// The partitions that were verified since the start, which is when journals are set aside.
     since_start: BTreeSet<PartitionId>,
+    /// The partitions whose replicas have given up records, which a directory may still have.
+    with_holes: BTreeSet<PartitionId>,
     /// Set if a verification can go on without a pause.
     is_busy: bool,
 }
@@ -133,7 +135,10 @@ async fn settle(state: &ShardState, verifications: &mut Verifications) -> io::Re
     let mut count = 0;
     for (path, known) in waiting {
         // The metadata may have changed during the verification.
-        let (need, ids) = need_of_records(state, &path, known.before.as_deref());
+        let (mut need, ids) = need_of_records(state, &path, known.before.as_deref());
+        if ids.iter().any(|id| verifications.with_holes.contains(id)) {
+            need = DirectoryUse::Lasting;
+        }
         let is_verified = ids.iter().all(|id| verified.contains(id) || verifications.is_valid_for(&path, *id));
         match need.max(of_replicas) {
             DirectoryUse::UntilVerified if is_verified || Mutation::SetAsideWithoutVerification.is_active() => {
@@ -183,6 +188,7 @@ impl Verifications {
         let mut verified = BTreeSet::new();
         for (id, outcome) in outcomes {
             match outcome {
+                Ok(true) if self.running[&id].has_hole() => _ = self.with_holes.insert(id),
                 Ok(true) => _ = verified.insert(id),
                 Ok(false) => self.is_busy = true,
                 Err(reason) => tracing::debug!(partition = id.0, %reason, "files that are set aside stay for now"),

@@ -9,7 +9,7 @@ use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage, Partition};
 use ouzel_protocol::native::Health;
 use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
-use ouzel_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, SetId, TopicId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, SetId, TopicId};
 use ouzel_remote::Backup;
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
@@ -197,6 +197,11 @@ impl SimulatedShard {
     /// Returns the leader that this shard names to clients.
     pub fn leader(&self, set: SetId) -> Option<NodeId> {
         self.0.topics.leaders().leader(set)
+    }
+
+    /// Returns the offset up to which this shard has verified the remaining replicas of a partition that it gives up.
+    pub fn verified_end(&self, id: PartitionId) -> Option<u64> {
+        self.0.topics.leaving.0.borrow().get(&id).map(|leaving| leaving.verification.question().start.0)
     }
 
     /// Returns whether this shard takes a node to be running.

@@ -281,8 +281,8 @@ impl TopicTable {
         self.give_up(&old, plan.dropped, &verified, (shard, store)).await
     }
 
-    /// Deletes the replicas of deleted topics, and those that have moved to `verified` replicas which are still up. Sets
-    /// all others aside (rule V10).
+    /// Deletes the replicas of deleted topics, and those that have moved to `verified` replicas which are still up.
+    /// Sets all others aside (rule V10).
     async fn give_up(
         &self,
         old: &Arc<MetadataImage>,

@@ -50,6 +50,7 @@ pub(crate) async fn check(state: &ShardState, command: &Command, deadline: Insta
     match state.metadata_link().requests.call(image.version(), work).await {
         Ok(Ok(outcome)) => outcome.map_err(|reason| (ErrorCode::PolicyViolation, reason)),
         Ok(Err(_)) => {
+            // `ouzel topic alter` recognizes this message, and repeats the request by itself.
             let message = "tiered storage stays on until every replica has read its records from disk; that check is \
                            still running, so repeat the request in a few minutes";
             Err((ErrorCode::RequestTimedOut, message.to_owned()))

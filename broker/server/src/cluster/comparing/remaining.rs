@@ -21,8 +21,8 @@ const SLICE: Duration = Duration::from_millis(500);
 
 /// Begins to verify the replicas of a partition on `nodes`, which must have the records below `end`.
 pub(crate) fn begin(image: &MetadataImage, id: PartitionId, nodes: Vec<NodeId>, end: Offset) -> ReplicaVerification {
-    let is_compacted =
-        image.locate(id).is_some_and(|(topic, ..)| topic.is_internal() || topic.config.rules().compaction.is_some());
+    // A partition with chunks is not compacted yet, regardless of its settings (rule B9).
+    let is_compacted = !image.has_chunks(id) && image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
     ReplicaVerification::new(id, nodes, is_compacted, end)
 }
 

@@ -1,12 +1,14 @@
 //! A replica's part in a comparison: makes digests, and takes the verdict. A request may arrive on any shard.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Call, Difference, DigestRequest, Verdict};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
-use ouzel_storage::DigestScope;
+use ouzel_storage::{DigestScope, StorageError};
 
 use super::marks;
 use crate::limits;
@@ -55,12 +57,16 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
     let DigestRequest { from, end, is_by_record, is_background, .. } = request;
     let comparisons = &state.comparisons;
     let permit = if is_background { Some(comparisons.background.acquire(1).await) } else { None };
-    // A comparison begins at offset 0. In the background, the scrub checks the files.
-    if from == Offset::ZERO && !is_background {
-        state.store.check_files(id).await.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
+    // In the background, the scrub checks the files.
+    if !is_background {
+        check_files(&state, id, from..end).await.map_err(unreadable)?;
     }
-    let tiered_end = state.topics.tier(id).map_or(Offset::ZERO, |tier| tier.end);
-    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests, syncs: !is_background, tiered_end };
+
+    // Each replica of a compacted partition has its own placeholders, which say nothing about lost records.
+    let image = state.topics.image();
+    let is_compacted = image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
+    let has_placeholders = !is_compacted || image.has_chunks(id);
+    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests, has_placeholders };
     let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {
@@ -71,10 +77,34 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
             drop(permit);
         });
     }
-    let mut response = read.map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
+    let mut response = read.map_err(unreadable)?;
+    // Not all damage makes a read fail. A removed file, for example, stays readable for as long as it is open.
+    let is_last = from < end && response.reached >= end;
+    if is_last && !is_background && state.store.damaged_ranges().iter().any(|damage| damage.partition == id) {
+        return Err((ErrorCode::StorageError, "a segment is damaged or missing".to_owned()));
+    }
     comparisons.read_bytes.update(|bytes| bytes + read_bytes);
     response.is_marked = comparisons.marked.borrow().contains_key(&id);
     Ok(GetDigests::encode_response(&response))
+}
+
+/// Makes sure that the files have the records that a request is about to read, and looks for missing files.
+async fn check_files(state: &ShardState, id: PartitionId, offsets: Range<Offset>) -> Result<(), StorageError> {
+    // A comparison begins at offset 0, and its first request covers all files that exist by then.
+    let is_first = offsets.start == Offset::ZERO;
+    let mut has_synced = false;
+    if (is_first || !offsets.is_empty()) && !Mutation::VerificationSkipsUnsynced.is_active() {
+        has_synced = state.store.sync_before_check(id, if is_first { Offset::MAX } else { offsets.start }).await?;
+    }
+
+    if is_first || has_synced {
+        state.store.check_files(id).await?;
+    }
+    Ok(())
+}
+
+fn unreadable(error: StorageError) -> (ErrorCode, String) {
+    (error_map::of_storage(&error), error.to_string())
 }
 
 async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) -> PeerResponse {
@@ -105,7 +135,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
         // A repair replaces whole batches.
         let first = state.store.header_at(id, from).await.ok().flatten();
         let from = first.map_or(from, |header| header.base_offset.min(from));
-        state.store.distrust(id, from..end).map_err(|error| (error_map::of_storage(&error), error.to_string()))?;
+        state.store.distrust(id, from..end).map_err(unreadable)?;
     }
     Ok(Bytes::new())
 }

@@ -13,10 +13,10 @@ use ouzel_protocol::peer::MoveProgress;
 use ouzel_runtime::timeout_at;
 
 use crate::cluster::comparing::{StopReason, remaining};
-use crate::shard::leaving::LeavingReplica;
+use crate::shard::leaving::{LeavingReplica, VERIFICATION_LIFETIME};
 use crate::shard::state::ShardState;
 
-/// Pause after a round in which every verification had to wait, and the time that each of them adds to it.
+/// Pause after a round in which no verification had more to read, and the time that each of them adds to it.
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 /// Time after which the status shows why a verification is stuck. Most reasons pass within moments.
@@ -28,12 +28,12 @@ pub(in crate::cluster) async fn verify(state: Rc<ShardState>) {
         let version = state.topics.version();
         let changed = state.topics.until(|| state.topics.version() > version);
         let unverified = unverified(&state);
-        if unverified.is_empty() {
+        if state.topics.leaving.0.borrow().is_empty() {
             changed.await;
             continue;
         }
 
-        let pause = PAUSE + PAUSE_PER_PARTITION * unverified.len() as u32;
+        let pause = PAUSE + PAUSE_PER_PARTITION * state.topics.leaving.0.borrow().len() as u32;
         let steps = stream::iter(unverified).map(|id| advance(&state, id));
         let outcomes: Vec<bool> = steps.buffer_unordered(remaining::CONCURRENT_COUNT_MAX).collect().await;
         if !outcomes.contains(&true) {
@@ -66,25 +66,39 @@ fn leaving(state: &ShardState) -> Vec<PartitionId> {
     ids.filter(|id| is_stored_here(*id) && image.leaving(*id).any(|node| node == state.node)).collect()
 }
 
-/// Begins a verification for each new move, and returns the partitions whose verification is not complete.
+/// Begins a verification for each new move, and extends the others to the records that have arrived since. Returns the
+/// partitions whose verification is not complete.
 fn unverified(state: &ShardState) -> Vec<PartitionId> {
     let image = state.topics.image();
     let mut known = state.topics.leaving.0.borrow_mut();
+    let mut unverified = Vec::new();
     for id in leaving(state) {
-        known.entry(id).or_insert_with(|| {
+        let end = state.store.offsets(id).map(|offsets| offsets.high_watermark).unwrap_or_default();
+        let leaving = known.entry(id).or_insert_with(|| {
             let nodes = image.begun_move(id).expect("the partition is moving").nodes.clone();
-            let end = state.store.offsets(id).map(|offsets| offsets.high_watermark).unwrap_or_default();
             let verification = remaining::begin(&image, id, nodes, end);
             LeavingReplica { verification, verified_at: None, is_ready: false, failure: None }
         });
+
+        if leaving.verification.is_complete() {
+            leaving.verification.extend(end);
+        }
+        // Checking the newest records must not make an old result count again.
+        if leaving.verified_at.take_if(|at| state.shard.now() >= *at + VERIFICATION_LIFETIME).is_some() {
+            leaving.verification.restart();
+            leaving.is_ready = false;
+        }
+        if leaving.verified_at.is_none() || !leaving.verification.is_complete() {
+            unverified.push(id);
+        }
     }
-    known.iter().filter(|(_, leaving)| leaving.verified_at.is_none()).map(|(id, _)| *id).collect()
+    unverified
 }
 
-/// Continues one verification. Returns false if it has to wait.
+/// Continues one verification. Returns whether it has more to read right away.
 async fn advance(state: &ShardState, id: PartitionId) -> bool {
     let Some(before) = state.topics.leaving.0.borrow().get(&id).map(|known| known.verification.clone()) else {
-        return true;
+        return false;
     };
     let mut verification = before.clone();
     let outcome = if Mutation::MoveWithoutVerification.is_active() {
@@ -95,20 +109,23 @@ async fn advance(state: &ShardState, id: PartitionId) -> bool {
 
     // The move may have ended or changed meanwhile.
     let mut known = state.topics.leaving.0.borrow_mut();
-    let Some(leaving) = known.get_mut(&id).filter(|known| known.verification == before) else { return true };
+    let Some(leaving) = known.get_mut(&id).filter(|known| known.verification == before) else { return false };
     let now = state.shard.now();
     leaving.verification = verification;
-    leaving.verified_at = (outcome == Ok(true)).then_some(now);
-    leaving.is_ready = match &outcome {
-        Ok(is_complete) => *is_complete,
+    match &outcome {
+        Ok(true) => (leaving.verified_at, leaving.is_ready) = (Some(now), true),
+        // While producers write, the newest records are always still on their way. Rule V3 covers those.
+        Err(StopReason::Behind(_)) => {}
         // One cut link must not stop a drain. This shard sets its copy aside, and verifies once the link is back.
-        Err(StopReason::Unreachable(node)) => state.topics.leaders().relayed.contains(node),
-        Err(_) => false,
-    };
+        Err(StopReason::Unreachable(node)) => {
+            (leaving.verified_at, leaving.is_ready) = (None, state.topics.leaders().relayed.contains(node));
+        }
+        Ok(false) | Err(_) => (leaving.verified_at, leaving.is_ready) = (None, false),
+    }
     leaving.failure = match &outcome {
         // A new copy is behind for as long as it copies, and the driver knows of other replicas that lag.
         Ok(_) | Err(StopReason::Behind(_)) => None,
         Err(reason) => Some((leaving.failure.as_ref().map_or(now, |(since, _)| *since), reason.to_string())),
     };
-    outcome.is_ok()
+    outcome == Ok(false)
 }

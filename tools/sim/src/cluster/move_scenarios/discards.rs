@@ -11,7 +11,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sim::SimDisk;
 
 use super::fixture::{Fixture, SLOT, shard};
-use super::last_replicas::{KEEPER, copies};
+use super::last_replicas::{KEEPER, assert_kept, copies};
 use crate::cluster::connection::Connection;
 use crate::cluster::ledger::Kind;
 use crate::cluster::nodes::{Processes, ShardSize};
@@ -59,11 +59,10 @@ pub(super) fn return_after_a_lower_factor() {
     fixture.run_ms(5_000);
     assert_eq!(copies(&fixture, "set-aside-").len(), 1, "the last intact copy is gone");
 
-    // The same flip makes the replica intact again.
+    // The same flip makes the replica intact again, like an operator who puts the file back.
     damage(&fixture, STAYER, 0);
-    fixture.run_ms(5_000);
-    assert!(copies(&fixture, "").is_empty(), "the copy stays although the replica is verified");
     restart(&mut fixture, STAYER);
+    assert_kept(&mut fixture);
     fixture.finish();
 }
 
@@ -180,9 +179,9 @@ mod tests {
     use ouzel_broker_core::{Command, TierChange, TierStep};
     use ouzel_protocol::mutation::Mutation;
 
-    use super::super::last_replicas::assert_kept;
     use super::super::operations::play;
     use super::*;
+    use crate::cluster::events;
     use crate::cluster::health_scenarios::await_finding;
 
     #[test]
@@ -206,6 +205,49 @@ mod tests {
                 assert_intact(&mut fixture);
                 fixture.finish();
             });
+        });
+    }
+
+    #[test]
+    fn records_that_are_written_during_a_move_are_verified_too() {
+        play(|| {
+            let mut fixture = Fixture::new(4, &[KEEPER]);
+            let first = fixture.first.clone();
+            fixture.copy_without_freeze(&[(&first, &[STAYER])]);
+            write_batches(&mut fixture, 60);
+
+            let end = first.ledger.borrow().floor.end;
+            fixture.until("the verification", |nodes| shard(nodes, KEEPER, SLOT).verified_end(first.id) >= Some(end));
+            fixture.cluster.world.thaw(fixture.cluster.machines[0]);
+            fixture.finish();
+        });
+    }
+
+    #[test]
+    fn a_node_that_was_down_deletes_its_copy_once_it_has_verified_the_only_replica() {
+        play(|| {
+            let mut fixture = lowered_without_the_keeper();
+            fixture.cluster.start(KEEPER);
+            fixture.run_ms(5_000);
+            assert!(copies(&fixture, "").is_empty(), "the copy stays although the replica is intact");
+            fixture.finish();
+        });
+    }
+
+    #[test]
+    fn a_node_that_was_down_keeps_its_copy_for_good_if_the_only_replica_has_given_records_up() {
+        play(|| {
+            let mut fixture = lowered_without_the_keeper();
+            events::count(events::LOSS, 1);
+            fixture.first.ledger.borrow_mut().is_void = true;
+            damage(&fixture, STAYER, 0);
+            assert_eq!(alter(&mut fixture, &[("ouzel.accept.loss", "true")]), None);
+            rot::await_repairs(&mut fixture.cluster);
+
+            fixture.cluster.start(KEEPER);
+            fixture.cluster.settle();
+            assert_kept(&mut fixture);
+            fixture.finish();
         });
     }
 
@@ -246,8 +288,8 @@ mod tests {
         });
     }
 
-    /// Rules B9 and B16 share this code. The test needs a follower that relies on a tier although the topic does not have
-    /// `remote.storage.enable`, as after a restore.
+    /// Rules B9 and B16 share this code. The test needs a follower that relies on a tier although the topic does not
+    /// have `remote.storage.enable`, as after a restore.
     #[test]
     fn compaction_discards_no_tier_that_a_follower_needs() {
         Mutation::DiscardWithoutVerification.assert_caught_by(|| {

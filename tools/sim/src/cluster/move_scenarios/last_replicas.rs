@@ -155,13 +155,18 @@ mod tests {
     }
 
     #[test]
-    fn the_copy_of_a_cancelled_move_stays_until_its_source_returns_and_for_good_after_an_unclean_election() {
-        for is_lost in [false, true] {
+    fn the_copy_of_a_cancelled_move_stays_until_its_source_returns_and_for_good_if_that_may_have_lost_records() {
+        for (is_killed, is_lost) in [(false, false), (true, false), (true, true)] {
             play(|| {
                 let mut fixture = Fixture::new(5, &[1]);
                 let first = fixture.first.clone();
                 fixture.copy_without_freeze(&[(&first, &[KEEPER])]);
-                fixture.kill(1);
+                let source = fixture.cluster.machines[1];
+                if is_killed {
+                    fixture.kill(1);
+                } else {
+                    fixture.cluster.world.freeze(source);
+                }
                 fixture.cluster.world.thaw(fixture.cluster.machines[0]);
                 fixture.run_ms(1_000);
                 let seen = shard(&fixture.cluster.nodes, 0, 0).image().version();
@@ -173,9 +178,12 @@ mod tests {
                     unclean_election(&mut fixture, &[1]);
                     first.ledger.borrow_mut().is_void = true;
                     assert_kept(&mut fixture);
-                } else {
+                } else if is_killed {
                     fixture.cluster.start(1);
-                    fixture.run_ms(3_000);
+                    assert_kept(&mut fixture);
+                } else {
+                    fixture.cluster.world.thaw(source);
+                    fixture.run_ms(5_000);
                     assert!(copies(&fixture, "").is_empty());
                 }
                 fixture.finish();
