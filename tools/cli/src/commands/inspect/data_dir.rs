@@ -53,7 +53,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let last = last_start(log.image.as_ref(), state);
     let incarnation = last.map(|start| start.incarnation);
     findings.extend(log.take_findings());
-    let (mut journals, retired) = read_journals(&path.join("journals"), incarnation)?;
+    let (mut journals, retired) = read_journals(&path.join("journals"), incarnation, &mut findings)?;
     journals.iter_mut().for_each(Journal::forget_dropped);
     if retired > 0 {
         findings.notes.push(format!("{retired} journal(s) of other starts are obsolete and were not read"));
@@ -149,8 +149,8 @@ fn stored_here(
 }
 
 pub(super) fn inspect_journals(path: &Path, verify: bool) -> Result<Inspection> {
-    let (journals, _) = read_journals(path, None)?;
     let mut findings = Findings::default();
+    let (journals, _) = read_journals(path, None, &mut findings)?;
     for journal in &journals {
         findings.extend(journal.findings.clone());
     }
@@ -166,7 +166,11 @@ pub(super) fn inspect_journals(path: &Path, verify: bool) -> Result<Inspection> 
 
 /// Reads the journals of one start, or all journals if the start is unknown. Also returns the number of journals that
 /// belong to other starts.
-fn read_journals(path: &Path, incarnation: Option<Incarnation>) -> Result<(Vec<Journal>, usize)> {
+fn read_journals(
+    path: &Path,
+    incarnation: Option<Incarnation>,
+    findings: &mut Findings,
+) -> Result<(Vec<Journal>, usize)> {
     let mut journals = Vec::new();
     let mut retired = 0;
     if !path.is_dir() {
@@ -175,7 +179,14 @@ fn read_journals(path: &Path, incarnation: Option<Incarnation>) -> Result<(Vec<J
     for name in list(path)? {
         let Some((start, _shard)) = name.split_once('-') else { continue };
         let Some(start) = hex_name(start, "") else { continue };
-        if incarnation.is_some_and(|incarnation| incarnation.0 != start) {
+        if incarnation.is_some_and(|incarnation| incarnation.0 < start) {
+            findings.notes.push(format!(
+                "journal {name} is from a later start and was not read; unless that start was interrupted, older files \
+                 were copied over this directory, and `--records` reads the newer records from it"
+            ));
+            continue;
+        }
+        if incarnation.is_some_and(|incarnation| incarnation.0 > start) {
             retired += 1;
             continue;
         }
