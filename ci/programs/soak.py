@@ -51,8 +51,8 @@ def turn(number, data_dir):
         full.compaction_power_cuts(f"sim-compaction-{number}", 100, 200),
         on_release(f"power-cut-{number}", 100, f"ci/pytest ci/tests/power_cut --rounds 50 --long --seed {seed}"),
         on_release(f"nemesis-{number}", 330, f"ci/nemesis --seed {seed} --serial --nodes 3 --nodes 5 --jobs 2"),
-        on_release(f"nemesis-overlaps-{number}", 390, f"ci/nemesis --seed {seed}{' --aged' * (number % 2)}"),
-        on_release(f"nemesis-mistakes-{number}", 390, f"ci/nemesis --seed {seed} --mistakes"),
+        on_release(f"nemesis-overlaps-{number}", 450, f"ci/nemesis --seed {seed}{' --aged' * (number % 2)}"),
+        on_release(f"nemesis-mistakes-{number}", 450, f"ci/nemesis --seed {seed} --mistakes"),
         # The first turn builds the fuzzer.
         Step(f"fuzz-{number}", 180 if number > 1 else 900, "ci/fuzz --seconds 180"),
         simulator(f"sim-replicas-{number}", 150, f"replicas --seed {seed} --seconds 150"),

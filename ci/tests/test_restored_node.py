@@ -1,4 +1,6 @@
 """A single node is restored from a copy of its data directory."""
+import glob
+import json
 import os
 import subprocess
 
@@ -46,6 +48,19 @@ def test_a_backup_that_is_copied_over_the_directory_stops_the_start_and_deletes_
     journals = os.path.join(node.data, "journals")
     newest = os.path.join(journals, max(os.listdir(journals)))
     assert "only in the newer journal" in subprocess.check_output([node.binary, "inspect", "--records", newest], text=True)
+
+
+def test_the_segments_and_the_journal_together_have_every_record(node):
+    """After a start, one batch usually begins in a segment and ends in the journal."""
+    lines = "".join(f"{number:04} {'x' * 1000}\n" for number in range(2000))
+    node.run("produce", "orders", lines=lines)
+    node.stop()
+    node.start()
+    node.stop()
+
+    folders = glob.glob(f"{node.data}/partitions/*") + glob.glob(f"{node.data}/journals/*")
+    printed = "".join(subprocess.check_output([node.binary, "inspect", "--records", path], text=True) for path in folders)
+    assert {json.loads(line)["offset"] for line in printed.splitlines()} == set(range(2000))
 
 
 def copy(source, target):

@@ -32,7 +32,7 @@ use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::accept;
 use crate::node::bucket_owner::OwnerWatch;
 use crate::node::declared;
-use crate::node::identity::{self, Identity};
+use crate::node::identity::{self, Identity, Origin};
 use crate::node::liveness;
 use crate::node::metadata_repair::MetadataRepair;
 use crate::node::open_files;
@@ -282,6 +282,12 @@ impl Lifecycle {
                 Err(error) => repair.catch_up(&mut controller, error).await?,
             }
         };
+        if identity.origin == Origin::Restored && controller.image().members().len() <= 1 {
+            tracing::warn!(
+                "the data directory is a copy, so this start restores it as a backup and aborts open transactions; \
+                 use --moved when you have only moved a directory"
+            );
+        }
         old_files.make_way(shard, setup).await?;
         recovery::name_cluster(shard, security, &mut controller).await?;
         recovery::note_token(security, &mut controller).await?;

@@ -71,9 +71,9 @@ pub enum StartError {
     OnlyReplicaDamaged { path: PathBuf, topics: String },
     #[error(
         "data directory {path} mixes old and new files, probably because a backup was copied over it: {journal} is newer \
-         than the file `node-state`, and may have the only copy of acknowledged records; nothing was changed. To restore \
-         the backup, move this directory aside and copy the backup to the empty path. `ouzel inspect --records` reads \
-         the newer records"
+         than the file `node-state`. To restore the backup, move this directory aside and copy the backup to the empty \
+         path. The newer records that the copy has not overwritten are still in that journal and in `partitions`; \
+         \"Files that are set aside\" in docs/guides/repair.md shows how to read them"
     )]
     MixedDirectory { path: PathBuf, journal: PathBuf },
     #[error("cannot join the cluster: {0}")]
