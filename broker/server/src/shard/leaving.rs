@@ -20,7 +20,7 @@ pub(crate) struct LeavingReplicas(pub(crate) RefCell<BTreeMap<PartitionId, Leavi
 #[derive(Clone, Debug)]
 pub(crate) struct LeavingReplica {
     pub(crate) verification: ReplicaVerification,
-    /// The last time at which the verification was complete. Unset again if it runs into damage in later records.
+    /// The time at which the verification became complete. Unset again if later records are damaged or pile up.
     pub(crate) verified_at: Option<Instant>,
     /// Set if the move need not wait any longer.
     pub(crate) is_ready: bool,

@@ -83,7 +83,6 @@ fn unverified(state: &ShardState) -> Vec<PartitionId> {
         if leaving.verification.is_complete() {
             leaving.verification.extend(end);
         }
-        // Checking the newest records must not make an old result count again.
         if leaving.verified_at.take_if(|at| state.shard.now() >= *at + VERIFICATION_LIFETIME).is_some() {
             leaving.verification.restart();
             leaving.is_ready = false;
@@ -113,7 +112,8 @@ async fn advance(state: &ShardState, id: PartitionId) -> bool {
     let now = state.shard.now();
     leaving.verification = verification;
     match &outcome {
-        Ok(true) => (leaving.verified_at, leaving.is_ready) = (Some(now), true),
+        // Checking the newest records does not renew the result for the older ones.
+        Ok(true) => (leaving.verified_at, leaving.is_ready) = (leaving.verified_at.or(Some(now)), true),
         // While producers write, the newest records are always still on their way. Rule V3 covers those.
         Err(StopReason::Behind(_)) => {}
         // One cut link must not stop a drain. This shard sets its copy aside, and verifies once the link is back.
