@@ -11,7 +11,7 @@ from harness.results import until
 from programs.nemesis import bucket, load, moves, records
 from programs.nemesis.mistakes import canaries, remedies
 from programs.nemesis.runbooks import procedures, writers
-from programs.nemesis.runbooks.ledger import VALUE_BYTES, Ledger, digest
+from programs.nemesis.runbooks.ledger import Ledger, digest
 
 # Each topic has one partition, because a guide's precondition applies to a whole topic. The archives are tiered but
 # keep all records on disk, and there are several so that a node with a full disk is likely to follow one of them.
@@ -24,7 +24,9 @@ NO_UPLOADS = {"remote.storage.enable": "true", "remote.log.copy.disable": "true"
 COMMON = load.COMMON | {"segment.ms": "5000"}
 # The topics begin with enough records for a chunk, so that even an early fault finds something in the bucket.
 FIRST_RECORDS = 100
-SHORT_BY_BYTES = FIRST_RECORDS * VALUE_BYTES // 2
+# The size of a log includes up to one block of padding for each segment.
+BLOCK_BYTES = 4096
+READ_ERRORS = (OSError, RuntimeError, confluent_kafka.KafkaException)
 # Unless the procedures are named, the operator begins new ones for this long.
 BEGIN_WITHIN_S = 45
 FULL_S_MAX, LOOK_S = 15, 0.5
@@ -95,19 +97,26 @@ class Operator:
             self.run.history.note("runbooks", f"{when}: {text}")
 
     def ledger_faults(self):
-        # A new consumer spends most of its time waiting, so the topics are read concurrently.
+        """Reads each topic with a new consumer, and then from each node's own replica, since any of them may lead later."""
+        # A new consumer spends most of its time waiting, so those run concurrently. A small node only has memory for one
+        # read through its admin API at a time.
         with concurrent.futures.ThreadPoolExecutor(len(self.ledgers)) as pool:
-            return [text for texts in pool.map(lambda topic: list(self.topic_faults(topic)), self.ledgers) for text in texts]
+            consumed = list(pool.map(lambda topic: list(self.consumer_faults(topic)), self.ledgers))
+        return [text for texts in (*consumed, *map(self.replica_faults, self.ledgers)) for text in texts]
 
-    def topic_faults(self, topic):
-        """Reads a topic with a new consumer, and then from each node's own replica, since any of them may lead later."""
-        ledger = self.ledgers[topic]
+    def consumer_faults(self, topic):
         try:
             consumed = [records.Stored(one.offset(), one.key(), digest(one.value())) for one in self.run.reader.messages(topic)[0]]
-            yield from (f"{topic}, read by a consumer: {text}" for text in ledger.faults(consumed))
+            yield from (f"{topic}, read by a consumer: {text}" for text in self.ledgers[topic].faults(consumed))
+        except READ_ERRORS as error:
+            yield f"{topic} cannot be read: {error}"
+
+    def replica_faults(self, topic):
+        try:
             for node in self.replicas_of(topic):
-                yield from (f"{topic} on node {node.id}: {text}" for text in ledger.faults(self.run.read_copy(node, topic, 0)))
-        except (OSError, RuntimeError, confluent_kafka.KafkaException) as error:
+                copy = self.run.read_copy(node, topic, 0)
+                yield from (f"{topic} on node {node.id}: {text}" for text in self.ledgers[topic].faults(copy))
+        except READ_ERRORS as error:
             yield f"{topic} cannot be read: {error}"
 
     def load_faults(self):
@@ -179,9 +188,10 @@ class Operator:
         self.settle()
 
     def has_short_follower(self, topic):
-        """Returns whether a follower has far fewer bytes than its leader, although it has caught up."""
+        """Returns whether a follower has fewer bytes of records than its leader, although it has caught up."""
         leader, *followers = (self.local_log(node, topic) for node in self.replicas_of(topic))
-        return any(one["end_offset"] == leader["end_offset"] and leader["bytes"] - one["bytes"] > SHORT_BY_BYTES for one in followers)
+        record_bytes_min = leader["bytes"] - leader["segments"] * BLOCK_BYTES
+        return any(one["end_offset"] == leader["end_offset"] and one["bytes"] < record_bytes_min for one in followers)
 
     def local_log(self, node, topic):
         return node.api(f"topics/{topic}?replica=local")["partitions"][0]
