@@ -63,9 +63,10 @@ async fn settle(state: &Rc<ShardState>, gaps: Gaps) -> Gaps {
     for (id, offset) in gaps {
         pace().await;
         let leads = state.topics.image().locate(id).is_some_and(|(.., partition)| state.topics.leads(partition));
-        if !leads || state.stopping.is_set() {
-            open.insert(id, offset);
-        } else if !probe(state, id, offset).await && !discard::begin(state, id, Cause::LostChunk(offset)) {
+        let is_settled = leads
+            && !state.stopping.is_set()
+            && (probe(state, id, offset).await || discard::begin(state, id, Cause::LostChunk(offset)));
+        if !is_settled {
             open.insert(id, offset);
         }
     }
