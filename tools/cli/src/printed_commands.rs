@@ -123,7 +123,8 @@ fn judge(source: &str, line: &str) -> Option<String> {
 
 /// Replaces placeholders in braces by a name, and those of a node, a partition and an offset by a number.
 fn filled_in(word: &str) -> String {
-    let word = ["{node}", "{index}", "{end}"].iter().fold(word.to_owned(), |word, number| word.replace(number, "1"));
+    let numbers = ["{node}", "{index}", "{partition}", "{end}"];
+    let word = numbers.iter().fold(word.to_owned(), |word, number| word.replace(number, "1"));
     let mut parts = word.split('{');
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |filled, part| filled + "name" + part.split_once('}').map_or("", |(_, rest)| rest))

@@ -253,11 +253,11 @@ impl Lifecycle {
             data_dir::sync_name(&self.shard.fs(), &self.setup.data_dir).await;
         }
         let Self { shard, setup, .. } = &*self;
-        recovery::check_not_mixed(shard, setup, &node_state).await?;
         let security = &setup.security;
         let peer = self.peer.as_ref().map(|listener| PeerPort { shard, listener, security });
         let repair = MetadataRepair { shard, setup, member: peer.zip(node_state.state()) };
         let mut controller = repair.open().await?;
+        recovery::check_not_mixed(shard, setup, &node_state, controller.image()).await?;
         config_warnings::log_at_start(controller.image());
         // The empty metadata of a new disk would bring back the first password of admin.
         if controller.image().cluster_id().is_some() {

@@ -129,9 +129,12 @@ pub(crate) async fn check_not_mixed(
     shard: &Shard,
     setup: &ShardSetup,
     node_state: &NodeStateFile,
+    image: &MetadataImage,
 ) -> Result<(), StartError> {
     let Some(state) = node_state.state().filter(|_| !Mutation::LaterJournalIgnored.is_active()) else { return Ok(()) };
-    match later_journals(shard, &setup.data_dir, state.incarnation).await?.pop() {
+    // If only the state file is old, recovery follows the metadata to the newer journals.
+    let last = image.node(setup.node).map_or(state.incarnation, |node| node.incarnation.max(state.incarnation));
+    match later_journals(shard, &setup.data_dir, last).await?.pop() {
         Some(journal) => Err(StartError::MixedDirectory { path: setup.data_dir.clone(), journal }),
         None => Ok(()),
     }

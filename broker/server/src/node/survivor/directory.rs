@@ -102,7 +102,7 @@ impl PendingStart {
         file: NodeStateFile,
         image: &MetadataImage,
     ) -> Result<Self, StartError> {
-        recovery::check_not_mixed(shard, setup, &file).await?;
+        recovery::check_not_mixed(shard, setup, &file, image).await?;
         let progress = RecoveryProgress::default();
         let (found, old_files) = recovery::recover(shard, setup, &file, image, Origin::Own, &progress).await?;
         Ok(Self { file, found, old_files })
