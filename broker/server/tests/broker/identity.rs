@@ -136,6 +136,9 @@ fn a_start_that_ends_after_its_switch_keeps_every_record() {
     fs::write(dir.join(FILE_NAME), switched.encode().repeat(2)).expect("the file is ours");
     fs::remove_dir_all(dir.join("metadata")).expect("a metadata log");
     copy(&before, &dir.join("metadata"));
+    // The witness of shard 0 only learns of `NodeStarted` once that is durable.
+    let witness = dir.join(format!("journals/{:016x}-0000/witness", switched.incarnation.0));
+    fs::remove_file(witness).expect("the start has written a witness");
     assert_filled(&dir, topic);
 }
 
