@@ -55,7 +55,7 @@ impl DriverInput<'_> {
         (!partitions.is_empty()).then(|| Command::BeginMoves { seen: self.image.version(), partitions })
     }
 
-    /// Returns the command that freezes the moves that can end at once. `copies` says whether each new replica is
+    /// Returns the command that freezes the moves that can end now. `copies` tells whether each new replica is
     /// ready, and whether each node that leaves has finished verifying the replicas that remain.
     ///
     /// `failures` returns how often the freeze of a partition was lifted, or `None` if the partition must rest. Such
