@@ -131,10 +131,11 @@ pub(crate) async fn check_not_mixed(
     node_state: &NodeStateFile,
     image: &MetadataImage,
 ) -> Result<(), StartError> {
-    let Some(state) = node_state.state().filter(|_| !Mutation::LaterJournalIgnored.is_active()) else { return Ok(()) };
-    // If only the state file is old, recovery follows the metadata to the newer journals.
-    let last = image.node(setup.node).map_or(state.incarnation, |node| node.incarnation.max(state.incarnation));
-    match later_journals(shard, &setup.data_dir, last).await?.pop() {
+    if node_state.state().is_none() || Mutation::LaterJournalIgnored.is_active() {
+        return Ok(());
+    }
+    let Some(last) = committed_start(shard, setup, node_state, image).await? else { return Ok(()) };
+    match later_journals(shard, &setup.data_dir, last.incarnation).await?.pop() {
         Some(journal) => Err(StartError::MixedDirectory { path: setup.data_dir.clone(), journal }),
         None => Ok(()),
     }
