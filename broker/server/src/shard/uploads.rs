@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use ouzel_broker_core::verification::ReplicaVerification;
 use ouzel_broker_core::{ChunkEntry, MetadataImage, PendingChunks, TierChange};
-use ouzel_protocol::{Offset, PartitionId, TopicId};
+use ouzel_protocol::{Offset, PartitionId, PartitionIndex, TopicId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Event;
 
@@ -35,8 +35,8 @@ pub(crate) struct Uploads {
 pub(crate) enum SwitchOff {
     /// The event is set when it ends.
     Running(Rc<Event>),
-    /// The verifications of the partitions with chunks, or the reason why the topic cannot be switched off.
-    Ended { at: Instant, outcome: Result<BTreeMap<PartitionId, ReplicaVerification>, String> },
+    /// The progress of the partitions with chunks. An error says why the topic could not be switched off.
+    Ended { at: Instant, verifications: BTreeMap<PartitionIndex, ReplicaVerification>, outcome: Result<(), String> },
 }
 
 /// A problem of one partition. An outage of the bucket is none.

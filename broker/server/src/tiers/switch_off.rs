@@ -2,7 +2,7 @@
 //!
 //! The client has agreed to lose the records that only the bucket has. It has not agreed to lose records that some
 //! replica has on disk, so every replica must have those. Reading them can take longer than a request may. In that case
-//! the verification goes on in the background on shard 0, and a later request picks up its result.
+//! the verification goes on in the background on shard 0, and a later request continues from its progress.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::verification::ReplicaVerification;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{ErrorCode, PartitionId, PartitionIndex, TopicId};
+use ouzel_protocol::{ErrorCode, PartitionIndex, TopicId};
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{Instant, timeout_at};
 
@@ -28,7 +28,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(6);
 const LOG_START_WAIT: Duration = Duration::from_secs(2);
 const LOG_START_PAUSE: Duration = Duration::from_millis(100);
 
-type Verifications = BTreeMap<PartitionId, ReplicaVerification>;
+type Verifications = BTreeMap<PartitionIndex, ReplicaVerification>;
 
 /// Checks a command of a client. Returns immediately unless it switches tiered storage off. Cancel-safe.
 ///
@@ -50,7 +50,6 @@ pub(crate) async fn check(state: &ShardState, command: &Command, deadline: Insta
     match state.metadata_link().requests.call(image.version(), work).await {
         Ok(Ok(outcome)) => outcome.map_err(|reason| (ErrorCode::PolicyViolation, reason)),
         Ok(Err(_)) => {
-            // `ouzel topic alter` recognizes this message, and repeats the request by itself.
             let message = "tiered storage stays on until every replica has read its records from disk; that check is \
                            still running, so repeat the request in a few minutes";
             Err((ErrorCode::RequestTimedOut, message.to_owned()))
@@ -71,9 +70,8 @@ async fn outcome(state: &Rc<ShardState>, topic_id: TopicId) -> Result<(), String
     let known = switch_offs.borrow_mut().remove(&topic_id);
     let ended = match known {
         Some(SwitchOff::Running(ended)) => ended,
-        Some(SwitchOff::Ended { outcome: Err(reason), .. }) => return Err(reason),
-        // A replica may have dropped records since, so all of them are asked again. They need not read again.
-        Some(SwitchOff::Ended { outcome: Ok(verified), .. }) => spawn(state, topic_id, verified),
+        // The old outcome may no longer hold, so all replicas are asked again. They need not read again.
+        Some(SwitchOff::Ended { verifications, .. }) => spawn(state, topic_id, verifications),
         None => spawn(state, topic_id, Verifications::new()),
     };
     switch_offs.borrow_mut().insert(topic_id, SwitchOff::Running(Rc::clone(&ended)));
@@ -81,44 +79,39 @@ async fn outcome(state: &Rc<ShardState>, topic_id: TopicId) -> Result<(), String
 
     let known = switch_offs.borrow_mut().remove(&topic_id);
     match known {
-        Some(SwitchOff::Ended { outcome, .. }) => outcome.map(drop),
+        Some(SwitchOff::Ended { outcome, .. }) => outcome,
         _ => Err("another request is switching tiered storage off for this topic".to_owned()),
     }
 }
 
 /// Starts the task that verifies a topic, and returns the event that it sets at its end.
-fn spawn(state: &Rc<ShardState>, topic_id: TopicId, known: Verifications) -> Rc<Event> {
+fn spawn(state: &Rc<ShardState>, topic_id: TopicId, mut verifications: Verifications) -> Rc<Event> {
     let ended = Rc::new(Event::new());
     let event = Rc::clone(&ended);
     let state = Rc::clone(state);
     state.shard.clone().spawn(async move {
-        let outcome = Box::pin(verify_topic(&state, topic_id, known)).await;
-        state.uploads.switch_offs.borrow_mut().insert(topic_id, SwitchOff::Ended { at: state.shard.now(), outcome });
+        let outcome = Box::pin(verify_topic(&state, topic_id, &mut verifications)).await;
+        let ended = SwitchOff::Ended { at: state.shard.now(), verifications, outcome };
+        state.uploads.switch_offs.borrow_mut().insert(topic_id, ended);
         event.set();
     });
     ended
 }
 
-/// Verifies all partitions of a topic that have chunks, continuing the verifications that are `known`.
-async fn verify_topic(
-    state: &ShardState,
-    topic_id: TopicId,
-    mut known: Verifications,
-) -> Result<Verifications, String> {
+/// Verifies all partitions of a topic that have chunks. It continues the `verifications` of an earlier attempt, and
+/// leaves its own progress there even if it fails.
+async fn verify_topic(state: &ShardState, topic_id: TopicId, verifications: &mut Verifications) -> Result<(), String> {
     let image = state.topics.image();
-    let Some(topic) = image.topic(topic_id) else { return Ok(Verifications::new()) };
-    let mut due = Vec::new();
+    let Some(topic) = image.topic(topic_id) else { return Ok(()) };
+    let mut known = std::mem::take(verifications);
     for (index, partition) in topic.indexed().filter(|(_, partition)| image.has_chunks(partition.partition_id)) {
-        let id = partition.partition_id;
-        let earlier = known.remove(&id).filter(|earlier| earlier.covers(image.replicas(partition)));
-        due.extend(
-            earlier.or_else(|| discard::begin_verification(&image, id)).map(|verification| (index, verification)),
-        );
+        let earlier = known.remove(&index).filter(|earlier| earlier.covers(image.replicas(partition)));
+        let verification = earlier.or_else(|| discard::begin_verification(&image, partition.partition_id));
+        verifications.extend(verification.map(|verification| (index, verification)));
     }
 
-    let steps = stream::iter(due).map(async |(index, mut verification)| match verify(state, &mut verification).await {
-        Ok(()) => Ok((verification.partition(), verification)),
-        Err(reason) => Err(refusal(&topic.name, index, &reason)),
+    let steps = stream::iter(verifications).map(async |(index, verification)| {
+        verify(state, verification).await.map_err(|reason| refusal(&topic.name, *index, &reason))
     });
     steps.buffer_unordered(remaining::CONCURRENT_COUNT_MAX).try_collect().await
 }

@@ -399,7 +399,7 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
         let change = TopicChange::default().partitions(args.partitions).configs(configs);
         while let Err(error) = admin.alter_topic(&args.topic, change.clone()).await {
             // Before tiered storage is switched off, every replica reads its records, which can outlast a request.
-            if !may_switch_off || !error.to_string().contains("that check is still running") {
+            if !may_switch_off || error.code() != Some(ErrorCode::RequestTimedOut) {
                 return Err(error.into());
             }
             print_note("waiting until every replica has verified its records on disk");

@@ -1,6 +1,7 @@
 //! No copy is discarded before every replica that remains is verified on disk (rules V10 and B17).
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_protocol::kafka::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, IncrementalResource,
@@ -69,6 +70,14 @@ pub(super) fn return_after_a_lower_factor() {
 /// A follower dropped its tiered segments when its disk was full. Much later, tiered storage is switched off.
 pub(super) fn switch_off_after_a_full_disk() {
     let mut fixture = after_a_full_disk();
+
+    // The first verification outlasts its request and then fails. The next request must not get that old refusal.
+    fixture.cluster.world.stall_disk(fixture.cluster.machines[KEEPER], Duration::from_secs(40));
+    let refusal = alter(&mut fixture, &SWITCH_OFF).expect("the tier is discarded");
+    assert!(refusal.contains("still running"), "{refusal}");
+    fixture.run_ms(40_000);
+    fixture.cluster.settle();
+
     let refusal = alter(&mut fixture, &SWITCH_OFF).expect("the tier is discarded");
     assert!(refusal.contains(&format!("node {KEEPER} needs the bucket")), "{refusal}");
 
