@@ -506,7 +506,7 @@ mod timed {
         nodes.kill((leader + 2) % 3);
         until("no leader", || (produce(1) == KafkaError::NOT_LEADER_OR_FOLLOWER).then_some(()));
         let response = kafka.ask(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() });
-        assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::COORDINATOR_LOAD_IN_PROGRESS);
+        assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::NONE, "ids need no majority");
         assert_eq!(
             kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code,
             KafkaError::COORDINATOR_NOT_AVAILABLE
