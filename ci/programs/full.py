@@ -61,8 +61,8 @@ MUTATIONS = [
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
-    # ci/test has the first 500 seeds.
-    simulator("sim-cluster", 210, "cluster --first 501 --seeds 500"),
+    # ci/test has the first 100 seeds.
+    simulator("sim-cluster", 380, "cluster --first 101 --seeds 900"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
     simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),

@@ -16,7 +16,7 @@ STEPS = [
     BUILD_DEV,
     on_dev("suites", 600, "ci/pytest ci/tests --short -n 4 -m 'not timed' --durations 20"),
     simulator("sim-replicas", 100, "replicas --seeds 2000 --mutations"),
-    simulator("sim-cluster", 500, "cluster --seeds 500"),
+    simulator("sim-cluster", 200, "cluster --seeds 100"),
     simulator("sim-tiers", 80, "cluster --tiers --seeds 50"),
     simulator("sim-transactions", 150, "cluster --transactions --seeds 60"),
     simulator("sim-queues", 70, "cluster --transactions --queues --seeds 20"),
