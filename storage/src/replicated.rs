@@ -383,7 +383,7 @@ impl Store {
         retention::roll(&self.0, id, keep)
     }
 
-    /// Removes the segments below the log start.
+    /// Removes the segments below the log start. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::expire`].

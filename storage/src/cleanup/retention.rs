@@ -13,7 +13,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use crate::cleanup::delete::{advance_log_start, remove_below_log_start};
 use crate::core::Core;
 use crate::error::StorageError;
-use crate::state::partition::{Partition, Phase, Segment};
+use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
 use crate::write::sync::sync_partition;
 use crate::write::write_back::write_back_partition;
 
@@ -140,22 +140,27 @@ pub(crate) fn roll(core: &Core, id: PartitionId, keep: Retention) -> Result<Opti
     Ok(plan.log_start)
 }
 
-/// Removes the segments below the log start, and returns it.
+/// Removes the segments below the log start, and returns it. Cancel-safe.
 pub(crate) async fn remove_expired(core: &Rc<Core>, id: PartitionId) -> Result<Offset, StorageError> {
     let handle = core.partitions.find(id)?;
-    let is_unsettled = {
+    let removed_from = handle.clone();
+    // A task of its own, because neither a write-back nor a checkpoint may be cancelled.
+    core.to_the_end(async move |core| remove_segments(&core, &removed_from).await).await?;
+    Ok(handle.borrow().log_start)
+}
+
+async fn remove_segments(core: &Rc<Core>, handle: &SharedPartition) -> Result<(), StorageError> {
+    let (id, is_unsettled) = {
         let partition = handle.borrow();
         let next = partition.segments.get(1).filter(|next| next.base <= partition.log_start);
-        next.is_some_and(|next| next.start > partition.synced)
+        (partition.id, next.is_some_and(|next| next.start > partition.synced))
     };
     if is_unsettled {
         // Only the journal holds the end of the segment. Replay needs the segment until the journal file is released.
         write_back_partition(core, id).await?;
         sync_partition(core, id).await?;
     }
-    remove_below_log_start(core, &handle).await?;
-    let log_start = handle.borrow().log_start;
-    Ok(log_start)
+    remove_below_log_start(core, handle).await
 }
 
 #[cfg(test)]

@@ -361,6 +361,28 @@ fn idle_partitions_never_keep_a_batch_waiting_for_memory() {
     }
 }
 
+/// A stopping broker cancels its retention at any point, and then closes the store.
+#[test]
+fn a_store_closes_after_retention_was_cancelled() {
+    for seed in 0..100 {
+        let outcome = run_sim(seed, SimDisk::new(seed), |shard| async move {
+            let store = Sizes::small(1).open(&shard, None, 1).await;
+            for _ in 0..10 {
+                append(&store, 0, 10 * KIB).await.await.expect("durable");
+            }
+            shard.sleep(Duration::from_millis(10)).await;
+            let keep_none = Retention { bytes_max: Some(0), segment_ms_max: 1, ..Retention::KEEP_ALL };
+            let log_start = store.roll(PartitionId(0), keep_none).expect("open").expect("records have expired");
+            store.advance_log_start(PartitionId(0), log_start).await.expect("durable");
+
+            let cancel_at = shard.now() + Duration::from_micros(50 * seed);
+            let _ = timeout_at(&shard, cancel_at, store.tidy(PartitionId(0))).await;
+            matches!(timeout_at(&shard, shard.now() + QUIET_MAX, store.close()).await, Ok(Ok(())))
+        });
+        assert_eq!(outcome, SimOutcome::Done(true), "seed {seed}");
+    }
+}
+
 #[test]
 fn reads_in_progress_finish_while_their_segment_is_freed() {
     for seed in 0..10 {
