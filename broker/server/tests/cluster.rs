@@ -507,10 +507,12 @@ mod timed {
         until("no leader", || (produce(1) == KafkaError::NOT_LEADER_OR_FOLLOWER).then_some(()));
         let response = kafka.ask(4, &InitProducerIdRequest { transactional_id: None, ..Default::default() });
         assert_eq!(response.decode::<InitProducerIdResponse>().error_code, KafkaError::NONE, "ids need no majority");
-        assert_eq!(
-            kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code,
-            KafkaError::COORDINATOR_NOT_AVAILABLE
-        );
+        // Each replica set notices the loss of its majority at its own time.
+        let refusal = until("no coordinator", || {
+            let code = kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code;
+            (code != KafkaError::NONE).then_some(code)
+        });
+        assert_eq!(refusal, KafkaError::COORDINATOR_NOT_AVAILABLE);
         assert_eq!(
             nodes.native(leader).offset("t", 0, OffsetSpec::Latest).error_code,
             KafkaError::NOT_LEADER_OR_FOLLOWER
@@ -520,6 +522,11 @@ mod timed {
         assert_eq!(first(&first(&metadata.topics).partitions).error_code, KafkaError::LEADER_NOT_AVAILABLE);
         assert_eq!(metadata.brokers.len(), 3, "a node without a majority names all nodes");
 
+        // This request waits for as long as the node still believes in a metadata leader.
+        let topics = Some([MetadataRequestTopic { name: Some("new"), ..Default::default() }].into());
+        let auto_create = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        kafka.ask(12, &auto_create);
+
         // Each change waits three seconds for a leader. There are more of them than a shard handles at once.
         let mut admins: Vec<_> = (0..40).map(|_| nodes.kafka(leader)).collect();
         let topic = CreatableTopic { name: "new", num_partitions: -1, replication_factor: -1, ..Default::default() };
@@ -528,10 +535,8 @@ mod timed {
             admin.ask(0, &ApiVersionsRequest::default());
             admin.send(7, &create);
         }
-        let topics = Some([MetadataRequestTopic { name: Some("new"), ..Default::default() }].into());
         let begun = Instant::now();
-        let response =
-            kafka.ask(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
+        let response = kafka.ask(12, &auto_create);
         assert!(begun.elapsed() < Duration::from_secs(2), "Metadata has waited for changes");
         assert_eq!(
             first(&response.decode::<MetadataResponse<'_>>().topics).error_code,
