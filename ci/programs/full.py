@@ -61,11 +61,13 @@ MUTATIONS = [
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
-    # ci/test has the first 100 seeds.
+    nextest("crates-slow", 120, "--profile slow"),
+    # ci/test has the first seeds of the simulators that begin at a later one here.
     simulator("sim-cluster", 380, "cluster --first 101 --seeds 900"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
-    simulator("sim-transactions", 180, "cluster --transactions --first 61 --seeds 200"),
+    simulator("sim-transactions", 210, "cluster --transactions --first 31 --seeds 230"),
+    simulator("sim-tiers", 50, "cluster --tiers --first 21 --seeds 30"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-tiers-moves", 80, "cluster --tiers --moves --seeds 50"),
     simulator("sim-tiers-transactions", 100, "cluster --tiers --transactions --seeds 50"),
