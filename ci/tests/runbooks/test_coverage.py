@@ -46,7 +46,7 @@ def runbooks():
     for part in "operation", "problems":
         for page in re.findall(r"\]\((.+\.md)\)", summary.split(f"# Guides: {part}")[1].split("\n# ")[0]):
             for index, (heading, text) in enumerate(sections_of(page).items()):
-                if STEPS.search(text) or (part == "problems" and index > 0 and heading != "Limits"):
+                if STEPS.search(text) or (part == "problems" and index > 0 and heading != "Limitations"):
                     yield page, heading
 
 
