@@ -6,11 +6,12 @@ N skipped`; the exit code is 0 only when nothing failed.
 import glob
 import os
 import shlex
+import subprocess
 import tomllib
 
 from harness import command, dependencies, install
 from harness.results import Results, Steps
-from programs import english, lint
+from programs import lint
 
 # Slow tests that the short loop leaves out, as `package/test`. Such a test runs anyway when one of its files changed.
 SLOW = {"ouzel-broker/hostile", "ouzel-groups/migration_schedules"}
@@ -46,6 +47,19 @@ def targets_of(directory, changed, is_slow_too):
     return package, targets, left_out
 
 
+def base_commit():
+    """Returns the merge base with origin/main, or else HEAD~1."""
+    head = git("rev-parse", "HEAD").strip()
+    base = subprocess.run(["git", "merge-base", "HEAD", "origin/main"], capture_output=True, text=True).stdout.strip()
+    # A merge base that is HEAD itself would leave out the last commit. The first commit of a repository, or of a shallow
+    # clone, has no parent.
+    return base if base not in ("", head) else git("rev-list", "--max-count=2", "HEAD").split()[-1]
+
+
+def git(*arguments):
+    return subprocess.run(["git", *arguments], check=True, stdout=subprocess.PIPE, encoding="utf-8", errors="replace").stdout
+
+
 def main():
     parser = command.parser("ci/quick", __doc__, keep=False, profile=False)
     parser.add_argument("--since", metavar="REV", help="compare with this commit (default: the merge base with origin/main, or HEAD~1); "
@@ -54,9 +68,9 @@ def main():
     parser.add_argument("--list", action="store_true", help="print the commands instead of running them")
     asked, steps = parser.parse_args(), Steps()
     os.chdir(command.ROOT)
-    revision = english.since(asked.since)
-    changed = {*english.git("diff", "--name-only", "--no-renames", revision).splitlines(),
-               *english.git("ls-files", "--others", "--exclude-standard").splitlines()}
+    revision = git("rev-parse", "--verify", f"{asked.since or base_commit()}^{{commit}}").strip()
+    changed = {*git("diff", "--name-only", "--no-renames", revision).splitlines(),
+               *git("ls-files", "--others", "--exclude-standard").splitlines()}
     changed |= {other for crate, other in TESTED_IN.items() if any(path.startswith(crate) for path in changed)}
     with open("Cargo.toml", "rb") as file:
         members = tomllib.load(file)["workspace"]["members"]
