@@ -163,7 +163,7 @@ def test_a_removal_begins_while_the_first_pod_is_down_and_a_cancel_ends_the_upgr
         release.inside().execute("cluster", "remove", 3, "--cancel")
         upgrade.result()
     [job] = jobs()[job_count:]
-    assert "has cancelled" in install.contents(job.log), install.contents(job.log)
+    assert "someone cancelled" in install.contents(job.log), install.contents(job.log)
     assert release.pod_ids() == before and not release.nodes()[3]["departure"], release.nodes()
 
     release.plane.helm("test", release.name, status=1)

@@ -36,26 +36,26 @@ const EXAMPLES: &str = "\
 Examples:
   ouzel serve --data-dir ./ouzel-data                     start a broker
   ouzel topic create orders --partitions 6                create a topic
-  seq 1 1000 | ouzel produce orders                       a record for each line
-  ouzel consume orders --from earliest --count 1000       a line for each record
+  seq 1 1000 | ouzel produce orders                       send each line as a record
+  ouzel consume orders --from earliest --count 1000       print each record as a line
   ouzel group describe billing                            show members, assignment and lag
-  ouzel cluster try                                       three nodes on this host
-  ouzel token create > token                              the secret that secures a cluster
+  ouzel cluster try                                       run a three-node cluster on this host
+  ouzel token create > token                              create a token to secure a cluster
   ouzel top                                               watch the broker live
   ouzel bench e2e --embedded --records 1000000            benchmark a temporary broker
-  ouzel inspect --verify ./ouzel-data                     read a data directory offline
-  ouzel doctor --data-dir ./ouzel-data                    check this host
+  ouzel inspect --verify ./ouzel-data                     check a data directory offline
+  ouzel doctor --data-dir ./ouzel-data                    check that this host is ready for a broker
   ouzel config --explain                                  explain every setting and its default
 
-Every command takes --json; streaming commands, like `consume`, print one object per line.
-Exit code 0 means that the whole command succeeded.";
+Commands connect to the broker on this host, unless you pass -b HOST or use a profile.
+Add --help to any command to see its options and examples, or --json to get output for scripts.";
 
 /// The whole command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "ouzel",
     version,
-    about = "A Kafka-compatible event-streaming broker: durable on every acknowledgement"
+    about = "A Kafka-compatible event-streaming broker that fsyncs every write before acknowledging it"
 )]
 #[command(after_help = EXAMPLES, propagate_version = true, max_term_width = 110)]
 pub(crate) struct Cli {
@@ -83,13 +83,13 @@ fn with_negative_values(command: clap::Command) -> clap::Command {
 /// Flags that are valid after any subcommand.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GlobalArgs {
-    /// Print JSON instead of text
+    /// Print JSON instead of text (one object per line for streaming commands)
     #[arg(long, global = true)]
     pub(crate) json: bool,
-    /// Log level for stderr: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
+    /// Log level: error, warn, info, debug or trace, or a filter such as `info,ouzel_storage=debug`
     #[arg(long, global = true, env = "OUZEL_LOG", value_name = "LEVEL")]
     pub(crate) log_level: Option<String>,
-    /// Form of the log; with json, each line is an object, also an error and the ready line of a broker
+    /// Log format, which also applies to errors and the broker's ready line
     #[arg(long, global = true, env = "OUZEL_LOG_FORMAT", value_name = "FORMAT", default_value = "text")]
     pub(crate) log_format: LogFormat,
 }
@@ -102,70 +102,70 @@ pub(crate) enum Command {
     /// Create, list, describe, alter and delete topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  ouzel topic list")]
     Topic(BrokerCommand<TopicCommand>),
-    /// List, describe, alter, reset and delete consumer groups and share groups
+    /// Manage consumer groups and share groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(BrokerCommand<GroupCommand>),
     /// List, describe and abort transactions
     #[command(after_help = "Examples:\n  ouzel transaction list --older-than 5m\n  ouzel transaction abort billing-0")]
     Transaction(BrokerCommand<TransactionCommand>),
-    /// Show the status and the settings of a cluster, or try one on this host
+    /// Monitor and manage a cluster, or try one out on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
-    /// Create, list and verify the backups in a bucket
+    /// Create, list and verify backups in object storage
     #[command(subcommand, after_help = "Examples:\n  ouzel backup create\n  ouzel backup list\n  ouzel backup verify")]
     Backup(BackupCommand),
     /// Create or rotate the cluster token, or print its CA certificate
     #[command(subcommand, after_help = "Examples:\n  ouzel token create > token\n  ouzel token ca token")]
     Token(TokenCommand),
-    /// Create, list and delete users, and change their passwords
+    /// Manage users and their passwords
     #[command(after_help = "Examples:\n  ouzel user create alice > alice.pass\n  ouzel user list")]
     User(BrokerCommand<UserCommand>),
-    /// Add, list and delete the permissions of users
+    /// Manage access control lists (ACLs)
     #[command(
         after_help = "Examples:\n  ouzel acl add --user alice --preset producer --topic orders\n  ouzel acl list"
     )]
     #[command(mut_arg("login_user", long_login_user))]
     Acl(BrokerCommand<AclCommand>),
-    /// Limit the traffic of users and client ids
+    /// Manage quotas for users and client ids
     #[command(after_help = "Examples:\n  ouzel quota set --user alice --produce 10MiB\n  ouzel quota list")]
     #[command(mut_arg("login_user", long_login_user))]
     Quota(BrokerCommand<QuotaCommand>),
-    /// Show whether a cluster is secure, or make a running one secure
+    /// Check a cluster's security, or enforce TLS and authentication
     #[command(subcommand, after_help = "Examples:\n  ouzel security status\n  ouzel security enforce")]
     Security(SecurityCommand),
-    /// Exit with 0 if a node is ready: a health check that needs no shell
+    /// Check whether a node is ready, for use in health probes
     Health(HealthArgs),
-    /// Prove that a cutover from a Kafka cluster loses nothing
+    /// Check that it is safe to cut over from a Kafka cluster
     #[command(after_help = "Example:\n  ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092")]
     Migration(BrokerCommand<MigrationCommand>),
-    /// Watch shards, topics, groups and connections, live
+    /// Show a live view of shards, topics, groups and connections
     Top(TopArgs),
-    /// Send lines from stdin, one record each
+    /// Write records to a topic, one per line of stdin
     Produce(ProduceArgs),
-    /// Print records, one line each
+    /// Read records from topics and print them
     Consume(ConsumeArgs),
-    /// Keep the addresses and credentials of clusters under names, or export them for other clients
+    /// Save connection settings as profiles, or export them for other clients
     #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
     Profile(ProfileCommand),
-    /// Measure and verify a broker
+    /// Run benchmarks and durability tests
     #[command(after_help = "Examples:\n  ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092\n  \
                             ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5")]
     Bench(BenchArgs),
-    /// Read a data directory or one of its files offline, and check it
+    /// Inspect or verify a data directory offline
     Inspect(InspectArgs),
-    /// Print the configuration that `serve` would run with
+    /// Show the configuration that `ouzel serve` would use
     Config(ConfigArgs),
-    /// Check this host: the durability and speed that a broker can reach, and how to fix problems
+    /// Check this host for durability and performance problems
     Doctor(DoctorArgs),
-    /// Collect the state of a cluster for a bug report
+    /// Collect diagnostics for a bug report
     #[command(subcommand, after_help = "Example:\n  ouzel debug bundle")]
     Debug(DebugCommand),
-    /// Print the version of this binary, and its feature level
+    /// Print the version and feature level
     #[command(after_help = "Examples:\n  ouzel version\n  ouzel version --json")]
     Version,
-    /// Print the completions of a shell
+    /// Generate shell completions
     Completions(CompletionsArgs),
-    /// Write the man pages
+    /// Generate man pages
     Man(ManArgs),
 }
 

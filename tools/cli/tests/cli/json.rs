@@ -181,7 +181,7 @@ fn the_commands_that_take_nodes_away_print_objects() {
     }
     let shrink = |id| run(&["cluster", "shrink", "--from-id", id, "--admin", admin, "--json"]);
     assert_eq!(object(&stdout_of(&shrink("2")))["removed"], Value::Array(Vec::new()));
-    assert!(stderr_of(&shrink("0")).contains("would leave too"));
+    assert!(stderr_of(&shrink("0")).contains("would be removed too"));
     let data_dir = format!("{path}/node-0");
     let recover = ["cluster", "recover", "--data-dir", &data_dir, "--json", "--accept-loss"];
     assert!(stderr_of(&run(&recover)).contains("in use"));

@@ -32,7 +32,7 @@ fn the_level_of_a_json_log_changes_while_the_node_runs() {
         stdout_of(&ask(line));
     }
     assert_refused(&ask("cluster log-level loud"), &["not a log level"]);
-    assert_refused(&ask("cluster log-level info --node 7"), &["no node 7"]);
+    assert_refused(&ask("cluster log-level info --node 7"), &["node 7 is not in the cluster"]);
     assert!(stdout_of(&ask("cluster log-level --json")).contains(r#""level":"warn""#));
 
     let log = String::from_utf8(node.wait_with_output().expect("ends with stdin").stderr).expect("text");

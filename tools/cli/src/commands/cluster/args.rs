@@ -14,63 +14,103 @@ use crate::units::{parse_cluster_id, parse_time};
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Say whether the cluster is healthy, and show problems, nodes and replica sets; exits with 0 only if it is
-    #[command(after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster status --wait 60\n  \
-                            ouzel cluster status --admin 10.0.0.7:9191 --json")]
+    /// Show the cluster's health, its nodes and any problems
+    ///
+    /// Exits with 0 only if the cluster is healthy. Warnings do not affect the exit code.
+    #[command(after_help = "Examples:\n  \
+                            ouzel cluster status\n  \
+                            ouzel cluster status --wait 60\n  \
+                            ouzel cluster status -b a.lan --json")]
     Status(StatusArgs),
-    /// Show the use of each shared limit, and the users or addresses that hold most of it
+    /// Show how close the cluster is to its limits, and who is using the most
     #[command(after_help = "Examples:\n  ouzel cluster usage\n  ouzel cluster usage --topics --json")]
     Usage(UsageArgs),
-    /// Show the lag of all groups, in records and in time; exits with 1 if a part is unknown
+    /// Show each group's lag, in records and in time
+    ///
+    /// Exits with 1 if the results are incomplete.
     #[command(after_help = "Examples:\n  ouzel cluster lag\n  ouzel cluster lag --json")]
     Lag(AdminArgs),
-    /// Show the waiting, locked, retried and dead jobs of all share groups, and the age of the oldest
+    /// Show each share group's backlog
+    ///
+    /// Counts the waiting, locked, retried and dead jobs, and shows the age of the oldest job.
     #[command(after_help = "Examples:\n  ouzel cluster queues\n  ouzel cluster queues --json")]
     Queues(AdminArgs),
-    /// Show or change the settings that all nodes share, such as the defaults of topics
+    /// Show or change cluster-wide settings, such as topic defaults
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"
     )]
     Config(ClusterConfigArgs),
-    /// Show or change the log level of running nodes; a change lasts until the node restarts
+    /// Show or change the log level of running nodes
+    ///
+    /// A change lasts until the node restarts.
     #[command(after_help = "Examples:\n  ouzel cluster log-level\n  ouzel cluster log-level debug --node 2\n  \
                             ouzel cluster log-level info,ouzel_storage=debug\n  ouzel cluster log-level --reset")]
     LogLevel(LogLevelArgs),
-    /// Run a small cluster on this host until Ctrl-C, to try replication and fail-over
+    /// Run a small cluster on this host to try out replication and failover
+    ///
+    /// Each node is a separate process, so you can kill one and watch the others take over. Press Ctrl-C to stop the
+    /// cluster.
     #[command(after_help = "Examples:\n  ouzel cluster try\n  ouzel cluster try --secure\n  \
                             ouzel cluster try --nodes 5 --data-dir ./five-nodes")]
     Try(TryArgs),
-    /// Compare the records of all replicas; exits with 0 only if all were compared and agree
-    #[command(after_help = "Examples:\n  ouzel cluster verify\n  ouzel cluster verify orders --admin 10.0.0.7:9191 \
-                            --json\n  ouzel cluster verify orders --repair")]
+    /// Check that replicas contain the same records
+    ///
+    /// Exits with 0 only if all replicas could be compared and they agree.
+    #[command(after_help = "Examples:\n  \
+                            ouzel cluster verify\n  \
+                            ouzel cluster verify orders -b a.lan --json\n  \
+                            ouzel cluster verify orders --repair")]
     Verify(VerifyArgs),
-    /// Move only the leaders off a node, and wait until it can stop; lasts until --end, and copies no data
+    /// Move leadership off a node so that you can restart it
+    ///
+    /// Waits until it is safe to stop the node. The node keeps its replicas, so no data is copied. It stays in
+    /// maintenance, even across restarts, until you run this command again with --end.
     #[command(after_help = "Examples:\n  ouzel cluster maintenance 2\n  ouzel cluster maintenance 2 --end")]
     Maintenance(MaintenanceArgs),
-    /// Move all partitions off a node, and wait until it has none; it stays a member, and gets no new ones
+    /// Move all partitions off a node
+    ///
+    /// Waits until the node is empty. It stays in the cluster, but gets no new partitions until you cancel the drain.
+    /// If you only want to restart the node, use `ouzel cluster maintenance` instead.
     #[command(after_help = "Examples:\n  ouzel cluster drain 2\n  ouzel cluster drain 2 --cancel")]
     Drain(DepartureArgs),
-    /// Decommission a node, running or dead: drain it, and take it out of the cluster; its process then ends
+    /// Drain a node and remove it from the cluster
+    ///
+    /// This works whether the node is running or dead. A running node exits once it has been removed.
     #[command(after_help = "Examples:\n  ouzel cluster remove 2\n  ouzel cluster remove 2 --no-wait")]
     #[command(visible_alias = "decommission")]
     Remove(DepartureArgs),
-    /// Remove all nodes from an id upwards, and wait until they have left; succeeds if there are none
+    /// Scale down by removing the nodes with the highest ids
+    ///
+    /// Waits until the nodes have left. Succeeds if there is nothing to remove, so it is safe to run again.
     #[command(after_help = "Example:\n  ouzel cluster shrink --from-id 3")]
     Shrink(ShrinkArgs),
-    /// Even out replicas, leaders, cores, disks and traffic now, and wait until the partitions have moved
+    /// Rebalance partitions across the cluster
+    ///
+    /// Evens out replicas, leaders, cores, disk usage and traffic, and waits for the moves to finish. The cluster also
+    /// does this automatically, unless you set balance.enable=false.
     #[command(after_help = "Examples:\n  ouzel cluster balance --dry-run\n  ouzel cluster balance")]
     Balance(BalanceArgs),
-    /// Show the share of each node, and the reassignments of partitions
+    /// Show how replicas are distributed, and any reassignments in progress
     #[command(after_help = "Examples:\n  ouzel cluster moves\n  ouzel cluster moves --json")]
     Moves(AdminArgs),
-    /// Raise the feature level once all nodes have the new binary; older binaries cannot return afterwards
+    /// Finish a rolling upgrade by raising the feature level
+    ///
+    /// Run this once every node has the new binary. You cannot downgrade afterwards.
     #[command(after_help = "Example:\n  ouzel cluster upgrade")]
     Upgrade(AdminArgs),
-    /// Run an unclean election: partitions of lost nodes continue at their longest replicas; first shows the loss
+    /// Bring offline partitions back with an unclean leader election
+    ///
+    /// Each partition continues from its longest replica on a running node, which can lose data. By default, this is a
+    /// dry run that shows what would be lost. To go ahead, add --accept-loss and --plan.
     #[command(after_help = "Examples:\n  ouzel cluster rescue 4 5\n  \
                             ouzel cluster rescue 4 5 --accept-loss --plan 1a2b3c4d")]
     Rescue(RescueArgs),
-    /// Make a new cluster from a backup in a bucket, or from the stopped survivors of a lost majority
+    /// Rebuild a cluster from a backup or from its surviving nodes
+    ///
+    /// With --from, restores a backup from a bucket into an empty data directory.
+    ///
+    /// Without it, turns the surviving nodes of a cluster that has lost its quorum into a new cluster. Stop all nodes
+    /// first. This can lose data, so it is a dry run unless you add --accept-loss.
     #[command(after_help = "Examples:\n  ouzel cluster recover --from s3://acme/ouzel --data-dir /var/lib/ouzel\n  \
                             ouzel cluster recover --data-dir /var/lib/ouzel\n  \
                             ouzel cluster recover --data-dir /mnt/one --data-dir /mnt/two --accept-loss\n  \
@@ -82,13 +122,13 @@ pub(crate) enum ClusterCommand {
 /// `ouzel cluster rescue`.
 #[derive(Debug, Args)]
 pub(crate) struct RescueArgs {
-    /// Ids of the nodes that are lost for good; none for partitions whose nodes all run, but have damaged disks
+    /// Ids of the permanently lost nodes; omit them if all nodes are running but have damaged disks
     #[arg(value_name = "LOST_NODE", value_delimiter = ',')]
     pub(crate) lost: Vec<u32>,
-    /// Run the unclean election, and give up the records that no running node has; without --plan, only show them
+    /// Accept the loss of records that are not on any running node; only takes effect with --plan
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// Id of the plan that the command has shown; no other plan is run
+    /// Plan id from the dry run; nothing is rescued if the plan has changed since then
     #[arg(long, value_name = "ID", requires = "accept_loss")]
     pub(crate) plan: Option<String>,
     #[command(flatten)]
@@ -98,20 +138,26 @@ pub(crate) struct RescueArgs {
 /// `ouzel cluster recover`.
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Data directory of a surviving node, or a copy of it; once for each on this host. With --from, an empty one
+    /// Data directory of a surviving node, or a copy of it (can be repeated)
+    ///
+    /// With --from, this is the empty directory to restore into.
     #[arg(long, value_name = "DIR", required = true)]
     pub(crate) data_dir: Vec<PathBuf>,
-    /// Address at which the other survivors will reach this one, if it has changed; once for each --data-dir
+    /// New peer address of the surviving node, if it has changed; pass one per --data-dir
     #[arg(long, value_name = "HOST:PORT", value_parser = peer_address, conflicts_with = "inventories")]
     pub(crate) peer: Vec<(String, u16)>,
-    /// Only write a small file into this directory, which tells survivors on other hosts of the replicas here
+    /// Write an inventory of this host's replicas to DIR and exit
+    ///
+    /// Use this when the survivors are on different hosts. Copy all inventories to every host, then continue with
+    /// --inventories.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["inventories", "accept_loss"])]
     pub(crate) save_inventory: Option<PathBuf>,
-    /// Directory with these files of all survivors; it must have the same files on each host
+    /// Directory containing every survivor's inventory; it must have the same files on every host
     #[arg(long, value_name = "DIR")]
     pub(crate) inventories: Option<PathBuf>,
-    /// Recover, and give up the data that all survivors lack; without this option, the command only shows that data.
-    /// With --from, let each partition end at its first missing or damaged pack
+    /// Go ahead with the recovery, and accept the loss of data that is not on any survivor
+    ///
+    /// With --from, truncates each partition at its first missing or damaged backup pack.
     #[arg(long)]
     pub(crate) accept_loss: bool,
     #[command(flatten, next_help_heading = "Restore from a bucket")]
@@ -121,19 +167,19 @@ pub(crate) struct RecoverArgs {
 /// The flags of `ouzel cluster recover` for a backup in a bucket.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The bucket, as in remote.storage.url; the command only reads it
+    /// Bucket to restore from, in the same format as remote.storage.url; it is never written to
     #[arg(long, value_name = "URL", conflicts_with_all = ["peer", "save_inventory", "inventories"])]
     pub(crate) from: Option<String>,
-    /// The newest backup at or before this time [default: the newest]
+    /// Restore the latest backup taken at or before this time [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "from")]
     pub(crate) backup: Option<i64>,
-    /// The cluster that has made the backup; needed if the bucket has backups of several
+    /// Id of the cluster to restore; required if the bucket has backups of more than one
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true, requires = "from")]
     pub(crate) cluster: Option<ClusterId>,
     /// Id of the restored node [default: 0]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u32).range(..1 << 31), requires = "from")]
     pub(crate) node_id: Option<u32>,
-    /// The token of a secure cluster at the time of the backup
+    /// Token that the cluster used when the backup was taken, if it had one
     #[arg(long, value_name = "FILE", env = "OUZEL_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
     #[command(flatten)]
@@ -151,7 +197,7 @@ fn peer_address(text: &str) -> Result<(String, u16), &'static str> {
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     pub(crate) port: AdminArgs,
-    /// Wait up to this long until the cluster is healthy, also for a node that does not listen yet
+    /// Wait up to this long for the cluster to be reachable and healthy
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) wait: u32,
 }
@@ -161,7 +207,7 @@ pub(crate) struct StatusArgs {
 pub(crate) struct UsageArgs {
     #[command(flatten)]
     pub(crate) port: AdminArgs,
-    /// Show each topic with its holder instead
+    /// List the topics and who each one counts against
     #[arg(long)]
     pub(crate) topics: bool,
 }
@@ -169,8 +215,10 @@ pub(crate) struct UsageArgs {
 /// `ouzel cluster config`.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterConfigArgs {
-    /// Settings to change; the key of a topic, like retention.ms, sets its default; an empty value undoes an earlier
-    /// change, and [] is an empty list
+    /// Settings to change; omit them to list all settings
+    ///
+    /// A topic setting such as retention.ms sets the default for all topics. Use `KEY=` to undo a change, and `KEY=[]`
+    /// for an empty list.
     #[arg(value_name = "KEY=VALUE", value_parser = parse_change)]
     pub(crate) changes: Vec<(String, String)>,
     #[command(flatten)]
@@ -178,19 +226,19 @@ pub(crate) struct ClusterConfigArgs {
 }
 
 fn parse_change(text: &str) -> Result<(String, String), String> {
-    parse_pair(text).map_err(|error| format!("{error}; write it like `ouzel cluster config retention.ms=3d`"))
+    parse_pair(text).map_err(|error| format!("{error}; for example, `ouzel cluster config retention.ms=3d`"))
 }
 
 /// `ouzel cluster log-level`.
 #[derive(Debug, Args)]
 pub(crate) struct LogLevelArgs {
-    /// New level: error, warn, info, debug, trace, or per module like `info,ouzel_storage=debug`
+    /// New level: error, warn, info, debug or trace, or a filter such as `info,ouzel_storage=debug`
     #[arg(value_name = "LEVEL", value_parser = parse_level)]
     pub(crate) level: Option<String>,
-    /// Return to the level with which the node has started
+    /// Go back to the level that the node started with
     #[arg(long, conflicts_with = "level")]
     pub(crate) reset: bool,
-    /// Only these nodes, separated by commas [default: all nodes]
+    /// Comma-separated node ids [default: all nodes]
     #[arg(long = "node", value_name = "NODE", value_delimiter = ',')]
     pub(crate) nodes: Vec<u32>,
     #[command(flatten)]
@@ -200,10 +248,10 @@ pub(crate) struct LogLevelArgs {
 /// `ouzel cluster verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Topic to compare [default: all topics]
+    /// Topic to check [default: all topics]
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
-    /// Replace the records that differ by those of a replica that agrees with the majority
+    /// Repair records that differ by copying them from a replica that agrees with the majority
     #[arg(long)]
     pub(crate) repair: bool,
     /// Also read and check all tiered records in the bucket
@@ -216,16 +264,16 @@ pub(crate) struct VerifyArgs {
 /// `ouzel cluster maintenance`.
 #[derive(Debug, Args)]
 pub(crate) struct MaintenanceArgs {
-    /// Id of the node
+    /// Node id
     #[arg(value_name = "NODE")]
     pub(crate) node: u32,
-    /// End the maintenance, so that the node leads again
+    /// Take the node out of maintenance, so that it can lead partitions again
     #[arg(long, alias = "cancel")]
     pub(crate) end: bool,
-    /// Return at once; the cluster goes on by itself
+    /// Return immediately, and let leadership move in the background
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Fail if the node cannot stop after this time; it stays in maintenance
+    /// Fail if it is still not safe to stop the node after this long; it stays in maintenance
     #[arg(long, default_value_t = 60, value_name = "SECONDS", conflicts_with_all = ["end", "no_wait"])]
     pub(crate) timeout: u32,
     #[command(flatten)]
@@ -235,13 +283,13 @@ pub(crate) struct MaintenanceArgs {
 /// `ouzel cluster drain` and `ouzel cluster remove`.
 #[derive(Debug, Args)]
 pub(crate) struct DepartureArgs {
-    /// Id of the node
+    /// Node id
     #[arg(value_name = "NODE")]
     pub(crate) node: u32,
-    /// Let the node stay, and take partitions again
+    /// Cancel the drain or removal, so that the node gets partitions again
     #[arg(long)]
     pub(crate) cancel: bool,
-    /// Return at once; the cluster goes on by itself
+    /// Return immediately, and let the partitions move in the background
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]
@@ -251,7 +299,7 @@ pub(crate) struct DepartureArgs {
 /// `ouzel cluster shrink`.
 #[derive(Debug, Args)]
 pub(crate) struct ShrinkArgs {
-    /// Lowest id of the nodes that leave
+    /// Remove all nodes with this id or higher
     #[arg(long, value_name = "NODE")]
     pub(crate) from_id: u32,
     #[command(flatten)]
@@ -261,10 +309,10 @@ pub(crate) struct ShrinkArgs {
 /// `ouzel cluster balance`.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Only show the reassignments, each with its reason and the bytes that it copies
+    /// Show the planned moves with their sizes and reasons, without starting them
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Return at once; the cluster goes on by itself
+    /// Return immediately, and let the partitions move in the background
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]
@@ -274,16 +322,16 @@ pub(crate) struct BalanceArgs {
 /// `ouzel cluster try`.
 #[derive(Debug, Args)]
 pub(crate) struct TryArgs {
-    /// Number of nodes, each a process with one shard
+    /// Number of nodes; each runs as a separate process with one shard
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=9))]
     pub(crate) nodes: u32,
-    /// Keep data and logs here, and continue with the cluster that is here [default: a temporary directory]
+    /// Directory for data and logs; reuse it to resume the same cluster [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Time after which a killed node is started again
+    /// Seconds to wait before restarting a killed node
     #[arg(long, default_value_t = 10, value_name = "S")]
     pub(crate) restart_seconds: u32,
-    /// Give the nodes a token, so that clients need TLS and authentication; a kept cluster stays secure
+    /// Require TLS and authentication; the cluster stays secure if you resume it later
     #[arg(long)]
     pub(crate) secure: bool,
 }

@@ -63,7 +63,10 @@ impl ChildNode {
         };
         let (first_port, claim) = match noted.filter(|first| PORTS.contains(first)) {
             Some(first) => Some(first).zip(bind(first)).with_context(|| {
-                format!("{} needs port {first} again, which is in use; end the other trial first", path.display())
+                format!(
+                    "{} needs port {first} again, but it is in use; stop the other `ouzel cluster try` first",
+                    path.display()
+                )
             })?,
             None => PORTS.step_by(PORTS_PER_NODE.into()).find_map(claim_free).context("cannot find free ports")?,
         };

@@ -43,7 +43,7 @@ fn print(listed: GroupSummaries, text: &str, json: bool) -> Result<()> {
     if let Some(missing) = listed.missing {
         bail!(missing.message);
     }
-    ensure!(listed.complete, "further groups are left out; see `ouzel group list`");
+    ensure!(listed.complete, "some groups are not shown; see `ouzel group list`");
     Ok(())
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn run(args: &LogLevelArgs, json: bool) -> Result<()> {
     block_on(async {
         let mut nodes = Node::all(&mut port).await?;
         if let Some(missing) = args.nodes.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
-            bail!("the cluster has no node {missing}; see `ouzel cluster status`");
+            bail!("node {missing} is not in the cluster; see `ouzel cluster status`");
         }
         nodes.retain(|node| args.nodes.is_empty() || args.nodes.contains(&node.id));
         nodes.sort_by_key(|node| node.id);

@@ -20,11 +20,14 @@ pub(crate) fn run(args: &MaintenanceArgs, json: bool) -> Result<()> {
         return print_json(&now);
     }
     if args.end {
-        return print_line(&format!("node {node} is out of maintenance; it leads again once it is in sync"));
+        return print_line(&format!(
+            "node {node} is out of maintenance; it will take leadership back once it is in sync"
+        ));
     }
 
     warn_of_unreplicated(&now);
-    let state = if now.done { "it leads no replicated partition, and can stop".to_owned() } else { remainder(&now) };
+    let state =
+        if now.done { "it leads no replicated partitions and is safe to stop".to_owned() } else { remainder(&now) };
     print_line(&format!("node {node} is in maintenance; {state}"))
 }
 
@@ -37,15 +40,20 @@ async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());
     let mut progress = Progress::new(json);
     while !(now.done || args.end || args.no_wait) {
-        ensure!(now.maintenance, "somebody has ended the maintenance of node {node}");
+        ensure!(now.maintenance, "someone took node {node} out of maintenance");
         ensure!(
             Instant::now() < deadline,
-            "do not stop node {node} yet: {}; repeat the command, or run `ouzel cluster maintenance {node} --end`",
+            "do not stop node {node} yet: {}; try again, or cancel with `ouzel cluster maintenance {node} --end`",
             remainder(&now)
         );
 
         progress.pause(format!("waiting for node {node}: {}", remainder(&now))).await;
-        now = parse(&http.get(&path).await.context("the maintenance goes on; repeat the command to wait")?)?;
+        now = parse(
+            &http
+                .get(&path)
+                .await
+                .context("the node is still in maintenance; run the command again to keep waiting")?,
+        )?;
     }
     Ok(now)
 }
@@ -63,12 +71,12 @@ fn remainder(now: &Maintenance) -> String {
 
 fn warn_of_unreplicated(now: &Maintenance) {
     if now.only_metadata_voter {
-        print_note("warning: no other node can lead the metadata, so it cannot change while this node is down");
+        print_note("warning: this is the only metadata voter, so the metadata cannot change while this node is down");
     }
 
     if now.one_replica_partitions > 0 {
         let names = now.one_replica_topics.join(", ");
-        let topics = if names.is_empty() { names } else { format!(" (of topics such as {})", printable(&names)) };
+        let topics = if names.is_empty() { names } else { format!(" (in topics such as {})", printable(&names)) };
         print_note(&format!(
             "warning: {} with one replica{topics} will be offline while this node is down; add replicas with \
              `ouzel topic alter TOPIC --replication-factor 3`",

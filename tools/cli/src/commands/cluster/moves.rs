@@ -19,8 +19,8 @@ use crate::units::{human_age, human_bytes};
 
 const MOVES: &str = "/api/v1/cluster/moves";
 const BALANCE: &str = "/api/v1/cluster/balance";
-const ROTATION_ADVICE: &str = "the host of a removed node still has the cluster token, and with it all rights; unless \
-    you trust that host and its disks, run `ouzel token rotate FILE`";
+const ROTATION_ADVICE: &str = "a removed node's host still has the cluster token, which grants full access; unless \
+                               you trust that host and its disks, run `ouzel token rotate FILE`";
 const BAR_WIDTH: usize = 20;
 /// Moves that a table shows.
 pub(super) const ROW_COUNT_MAX: usize = 50;
@@ -42,7 +42,10 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
     block_on(async {
         let mut http = args.port.http()?;
         let own = http.node().await?.node;
-        ensure!(own < args.from_id, "the asked node {own} would leave too; name a node that stays with --admin");
+        ensure!(
+            own < args.from_id,
+            "you are connected to node {own}, which would be removed too; use -b to connect to a node that is staying"
+        );
         let before: Moves = parse(&http.get(MOVES).await?)?;
         let leaving: Vec<&NodeShare> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
         begin_removals(&mut http, &leaving).await?;
@@ -50,11 +53,7 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         let left = |now: &Moves| {
             let mut copies = None;
             for node in now.nodes.iter().filter(|node| ids.contains(&node.id)) {
-                ensure!(
-                    node.departure.is_some(),
-                    "somebody has cancelled the drain or decommission of node {}",
-                    node.id
-                );
+                ensure!(node.departure.is_some(), "someone cancelled the drain or removal of node {}", node.id);
                 *copies.get_or_insert(0) += node.copies;
             }
             Ok(copies)
@@ -65,7 +64,7 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         }
         match ids.len() {
             _ if json => print_json(&json!({ "removed": ids })),
-            0 => print_line(&format!("no node has the id {} or a higher one", args.from_id)),
+            0 => print_line(&format!("nothing to remove: no node has id {} or higher", args.from_id)),
             count => print_line(&format!("removed {}: {}", counted(count, "node"), listed(&ids))),
         }
     })
@@ -79,7 +78,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         let body = http.post(BALANCE, &request).await?;
         let plan: BalancePlan = parse(&body)?;
         if let Some(obstacle) = plan.traffic_obstacle.as_deref().filter(|_| !json) {
-            print_note(&format!("the plan ignores the traffic, because {}", printable(obstacle)));
+            print_note(&format!("the plan ignores traffic because {}", printable(obstacle)));
         }
 
         let waits = !args.dry_run && !args.no_wait;
@@ -98,7 +97,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
             _ if args.dry_run => print_line(&explanation(&plan)),
             0 if waits => print_line(&nothing_planned(&BalancePlan { under_way: 0, ..plan })),
             0 => print_line(&nothing_planned(&plan)),
-            _ => print_line(&format!("{moves} {}", if waits { "ended" } else { "queued" })),
+            _ => print_line(&format!("{moves} {}", if waits { "finished" } else { "queued" })),
         }
     })
 }
@@ -122,7 +121,10 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
     };
     let nodes =
         table(&["node", "state", "weight", "replicas", "preferred leaders"], &[0, 2, 3, 4], now.nodes.iter().map(row));
-    print_line(&format!("{nodes}\n\n{}", if now.count == 0 { "no partition moves".to_owned() } else { summary(&now) }))
+    print_line(&format!(
+        "{nodes}\n\n{}",
+        if now.count == 0 { "no moves in progress".to_owned() } else { summary(&now) }
+    ))
 }
 
 /// Runs `ouzel cluster upgrade`.
@@ -131,7 +133,7 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
     let levels: Upgrade = parse(&block_on(post)?)?;
     match (levels.level_before, levels.level) {
         _ if json => print_json(&levels),
-        (before, level) if before == level => print_line(&format!("the cluster has feature level {level} already")),
+        (before, level) if before == level => print_line(&format!("the cluster is already at feature level {level}")),
         (before, level) => print_line(&format!("raised the feature level from {before} to {level}")),
     }
 }
@@ -151,16 +153,16 @@ async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<(
         let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
-            ensure!(node.departure.is_some(), "somebody has cancelled the drain or decommission of node {id}");
+            ensure!(node.departure.is_some(), "someone cancelled the drain or removal of node {id}");
             Ok((node.copies > 0 || way == Decommission::Removal).then_some(node.copies))
         };
         follow(&mut http, json, left).await?;
     }
     let outcome = match way {
-        _ if args.cancel => "stays, and takes partitions again",
-        _ if args.no_wait => "leaves; `ouzel cluster moves` shows the progress",
-        Decommission::Drain => "has no partitions any more",
-        _ => "is removed",
+        _ if args.cancel => "is back in service and will get partitions again",
+        _ if args.no_wait => "is draining; run `ouzel cluster moves` to see the progress",
+        Decommission::Drain => "is drained",
+        _ => "was removed",
     };
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }?;
     if advises_rotation {
@@ -182,7 +184,7 @@ async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
         let Err(refusal) = set_decommission(http, node.id, Some(Decommission::Removal)).await else { continue };
         for begun in &nodes[..begun_count] {
             let undone = set_decommission(http, begun.id, begun.departure).await;
-            undone.with_context(|| format!("{refusal}; the removal of node {} cannot be undone", begun.id))?;
+            undone.with_context(|| format!("{refusal}; also failed to cancel the removal of node {}", begun.id))?;
         }
         return Err(refusal);
     }
@@ -199,7 +201,12 @@ async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Opt
     let mut lines = Progress::new(json);
     let mut total = 0;
     loop {
-        let now: Moves = parse(&http.get(MOVES).await.context("the cluster goes on; repeat the command to wait")?)?;
+        let now: Moves = parse(
+            &http
+                .get(MOVES)
+                .await
+                .context("the moves continue in the background; run the command again to keep waiting")?,
+        )?;
         let Some(left) = left(&now)? else { return Ok(()) };
         total = total.max(left);
         lines.pause(progress(&now, left, total)).await;
@@ -209,22 +216,27 @@ async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Opt
 /// Returns a bar, the time left and the first obstacle. A partition that is being copied counts by its bytes.
 fn progress(now: &Moves, left: usize, total: usize) -> String {
     let sized = || now.moves.iter().filter(|one| one.total_bytes > 0);
-    let copied = sized().map(|one| one.copied_bytes).sum::<u64>() as f64;
-    let partly =
-        sized().count().min(left) as f64 * copied / sized().map(|one| one.total_bytes).sum::<u64>().max(1) as f64;
+    let copied_bytes: u64 = sized().map(|one| one.copied_bytes).sum();
+    let total_bytes: u64 = sized().map(|one| one.total_bytes).sum();
+    let partly = sized().count().min(left) as f64 * copied_bytes as f64 / total_bytes.max(1) as f64;
     let share = if total == 0 { 1.0 } else { ((total - left) as f64 + partly) / total as f64 };
     let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
+
+    let copying = match total_bytes {
+        0 => String::new(),
+        _ => format!(", {} of {} copied in active moves", human_bytes(copied_bytes), human_bytes(total_bytes)),
+    };
     let is_idle = left > 0 && now.count == 0;
     let estimate =
-        if is_idle { "; no move is possible yet: see `ouzel cluster status`".to_owned() } else { estimate(now) };
-    format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{estimate}", total - left)
+        if is_idle { "; nothing can move yet, see `ouzel cluster status`".to_owned() } else { estimate(now) };
+    format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{copying}{estimate}", total - left)
 }
 
 /// Returns the first obstacle, or else the time left.
 fn estimate(now: &Moves) -> String {
     let obstacle = now.moves.iter().find_map(|one| one.obstacle.as_deref()).or(now.obstacle.as_deref());
     match (obstacle, now.seconds_left) {
-        (Some(obstacle), _) => format!("; waiting, because {}", printable(obstacle)),
+        (Some(obstacle), _) => format!("; waiting because {}", printable(obstacle)),
         (None, Some(seconds)) => format!(", about {} left", human_age(seconds.saturating_mul(1_000))),
         (None, None) => String::new(),
     }
@@ -261,12 +273,12 @@ fn explanation(plan: &BalancePlan) -> String {
 fn nothing_planned(plan: &BalancePlan) -> String {
     let pinned = counted(plan.pinned, "partition");
     match (plan.under_way, plan.pinned) {
-        (0, 0) => "no move would make the nodes more even".to_owned(),
+        (0, 0) => "nothing to move: the cluster is as balanced as it can be".to_owned(),
         (0, _) => format!(
-            "no move is possible that would make the nodes more even; somebody has chosen the nodes of {pinned}, \
-             and `ouzel topic alter TOPIC --replication-factor 3` releases those of a topic"
+            "nothing to move, but skipped {pinned} pinned by manual assignment; to unpin a topic, run `ouzel topic \
+             alter TOPIC --replication-factor 3`"
         ),
-        (count, _) => format!("no further move is needed after the {} under way", counted(count, "move")),
+        (count, _) => format!("nothing more to move after the {} in progress", counted(count, "move")),
     }
 }
 

@@ -22,7 +22,7 @@ impl Node {
     pub(crate) async fn all(port: &mut Http) -> Result<Vec<Node>> {
         let cluster: ClusterStatus = parse(&port.get(CLUSTER_PATH).await?)?;
         let mut nodes: Vec<_> = cluster.nodes.into_iter().map(|node| Node { id: node.id, admin: node.admin }).collect();
-        nodes.first_mut().context("the broker reports no node")?.admin = Some(port.address().to_owned());
+        nodes.first_mut().context("the broker did not report any nodes")?.admin = Some(port.address().to_owned());
         Ok(nodes)
     }
 
@@ -34,7 +34,10 @@ impl Node {
             // Nodes that listen on the loopback interface may all have the same address.
             Ok(body) => {
                 let found = parse::<NodeLevel>(&body)?.node;
-                ensure!(found == self.id, "{address} leads to node {found}; run the command on the host of this node");
+                ensure!(
+                    found == self.id,
+                    "{address} connects to node {found} instead; run the command on this node's own host"
+                );
             }
             // The node runs. It may have an older version, or allow other requests.
             Err(HttpError::Refused { .. } | HttpError::Denied { .. }) => {}

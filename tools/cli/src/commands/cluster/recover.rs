@@ -19,7 +19,7 @@ pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
         return restore::run(url, args, json);
     }
 
-    ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "give --peer once for each --data-dir, or not at all");
+    ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "pass --peer once for each --data-dir, or not at all");
     let survivors = Survivors { data_dirs: args.data_dir.clone(), peers: args.peer.clone() };
     if let Some(to) = &args.save_inventory {
         return save(&survivors, to, json);
@@ -31,8 +31,9 @@ pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
         printed.is_ok() && args.accept_loss
     })?;
     printed?;
-    let plan = recovered
-        .context("nothing was recovered: stop the other nodes for good, and repeat the command with --accept-loss")?;
+    let plan = recovered.context(
+        "nothing was recovered: make sure the other nodes stay down, then run this again with --accept-loss",
+    )?;
 
     let cluster_id = cluster_id(&plan);
     if json {
@@ -41,12 +42,11 @@ pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
     print_line(&match &nodes(&plan)[..] {
         [node] => format!(
             "\nrecovered: this is the only node of the new cluster {cluster_id}\n\
-             start it with --node-id {node}, as the first node of a --join list whose other nodes have empty data \
-             directories"
+             start it with --node-id {node} and list it first in --join; the other nodes need empty data directories"
         ),
         nodes => format!(
             "\nrecovered: nodes {} are the new cluster {cluster_id}\n\
-             once each of them is recovered, start them as before, and all other nodes with empty data directories",
+             once all of them are recovered, start them as before; any other nodes need empty data directories",
             listed(nodes)
         ),
     })
@@ -58,7 +58,7 @@ fn save(survivors: &Survivors, to: &Path, json: bool) -> Result<()> {
         return print_json(&json!({ "inventories": files }));
     }
     print_line(&format!(
-        "saved {}\ngive each surviving host the files of all, and continue there with --inventories {}",
+        "saved {}\ncopy all inventories to every surviving host, then continue on each host with --inventories {}",
         files.join(", "),
         to.display()
     ))
@@ -83,30 +83,34 @@ fn in_words(plan: &Recovery, args: &RecoverArgs) -> String {
         let ends = || topic.indexed().map(|(index, partition)| (index.0, plan.ends.get(&partition.partition_id)));
         let lost: Vec<_> = ends().filter(|(_, end)| end.is_none()).map(|(index, _)| index).collect();
         let sum: u64 = ends().filter_map(|(_, end)| Some(end?.0)).sum();
-        let lost = if lost.is_empty() { "-".to_owned() } else { listed(&lost) };
+        let lost = match lost.len() {
+            0 => "-".to_owned(),
+            1 => format!("partition {}", listed(&lost)),
+            _ => format!("partitions {}", listed(&lost)),
+        };
         vec![topic.name.clone(), topic.partitions.len().to_string(), sum.to_string(), lost]
     });
-    let header = ["topic", "partitions", "sum of end offsets", "partitions without a replica"];
+    let header = ["topic", "partitions", "sum of end offsets", "no surviving replica"];
     let mut lines = vec![table(&header, &[1, 2], rows).to_string(), String::new()];
 
     for (node, member) in plan.image.members() {
         let (host, port) = member.registration.first_peer_address();
-        lines.push(format!("survivor: node {node}, which its peers will expect at {host}:{port}"));
+        lines.push(format!("survivor: node {node}, with peer address {host}:{port}"));
     }
     let lost_count = plan.image.partition_count() - plan.ends.len();
     if lost_count > 0 {
-        lines.push(format!("lost: all records of {} that no survivor has", counted(lost_count, "partition")));
+        lines.push(format!("lost: all records of {} with no surviving replica", counted(lost_count, "partition")));
     }
-    lines.push("may be lost: records, committed offsets and changes of topics that had reached no survivor".to_owned());
+    lines.push("may be lost: records, committed offsets and topic changes that never reached a survivor".to_owned());
     if !plan.locked_out.is_empty() {
         lines.push(format!(
-            "locked out: nodes {}; if one of their directories has survived, it must take part now, with a further \
+            "locked out: nodes {}; if any of their data directories survived, you must include them now with another \
              --data-dir or with --save-inventory",
             listed(&Vec::from_iter(plan.locked_out.iter().map(|node| node.0)))
         ));
     }
     if args.inventories.is_some() {
-        lines.push(format!("new cluster: {}; each host must show this id", cluster_id(plan)));
+        lines.push(format!("new cluster: {}; check that every host shows the same id", cluster_id(plan)));
     }
     lines.join("\n")
 }

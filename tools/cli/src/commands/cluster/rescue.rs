@@ -28,11 +28,15 @@ pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
     }
     ensure!(
         rescue.awaited_nodes.is_empty(),
-        "nothing was rescued: start every node that can run, and name only those that are lost for good; for all that \
-         are down, that is `{}`",
+        "nothing was rescued: start every node that can still run, and list only the permanently lost ones; if none \
+         of them will come back, run `{}`",
         command(&[&args.lost[..], &rescue.awaited_nodes[..]].concat())
     );
-    ensure!(rescue.left_alone == 0, "nothing was rescued: for partitions whose nodes all run, see `{}`", command(&[]));
+    ensure!(
+        rescue.left_alone == 0,
+        "nothing was rescued: for partitions whose nodes are all running, use `{}`",
+        command(&[])
+    );
     Ok(())
 }
 
@@ -54,7 +58,7 @@ fn in_words(rescue: &UncleanElection) -> String {
     }
     if rescue.without_copy > 0 {
         lines.push(format!(
-            "lost: all records of {} that no running node has",
+            "lost: all records of {} with no replica on a running node",
             counted(rescue.without_copy, "partition")
         ));
     }
@@ -66,22 +70,22 @@ fn in_words(rescue: &UncleanElection) -> String {
     }
     if !rescue.replica_sets.is_empty() {
         lines.push(format!(
-            "dissolved by an unclean election: {} without a leader",
+            "replaced by the unclean election: {} without a leader",
             counted(rescue.replica_sets.len(), "replica set")
         ));
     }
     if rescue.left_alone > 0 {
-        lines.push(format!("left alone: {} without a leader", counted(rescue.left_alone, "partition")));
+        lines.push(format!("skipped: {} without a leader", counted(rescue.left_alone, "partition")));
     }
     if !rescue.awaited_nodes.is_empty() {
-        lines.push(format!("nodes that are down, but not named as lost: {}", listed(&rescue.awaited_nodes)));
+        lines.push(format!("nodes that are down but not listed as lost: {}", listed(&rescue.awaited_nodes)));
     }
     if rescue.rescued {
-        let next = "now remove each lost node with `ouzel cluster remove`, and wait for `ouzel cluster status`";
+        let next = "now remove each lost node with `ouzel cluster remove`, then check `ouzel cluster status`";
         lines.push(format!("\nrescued; {next}"));
     }
     if lines.is_empty() {
-        lines.push("all partitions have leaders: nothing needs an unclean election".to_owned());
+        lines.push("nothing to rescue: all partitions have leaders".to_owned());
     }
     lines.join("\n")
 }

@@ -20,7 +20,9 @@ use crate::units::rfc_3339;
 
 /// Restores a backup from the bucket at `url`.
 pub(super) fn run(url: &str, args: &RecoverArgs, json: bool) -> Result<()> {
-    let [data_dir] = &args.data_dir[..] else { bail!("give one --data-dir: the other nodes join the restored one") };
+    let [data_dir] = &args.data_dir[..] else {
+        bail!("--from takes only one --data-dir; restore one node, and let the others join it")
+    };
     let RestoreArgs { backup, cluster, node_id, token_file, bucket, .. } = &args.restore;
     let keyring = token_file.as_deref().map(Keyring::read).transpose()?;
     let bucket = bucket.open(url)?;
@@ -73,13 +75,14 @@ fn in_json(restore: &Restore, restored: &RestoredCluster) -> Value {
 
 fn in_words(restore: &Restore, restored: &RestoredCluster, flags: &str) -> String {
     let token = if restore.backup.header.token.is_some() { " and a token" } else { "" };
-    let mut lines = Vec::from_iter(restored.losses.iter().map(|loss| format!("lost, with all later records: {loss}")));
+    let mut lines =
+        Vec::from_iter(restored.losses.iter().map(|loss| format!("lost, along with all later records: {loss}")));
     lines.extend(warnings(&restore.backup).iter().map(|warning| format!("warning: {warning}")));
     lines.push(format!(
         "recovered: this is the only node of the new cluster {}\n\
          start it with the bucket{token}: {flags}\n\
          for a drill, or to suspend retention, add --set remote.storage.read.only=true\n\
-         for a cluster, make it the first node of a --join list whose other nodes have empty data directories",
+         to add more nodes, list this one first in --join, and start the others with empty data directories",
         restored.cluster_id
     ));
     lines.join("\n")
@@ -92,8 +95,8 @@ fn warnings(backup: &Backup) -> Vec<String> {
     let expired = Vec::from_iter(backup.image.topics().filter(|topic| has_expired(backup, topic)));
     if let Some(first) = expired.first() {
         warnings.push(format!(
-            "at the first start, retention deletes restored records of at least {}, such as {}; to keep them, start \
-             with --set remote.storage.read.only=true, raise retention.ms, and restart without that setting",
+            "on the first start, retention will delete restored records from at least {}, such as {}; to keep them, \
+             start with --set remote.storage.read.only=true, raise retention.ms, and restart without that setting",
             counted(expired.len(), "topic"),
             first.name
         ));
@@ -102,8 +105,8 @@ fn warnings(backup: &Backup) -> Vec<String> {
     let factor = backup.image.setting(ClusterKey::ReplicationFactor);
     if factor > 1 {
         warnings.push(format!(
-            "new topics need {factor} replicas by default; if this node stays alone, run \
-             `ouzel cluster config default.replication.factor=1`"
+            "new topics need {factor} replicas by default; if this will be the only node, run `ouzel cluster config \
+             default.replication.factor=1`"
         ));
     }
     warnings

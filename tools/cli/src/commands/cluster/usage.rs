@@ -34,7 +34,7 @@ pub(crate) fn run(args: &UsageArgs, json: bool) -> Result<()> {
 
 fn print_topics(HeldTopics { topics, left_out }: HeldTopics) -> Result<()> {
     if left_out > 0 {
-        print_note(&format!("{left_out} further topics are left out"));
+        print_note(&format!("{left_out} more topics are not shown"));
     }
     let rows = topics.into_iter().map(|held| vec![held.holder, held.topic, held.partitions.to_string()]);
     print_line(&table(&["holder", "topic", "partitions"], &[2], rows))

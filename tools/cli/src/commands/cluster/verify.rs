@@ -27,11 +27,12 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
     if !report.is_agreed {
         let Verification { differing, not_compared, partitions, .. } = report;
         bail!(
-            "not all replicas are known to agree: of {partitions} partitions, {differing} differ and {not_compared} were not compared"
+            "could not confirm that all replicas agree: of {partitions} partitions, {differing} differ and \
+             {not_compared} were not compared"
         );
     }
     if report.chunk_failures > 0 {
-        bail!("not all tiered records can be read from the bucket: {}", counted(report.chunk_failures, "failure"));
+        bail!("some tiered records cannot be read from the bucket: {}", counted(report.chunk_failures, "failure"));
     }
     printed
 }
@@ -83,12 +84,12 @@ fn text(report: &Verification, args: &VerifyArgs) -> String {
         lines.push("  see `ouzel cluster status`, and verify again when the cluster is healthy".to_owned());
     }
     if report.left_out > 0 {
-        lines.push(format!("{} further partitions are not listed", report.left_out));
+        lines.push(format!("{} more partitions are not shown", report.left_out));
     }
     lines.extend_from_slice(&report.chunk_findings);
     if report.chunk_failures > 0 {
         lines.push(
-            "  put each missing or damaged object back, or give up its records with kafka-delete-records".to_owned(),
+            "  restore each missing or damaged object, or delete its records with kafka-delete-records".to_owned(),
         );
     }
     if args.remote {
@@ -122,17 +123,18 @@ fn finding_lines(finding: &PartitionFinding, repairs: bool) -> Vec<String> {
     let remedy = match finding {
         PartitionFinding { is_repaired: true, .. } => "repaired: the replicas agree now".to_owned(),
         PartitionFinding { not_compared: Some(_), .. } => {
-            "the comparison has not ended, so there may be more".to_owned()
+            "the comparison did not finish, so there may be more differences".to_owned()
         }
         PartitionFinding { can_repair: true, .. } if repairs => {
-            "the repair has not ended yet; see the log of that node, and verify again later".to_owned()
+            "the repair has not finished yet; check that node's log, and verify again later".to_owned()
         }
         PartitionFinding { can_repair: true, .. } => {
             format!("to replace them from another replica, run `ouzel cluster verify {topic} --repair`")
         }
         PartitionFinding { can_repair: false, .. } => format!(
-            "no replica is known to be right. Read /api/v1/topics/{topic}/partitions/{partition}/records?offset={} at \
-             the admin port of each node, and give the nodes that are wrong an empty data directory, one at a time",
+            "cannot tell which replica is correct. Compare \
+             /api/v1/topics/{topic}/partitions/{partition}/records?offset={} on each node's admin port, then restart \
+             the incorrect nodes with an empty data directory, one at a time",
             first.first_offset
         ),
     };
