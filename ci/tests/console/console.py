@@ -31,7 +31,7 @@ class Console:
 
     def listed(self, values):
         """Waits until the list of records has exactly these values."""
-        self.browser.see(f"Shown: {len(values)}.")
+        self.browser.see(f"Showing {len(values)} record")
         shown = self.texts(".records pre")
         assert shown == list(values), f"the list has {values}, and not {shown}"
 

@@ -46,7 +46,7 @@ def test_only_a_name_in_admin_hosts_shows_the_console(console):
 
 def test_pages_show_the_use_of_the_disk_and_no_wildcard_address(console, browser, broker):
     for page in ("overview", "cluster"):
-        open_under(console, INGRESS, page, f"port {broker.port} of this host", broker.native, "Disk in use", " % of ")
+        open_under(console, INGRESS, page, f"port {broker.port} on this host", broker.native, "Disk usage", "% of ")
         assert "0.0.0.0" not in browser.find("main").text, f"{page} shows no wildcard"
 
 
@@ -66,7 +66,7 @@ def test_a_whole_value_and_a_whole_record_are_copied_without_tls(console, broker
     value = "long " * 2000
     broker.run("produce", "traced", "--header", "a=b", lines=f"{value}\n")
     for name in ("localhost", INGRESS):
-        open_under(console, name, "topics/traced", "Shown: 4.")
+        open_under(console, name, "topics/traced", "Showing 4 record")
         assert copied(console, "[aria-label='Copy the value at offset 3']") == value, f"the whole value is copied under {name}"
         record = json.loads(copied(console, "[aria-label='Copy the record at offset 0']"))
         assert record == consumed(console, "traced")[0], f"the record is copied as the command prints it: {record}"
@@ -80,18 +80,18 @@ def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(cons
                        timestamp=int(time.time()) * 1000)
     all_rows = consumed(console, "mixed")
     for query in ("", "order=oldest"):
-        open_under(console, INGRESS, f"topics/mixed?{query}", "Shown: 50.")
+        open_under(console, INGRESS, f"topics/mixed?{query}", "Showing 50 record")
         rows = exported(console, "mixed", f"Exported {len(all_rows)} records")
         assert rows == all_rows, f"the file has all records with “{query}”"
     broker.run("topic", "create", "replayed", "--partitions", 1)
     broker.run("produce", "replayed", "--format", "json", lines="".join(f"{json.dumps(row)}\n" for row in rows))
     assert [{**row, "topic": "mixed"} for row in consumed(console, "replayed")] == all_rows, "the file is replayed"
     broker.run("topic", "delete", "replayed")
-    open_under(console, INGRESS, "topics/mixed?search=-12.50", "Shown: 1.")
+    open_under(console, INGRESS, "topics/mixed?search=-12.50", "Showing 1 record")
     assert exported(console, "mixed", "Exported 1 record") == all_rows[:1], "the file has only the match"
     broker.run("produce", "traced", lines="y" * 500_000)
-    open_under(console, INGRESS, "topics/traced", "Shown: 5.")
-    assert len(exported(console, "traced", "It lacks 1 record")) == 4, "no record is saved in part"
+    open_under(console, INGRESS, "topics/traced", "Showing 5 record")
+    assert len(exported(console, "traced", "Skipped 1 record")) == 4, "no record is saved in part"
     browser.screenshot("export")
     command = browser.find(".notice .command").text.replace("ouzel", broker.binary, 1)
     printed = subprocess.run([*command.split(), "--bootstrap", broker.native], capture_output=True, text=True, timeout=60)
@@ -99,7 +99,7 @@ def test_an_export_has_the_original_bytes_of_all_matches_and_names_its_gaps(cons
 
 
 def test_a_stopped_export_sends_no_further_request_and_saves_no_file(console, browser, broker):
-    open_under(console, INGRESS, "topics/mixed", "Shown: 50.")
+    open_under(console, INGRESS, "topics/mixed", "Showing 50 record")
     # Stops during the first request for records, however fast the export is.
     browser.run("""const send = fetch; window.reads = 0;
         window.fetch = (path, options) => {
@@ -165,7 +165,7 @@ def test_each_page_fits_a_laptop_and_reports_a_node_that_is_down(testbed, browse
     remote.page("topics/single/partitions", f"Partition {lost} is offline.")
     remote.page("topics/safe/partitions", "Partitions 0, 1 and 2 are under-replicated.")
     assert remote.texts("[data-name=State]") == ["under-replicated"] * 3, "no partition looks well"
-    remote.page("groups/audit", "The lag is not known for all partitions", "at least 2")
+    remote.page("groups/audit", "Lag is unknown for some partitions", "at least 2")
     every_page(remote, "unhealthy")
 
 

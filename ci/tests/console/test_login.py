@@ -74,7 +74,7 @@ def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, brows
     ouzel(console, "quota", "set", "--user", "batch", "--produce", "1MiB")
     ouzel(console, "group", "reset-offsets", "payroll", "--topic", "salaries", "--to-earliest", "--execute")
     browser.see("Quotas", "#nav")
-    for hash_, text in (("topics/salaries", "Shown"), ("topics/salaries/partitions", "End offset"), ("topics/salaries/settings", "retention.ms"),
+    for hash_, text in (("topics/salaries", "Showing"), ("topics/salaries/partitions", "End offset"), ("topics/salaries/settings", "retention.ms"),
                         ("groups/payroll", "Assignor"), ("groups/payroll/settings", "ouzel.share.order"),
                         ("configuration", "num.partitions"), ("access", "SCRAM"), ("quotas", "user batch")):
         assert offered(console, hash_, text) == [], hash_
@@ -114,4 +114,4 @@ def log_in(console, user, password):
 def delete(console, subject):
     console.browser.click(f"button[aria-label^='Delete {subject}']")
     console.browser.driver.switch_to.alert.accept()
-    console.browser.see(f"Deleted: {subject}")
+    console.browser.see(f"Deleted {subject}")

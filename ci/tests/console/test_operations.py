@@ -47,7 +47,7 @@ def test_groups_are_filtered_and_have_a_history_of_their_lag(console, browser):
     console.cells("Groups", "Group", ["audit"])
 
     console.page("groups/billing")
-    browser.find("svg[aria-label='now: sum 50']")
+    browser.find("svg[aria-label='now: total 50']")
 
 
 def test_the_first_page_names_a_busy_topic_and_its_client_on_another_node(console, browser, nodes):
@@ -97,15 +97,15 @@ def test_a_quota_is_added_changed_and_deleted(console, browser, broker):
     browser.type("#quota-user", "*")
     browser.type("#quota-client", "batch")
     browser.type("#quota-produce", "fast" + ENTER)
-    browser.see("is not a size", "dialog")
+    browser.see("is not a valid size", "dialog")
     browser.type("#quota-produce", "1234.567 kB" + ENTER)
 
-    browser.act("Change the quota of each user with client-id batch")
+    browser.act("Change the quota for each user with client-id batch")
     browser.type("#quota-consume", "1.5 MiB" + ENTER)
     console.cells("Quotas", "Consume", ["1.5 MiB/s"])
     assert rates() == [(1234567, 3 << 19)], "the other rate is not rounded"
 
-    browser.act("Change the quota of each user with client-id batch")
+    browser.act("Change the quota for each user with client-id batch")
     browser.act("Delete quota")
     browser.see("There are no quotas")
     assert rates() == []
@@ -123,31 +123,31 @@ def test_a_setting_changes_on_all_nodes_and_a_shorter_retention_needs_consent(co
     browser.wait("another node has the change", lambda: changed() == ["log.retention.ms"])
 
     browser.act("Change log.retention.ms")
-    browser.act("Use the configured value")
+    browser.act("Remove override")
     browser.confirm()
     browser.wait("another node has the old value", lambda: changed() == [])
 
 
 def test_maintenance_a_drain_and_a_balance_show_their_progress(console, browser, broker, nodes):
     console.page("cluster")
-    operate(browser, "Begin the maintenance of node 2")
-    browser.see("Done: other nodes lead", "#progress")
+    operate(browser, "Start maintenance on node 2")
+    browser.see("Done. Other nodes now lead", "#progress")
     assert 2 not in broker.leaders("orders").values()
-    operate(browser, "End the maintenance of node 2")
+    operate(browser, "End maintenance on node 2")
 
     operate(browser, "Drain node 5")
-    browser.see("Drain of node 5", "#progress")
+    browser.see("Draining node 5", "#progress")
     browser.screenshot("drain")
-    browser.see("Done: the node has no replicas.", "#progress")
+    browser.see("Done. The node has no replicas left.", "#progress")
     assert not any(5 in replicas for replicas in nodes.replicas_of("orders"))
-    operate(browser, "End the drain of node 5")
+    operate(browser, "Cancel the drain of node 5")
 
     browser.click("#balance")
     browser.see("Nothing has changed yet", "dialog")
     browser.screenshot("balance")
     reasons = console.texts("[data-name=Reason]")
     assert reasons and all(reasons) and not nodes.moving()
-    browser.act("Start the moves")
+    browser.act("Start balancing")
     browser.until("the dialog is closed", "return !document.querySelector('dialog')")
     browser.wait("the moves have ended", lambda: not nodes.moving())
     assert any(5 in replicas for replicas in nodes.replicas_of("orders"))
@@ -158,8 +158,8 @@ def test_two_dead_nodes_make_one_banner_and_no_zero(console, browser, broker, no
     for node in lost:
         nodes.node(node).kill()
 
-    for hash_, text in (("cluster", "3 of 5 nodes are up"), ("topics/orders/partitions", "offline"), ("topics/orders", "may lack records"),
-                        ("overview", "Shaded times"), ("groups", "incomplete"), ("topics", "incomplete")):
+    for hash_, text in (("cluster", "3 of 5 nodes are up"), ("topics/orders/partitions", "offline"), ("topics/orders", "records may be missing"),
+                        ("overview", "Shaded periods"), ("groups", "incomplete"), ("topics", "incomplete")):
         console.page(hash_, text)
         browser.screenshot(f"outage-{hash_.replace('/', '-')}")
         assert len(console.texts(".notice")) == 1, hash_

@@ -26,7 +26,7 @@ def test_the_picture_is_written(console, browser, broker, registry):
         producer.produce("orders", serialize(order), f"order-{48_000 + number}", timestamp=at)
     producer.flush()
     browser.size(1400, 585)
-    console.page("topics/orders", "Shown: 50")
+    console.page("topics/orders", "Showing 50 record")
     assert not console.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that"
     browser.see("healthy", "#state")
     browser.driver.save_screenshot(f"{command.ROOT}/docs/console.png")

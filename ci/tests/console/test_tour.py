@@ -48,18 +48,18 @@ def test_the_form_creates_a_topic_from_the_keyboard_and_explains_a_refusal(conso
     browser.type("#create-partitions", "2")
     browser.press(ENTER)
     browser.until("the new topic's page is shown", "return location.hash === '#/topics/orders'")
-    browser.see("There is nothing to show yet")
+    browser.see("There are no records yet")
     assert TOPIC in broker.run("topic", "list"), "the broker has the topic"
 
 
 def test_records_are_shown_with_their_keys_and_markup_stays_text(console, browser, broker):
-    console.page(f"topics/{TOPIC}/messages?partition=0", "There is nothing to show yet")
+    console.page(f"topics/{TOPIC}/messages?partition=0", "There are no records yet")
     browser.screenshot("empty-messages")
     order = json.dumps({"id": 9007199254740993, "items": [{"sku": "a-1", "count": 2}], "note": None})
     lines = [f"first={order}", f"<b>key</b>={SCRIPT}", f"large={LARGE}"]
     broker.run("produce", TOPIC, "--key-separator", "=", "--partition", "0", lines="\n".join(lines) + "\n")
     browser.click("#filter .main")
-    for text in ("first", "<b>key</b>", SCRIPT, "Shown: 3", '"id": 9007199254740993,', "Show all 5.9 KiB"):
+    for text in ("first", "<b>key</b>", SCRIPT, "Showing 3 record", '"id": 9007199254740993,', "Show all 5.9 KiB"):
         browser.see(text)
     inside = browser.run("return document.querySelectorAll('.records script, .records img, .records b').length")
     assert inside == 0, "no markup was made of a record"
@@ -89,7 +89,7 @@ def test_a_page_that_follows_shows_new_records(console, browser, broker):
     browser.click("#follow")
     broker.run("produce", TOPIC, "--partition", "1", lines="came by itself\n")
     browser.see("came by itself", ".records > li")
-    browser.see("Shown: 4.")
+    browser.see("Showing 4 record")
 
 
 def test_headers_binary_values_and_tombstones_are_marked(console, browser, broker):
@@ -108,7 +108,7 @@ def test_headers_binary_values_and_tombstones_are_marked(console, browser, broke
 
 def test_the_printed_commands_work(console, browser, broker):
     broker.run("topic", "create", "wide", "--partitions", 2)
-    console.page("topics/wide/messages?partition=1", "There is nothing to show yet")
+    console.page("topics/wide/messages?partition=1", "There are no records yet")
     printed(console)
     value = "word " * 100_000
     broker.run("produce", "wide", "--partition", 1, lines=value)
@@ -135,7 +135,7 @@ def test_partitions_are_merged_by_time_and_filtered(console, browser, broker):
     browser.type("#field-to-offset", "3" + ENTER)
     console.listed(["line 11", "line 16"])
     browser.type("#field-from-offset", "1000" + ENTER)
-    browser.see("No record matches")
+    browser.see("No records match")
     since, until = (time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(start + n)) for n in (28, 32))
     console.page(f"topics/merged/messages?since={since}&until={until}")
     console.listed(values[32:27:-1])
@@ -157,7 +157,7 @@ def test_a_long_search_pauses_continues_and_finds_keys_and_values(console, brows
     browser.see("The scan is paused")
     browser.click("#more")
     console.listed(["a Needle", "by key"])
-    browser.see("Scanned 23,002 records, 100 %")
+    browser.see("Scanned 23,002 records, 100%")
 
 
 def test_the_form_produces_a_record_and_a_tombstone(console):
@@ -182,7 +182,7 @@ def test_a_setting_is_changed_and_restored_and_partitions_are_added(console, bro
     browser.see("End offset")
     browser.click("#grow summary")
     browser.type("#grow-total", "5" + ENTER)
-    browser.see("has 5 partitions now")
+    browser.see("now has 5 partitions")
     assert len(console.texts("tbody tr")) == 5, "the table has the new partitions"
 
 
@@ -197,11 +197,11 @@ def test_payloads_with_schemas_are_decoded_and_hostile_ones_show_a_reason(consol
     console.listed([text for _, text in sound])
     browser.type("#field-search", "-12.50" + ENTER)
     console.listed([sound[0][1]])
-    console.page("topics/hostile/messages?order=oldest", f"Shown: {len(hostile)}.")
+    console.page("topics/hostile/messages?order=oldest", f"Showing {len(hostile)} record")
     reasons = console.texts(".value .hint")
     assert len(reasons) == len(hostile) and all(part in reason for (_, part), reason in zip(hostile, reasons)), f"each has its reason: {reasons}"
     before = registry.lookups
-    console.page("topics/numbers/messages?search=nowhere", "No record matches")
+    console.page("topics/numbers/messages?search=nowhere", "No records match")
     assert registry.lookups - before <= 64, "unknown ids do not flood the registry"
 
 
@@ -209,7 +209,7 @@ def test_the_lag_falls_with_reads_and_rises_with_writes(console, browser, broker
     consume = ["consume", TOPIC, "--group", GROUP, "--from", "earliest", "--timeout-ms", "3000"]
     before = end_offsets(console)
     broker.run(*consume, "--count", str(before))
-    console.page("topics/merged/groups", "No group reads this topic")
+    console.page("topics/merged/groups", "No groups consume this topic")
     console.page(f"topics/{TOPIC}/groups", GROUP)
     browser.click("tbody a")
     browser.see("The group has no members")
@@ -232,7 +232,7 @@ def test_an_open_transaction_hides_records_until_the_button_aborts_it(console):
 
 
 def test_both_shards_are_online(console, browser):
-    console.page("shards", "Read from memory")
+    console.page("shards", "Cache hit rate")
     states = browser.run("return [...document.querySelectorAll('main .badge')].map((badge) => badge.textContent)")
     assert states == ["online", "online"], f"both shards are online: {states}"
 
@@ -267,7 +267,7 @@ def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browse
             console.page(hash_)
             browser.until(f"{name} is loaded", "return document.querySelector('main h1') && !document.querySelector('[aria-busy]')")
             if "messages" in hash_:
-                browser.see("Shown")
+                browser.see("Showing")
             browser.run("document.querySelectorAll('details').forEach((node) => { node.open = true; })")
             if browser.run("return document.documentElement.scrollWidth > arguments[0]", width):
                 wide.append(f"{name} at {width}")
@@ -322,7 +322,7 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     browser.click("#verdict summary")
     browser.see("Node 3 is down")
     browser.screenshot("cluster-down")
-    remote.page("topics/spread/messages", " is offline.", "Shown: 2.")
+    remote.page("topics/spread/messages", " is offline.", "Showing 2 record")
     console.page("overview")
 
 
@@ -340,7 +340,7 @@ def test_the_page_says_that_the_broker_is_gone(console, browser, broker):
     console.page("overview", "Throughput")
     browser.listen()
     broker.stop()
-    browser.see("The broker does not respond")
+    browser.see("The broker is not responding")
     browser.see("The page below is out of date")
     assert console.texts("#state .badge") == ["no response"], "the top does not say that all is well"
     browser.screenshot("gone")
@@ -356,7 +356,7 @@ def printed(console):
 
 def check_produce(console, topic):
     browser = console.browser
-    console.page(f"topics/{topic}/messages", "Shown")
+    console.page(f"topics/{topic}/messages", "Showing")
     browser.click("#produce summary")
     for name, text in (("key", "k7"), ("value", "by hand"), ("headers", "via=form"), ("partition", "9" + ENTER)):
         browser.type(f"#produce-{name}", text)
@@ -375,7 +375,7 @@ def check_reset(console, group, partitions):
     browser = console.browser
     console.page(f"groups/{group}", "The group has no members")
     browser.click("#reset summary")
-    starts, ends = ["0"] * partitions, console.texts("[data-name=End]")
+    starts, ends = ["0"] * partitions, console.texts("[data-name='End offset']")
     for target, argument, planned in (("earliest", None, starts), ("latest", None, ends), ("timestamp", "2001-01-01T00:00", starts),
                                       ("offset", "1", ["1"] * partitions)):
         browser.choose("#reset-to", target)
@@ -389,7 +389,7 @@ def check_reset(console, group, partitions):
     assert not console.texts("#reset-apply"), "a changed form needs a new dry run"
     browser.driver.execute_script("const input = document.querySelector('#field-shift'); input.form.requestSubmit();"
                                   "input.dispatchEvent(new Event('input', {bubbles: true}))")
-    browser.see("The form has changed meanwhile")
+    browser.see("You changed the form during the dry run")
     assert not console.texts("#reset-apply"), "a change during the dry run needs a new dry run"
     browser.press(ENTER)
     browser.find("#reset-apply")
@@ -422,7 +422,7 @@ def check_transactions(console, partitions):
             console.broker.run(*produce, lines="later\n")
             console.page(f"topics/{topic}/partitions", "Last stable offset")
             browser.screenshot(f"topic-held-back-{partitions}")
-            console.page(messages, "hides its records")
+            console.page(messages, "is holding back newer records")
             console.listed(["paid"])
             browser.screenshot(f"messages-held-back-{partitions}")
             console.page("transactions", name, "Ongoing", f"{topic} {partition}")
@@ -430,12 +430,12 @@ def check_transactions(console, partitions):
             # The table is drawn again while the age grows, so one script finds the button and clicks it.
             browser.run("setTimeout(() => document.querySelector('td button').click())")
             browser.confirm()
-            browser.see(f"Aborted: the transaction of {name}.")
-            browser.see("No transaction is open")
+            browser.see(f"Aborted transaction {name}.")
+            browser.see("There are no open transactions")
         assert producer.returncode == 1, "the producer cannot commit"
         console.page(messages)
         console.listed(["later", "paid"])
-        browser.choose("#field-transactions", "read_uncommitted")
+        browser.choose("#field-isolation", "read_uncommitted")
         console.listed(["later", "pending", "paid"])
 
 

@@ -9,15 +9,15 @@ import { table } from "./table.js";
 
 const EVERY_MS = 5000;
 const PRESETS = [
-  ["producer", "producer: creates its topics and writes to them"],
-  ["consumer", "consumer: reads its topics in its groups"],
-  ["reader", "reader: sees the cluster, its topics and its groups"],
+  ["producer", "producer: can create and write to these topics"],
+  ["consumer", "consumer: can read these topics in these groups"],
+  ["reader", "reader: can view the cluster and these topics and groups"],
 ];
 const OPERATIONS = ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "all"];
-const NAMES_HINT = "separated by spaces; orders-* is a prefix, and * is all";
+const NAMES_HINT = "separate names with spaces; use orders-* for a prefix, or * for all";
 
 export function access() {
-  const [users, acls, said] = [pending("the users"), pending("the ACLs"), el("div", { "aria-live": "polite" })];
+  const [users, acls, said] = [pending("users"), pending("ACLs"), el("div", { "aria-live": "polite" })];
   const mayChange = permissions.session.may_grant;
   const refresh = async () => {
     const known = await Promise.all([get("users"), get("acls")]);
@@ -32,7 +32,7 @@ export function access() {
   const deleter = (subject, effect, ...request) => {
     const onclick = async () => {
       if (!confirm(`Delete ${subject}? ${effect}`)) return;
-      fill(said, await changed(`Deleted: ${subject}.`, "DELETE", ...request).catch(failure));
+      fill(said, await changed(`Deleted ${subject}.`, "DELETE", ...request).catch(failure));
     };
     return mayChange && el("button", { class: "small", "aria-label": `Delete ${subject}`, "data-key": subject, onclick }, "Delete");
   };
@@ -43,8 +43,8 @@ export function access() {
 }
 
 function usersOf({ users, left_out }, deleter) {
-  if (users.length === 0) return empty("There are no stored users yet.", "The password of admin follows from the cluster token.");
-  const effect = (user) => (user === "admin" ? "Its first password is valid again." : "Its connections are closed. Its ACLs stay.");
+  if (users.length === 0) return empty("No users have been created yet.", "The built-in admin user's password is derived from the cluster token.");
+  const effect = (user) => (user === "admin" ? "The password will revert to the one derived from the cluster token." : "This closes the user's connections, but keeps their ACLs.");
   return [table("Users", [
     { name: "User", kind: "name", of: ({ user }) => user },
     { name: "Mechanisms", of: ({ mechanisms }) => mechanisms.join(", ") },
@@ -53,7 +53,7 @@ function usersOf({ users, left_out }, deleter) {
 }
 
 function aclsOf({ acls, left_out }, deleter) {
-  if (acls.length === 0) return empty("There are no ACLs yet.", "Only superusers may do anything.");
+  if (acls.length === 0) return empty("There are no ACLs yet.", "When ACLs are enforced, only superusers have access without one.");
   const resource = ({ resource_type, pattern_type, name }) =>
     (resource_type === "cluster" ? "the cluster" : `${resource_type} ${pattern_type === "prefixed" ? "prefix " : ""}${name}`);
   const subject = (acl) => `the ACL “${acl.permission} ${acl.principal} ${acl.operation} on ${resource(acl)} from ${acl.host}”`;
@@ -63,12 +63,12 @@ function aclsOf({ acls, left_out }, deleter) {
     { name: "Operation", of: ({ operation }) => operation },
     { name: "Resource", kind: "name", of: resource },
     { name: "Host", of: ({ host }) => host },
-    { name: "Action", kind: "action", of: (acl) => deleter(subject(acl), "This takes effect at once.", ["acls"], { acls: [acl] }) },
+    { name: "Action", kind: "action", of: (acl) => deleter(subject(acl), "This takes effect immediately.", ["acls"], { acls: [acl] }) },
   ], acls.toSorted((one, other) => one.principal.localeCompare(other.principal))), leftOut(left_out, "acl")];
 }
 
 function leftOut(number, noun) {
-  return number > 0 && el("p", { class: "quiet" }, `${count(number)} more are not shown; ouzel ${noun} list shows all.`);
+  return number > 0 && el("p", { class: "quiet" }, `${count(number)} more are not shown. Run ouzel ${noun} list to see them all.`);
 }
 
 function input(id, properties = {}) {
@@ -89,13 +89,13 @@ function userForm(changed) {
   const send = async (button) => {
     const [user, password] = [name.value.trim(), secret.value];
     const outcome = await (button?.id === "user-change"
-      ? changed(`User ${user} has a new password.`, "PATCH", ["users", user], { password })
-      : changed(`User ${user} is created.`, "POST", ["users"], { user, password }));
+      ? changed(`Changed the password for ${user}.`, "PATCH", ["users", user], { password })
+      : changed(`Created user ${user}.`, "POST", ["users"], { user, password }));
     secret.value = "";
     return outcome;
   };
-  return panel("user", "Create a user, or change a password", form(send,
-    field("Name", name), field("Password", secret, "a change closes the connections and sessions of the user"),
+  return panel("user", "Create a user or change a password", form(send,
+    field("Name", name), field("Password", secret, "changing it closes the user's connections and logs them out"),
     el("div", { class: "buttons" }, el("button", { class: "main" }, "Create user"), el("button", { id: "user-change" }, "Change password"))));
 }
 
@@ -105,11 +105,11 @@ function presetForm(changed) {
   const patterns = ({ value }) => value.split(/\s+/).filter(Boolean).map(pattern);
   const send = async () => {
     const preset = { role: role.value, principal: principal(user), topics: patterns(topics), groups: patterns(groups) };
-    if (role.value === "consumer" && preset.groups.length === 0) throw new Error("A consumer needs a group.");
-    return changed(`${preset.principal} is a ${role.value} now.`, "POST", ["acls"], { preset });
+    if (role.value === "consumer" && preset.groups.length === 0) throw new Error("Enter at least one group for the consumer.");
+    return changed(`Granted the ${role.value} role to ${preset.principal}.`, "POST", ["acls"], { preset });
   };
-  return panel("preset", "Give a user a role", form(send,
-    field("User", user), field("Role", role), field("Topics", topics, NAMES_HINT), field("Groups", groups, "a producer needs none"),
+  return panel("preset", "Grant a role", form(send,
+    field("User", user), field("Role", role), field("Topics", topics, NAMES_HINT), field("Groups", groups, "not needed for producers"),
     el("button", { class: "main" }, "Add ACLs")));
 }
 
@@ -123,10 +123,10 @@ function aclForm(changed) {
     const [pattern_type, name] = pattern(named.disabled ? "kafka-cluster" : named.value.trim());
     const acl = { principal: principal(user), permission: permission.value, operation: operation.value,
       resource_type: kind.value, pattern_type, name, host: host.value.trim() };
-    return changed("The ACL is added.", "POST", ["acls"], { acls: [acl] });
+    return changed("Added the ACL.", "POST", ["acls"], { acls: [acl] });
   };
-  return panel("acl", "Add one ACL", form(send,
-    field("User", user, "* is every user"), field("Permission", permission, "a deny wins over every allow"), field("Operation", operation),
-    field("Resource", kind), field("Name", named, "orders-* is a prefix, and * is all"), field("Host", host, "an IP address, or *"),
+  return panel("acl", "Add an ACL", form(send,
+    field("User", user, "use * for all users"), field("Permission", permission, "deny takes precedence over allow"), field("Operation", operation),
+    field("Resource", kind), field("Name", named, "use orders-* for a prefix, or * for all"), field("Host", host, "an IP address, or * for any host"),
     el("button", { class: "main" }, "Add ACL")));
 }

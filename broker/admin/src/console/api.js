@@ -18,7 +18,7 @@ async function ask(path, options) {
     if (response.status === 401) dispatchEvent(new Event("unauthorized"));
     return { response, text: await response.text() };
   } catch {
-    throw new Refusal(0, "The broker does not respond.", "Is it running? This page retries automatically.");
+    throw new Refusal(0, "The broker is not responding.", "Check that it is running. This page will keep retrying.");
   }
 }
 
@@ -28,7 +28,7 @@ async function json(path, options = {}) {
   try {
     value = JSON.parse(text);
   } catch {
-    throw new Refusal(response.status, "The response is invalid.", `The status is ${response.status}.`);
+    throw new Refusal(response.status, "The response is not valid JSON.", `The server returned HTTP ${response.status}.`);
   }
   if (!response.ok) throw new Refusal(response.status, sentence(value.what), sentence(value.why));
   return value;

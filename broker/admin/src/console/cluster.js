@@ -15,7 +15,7 @@ const DISK_SHARE_HIGH = 0.9;
 export function cluster() {
   const banner = verdictBanner();
   const progress = progressPart();
-  const nodeList = pending("the cluster");
+  const nodeList = pending("cluster");
   const setList = el("div");
   const usageList = el("div");
 
@@ -46,8 +46,8 @@ export function cluster() {
 /** Returns the used part of the file system of a node's data directory, as a bar with its numbers. */
 export function diskUse(node) {
   return known(diskShare(node), (value) => el("span", { title: `${bytes(node.disk_free_bytes)} free` },
-    el("meter", { value: value.toFixed(3), high: DISK_SHARE_HIGH, optimum: 0, "aria-label": "Share of the disk in use" }),
-    ` ${Math.floor(100 * value)} % of ${bytes(node.disk_total_bytes)}`));
+    el("meter", { value: value.toFixed(3), high: DISK_SHARE_HIGH, optimum: 0, "aria-label": "Disk usage" }),
+    ` ${Math.floor(100 * value)}% of ${bytes(node.disk_total_bytes)}`));
 }
 
 function diskShare({ disk_free_bytes: free, disk_total_bytes: total }) {
@@ -61,7 +61,7 @@ function diskShare({ disk_free_bytes: free, disk_total_bytes: total }) {
 export function address(node, protocol) {
   const { host, port } = node.listeners?.find((listener) => listener.protocol === protocol) ?? {};
   if (host) return `${host.includes(":") ? `[${host}]` : host}:${port}`;
-  return node[protocol]?.replace(/^(?:0\.0\.0\.0|\[::\]):(\d+)$/, "port $1 of this host") ?? "off";
+  return node[protocol]?.replace(/^(?:0\.0\.0\.0|\[::\]):(\d+)$/, "port $1 on this host") ?? "off";
 }
 
 /** Columns for the replicas of a set or of a partition. */
@@ -95,25 +95,25 @@ function nodesOf(nodes, changed) {
   return table("Nodes", [
     { name: "Node", kind: "number", of: ({ id }) => String(id) },
     { name: "State", of: stateOf },
-    { name: "Disk in use", kind: "name", by: diskShare, of: diskUse },
+    { name: "Disk usage", kind: "name", by: diskShare, of: diskUse },
     nodes.length > 1 && measure("Replicas", "copies"),
     nodes.some(({ rack }) => rack) && { name: "Rack", of: ({ rack }) => rack ?? "–" },
     { name: "Kafka", of: (node) => address(node, "kafka") },
     { name: "Native", of: (node) => address(node, "native") },
-    { name: "Console", of: ({ id, admin }) => (id === nodes[0].id ? "this one" : admin) },
+    { name: "Console", of: ({ id, admin }) => (id === nodes[0].id ? "this node" : admin) },
     changed && { name: "Action", kind: "action", of: (node) => nodeActions(node, changed) },
   ], nodes.toSorted((a, b) => a.id - b.id));
 }
 
 function setsOf(sets) {
-  if (sets.length === 0) return empty("A single node replicates nothing.", "Try three nodes: ", command("ouzel cluster try"));
+  if (sets.length === 0) return empty("A single node has no replica sets.", "To try a local three-node cluster, run ", command("ouzel cluster try"));
 
   return table("Replica sets", [
     { name: "Set", kind: "number", of: ({ id }) => (id === 0 ? "metadata" : String(id)) },
     { name: "Leader", kind: "number", of: ({ leader }) => leader ?? badge("none", "bad") },
     measure("Term", "term"),
     ...REPLICA_COLUMNS,
-    { name: "Lag in entries", kind: "number", of: ({ leader, lag_entries }) => known(leader === null ? null : lag_entries, count) },
+    { name: "Lag (entries)", kind: "number", of: ({ leader, lag_entries }) => known(leader === null ? null : lag_entries, count) },
     measure("Partitions", "partitions"),
   ], sets);
 }

@@ -7,26 +7,26 @@ import { editSetting, withUnit } from "./settings.js";
 import { table, textFilter } from "./table.js";
 
 export function configuration() {
-  const list = pending("the settings");
+  const list = pending("settings");
   const said = el("div", { role: "status" });
   let known = null;
 
   const isShown = ({ key, source }) => filter.matches(key) && (!differing.checked || source !== "default");
   const draw = () => known && fill(list, listsOf(known.settings.filter(isShown), known.changeable, edit));
-  const filter = textFilter("part of a key", draw);
+  const filter = textFilter("setting name", draw);
   const differing = el("input", { type: "checkbox", onchange: draw });
   const refresh = async () => {
     known = await get("configuration");
     draw();
   };
 
-  const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Use the configured value", async (configs) => {
+  const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Remove override", async (configs) => {
     const { shortfall } = await save(configs);
-    fill(said, notice("good", `${setting.key} was changed.`, shortfall));
+    fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
     await refresh();
   });
 
-  const bar = el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, differing, " Only settings that differ from the defaults"));
+  const bar = el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, differing, " Hide defaults"));
   return { title: "Configuration", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
 }
 
@@ -36,13 +36,13 @@ async function save(configs) {
     return await change("PATCH", ["configuration"], { configs });
   } catch (refusal) {
     if (refusal.status !== 409) throw refusal;
-    if (!confirm(`${refusal.why} Deleted data does not return. Change the setting?`)) throw new Error("Nothing was changed.");
+    if (!confirm(`${refusal.why} Deleted data cannot be recovered. Change the setting anyway?`)) throw new Error("Nothing was changed.");
     return change("PATCH", ["configuration"], { configs, accept_loss: true });
   }
 }
 
 function listsOf(settings, changeable, edit) {
-  if (settings.length === 0) return empty("No setting matches.", "Change the filter.");
+  if (settings.length === 0) return empty("No settings match the filter.", "Try a different name.");
 
   const section = (title, about, isChangeable) => {
     const rows = settings.filter(({ key }) => changeable.includes(key) === isChangeable);
@@ -50,21 +50,21 @@ function listsOf(settings, changeable, edit) {
   };
   return [
     warningNotices(settings.map(({ warning }) => warning)),
-    section("Cluster", "A change applies to all nodes without a restart. A topic's own setting overrides it.", true),
-    section("This node", "These come from flags, the environment, a file or defaults, in this order, and are read at startup.", false),
+    section("Cluster", "Changes apply to all nodes without a restart. Topic-level settings take precedence.", true),
+    section("This node", "These are read at startup. Flags override environment variables, which override the configuration file.", false),
   ];
 }
 
 function listOf(title, settings, edit) {
   return table(title, [
-    { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
+    { name: "Setting", kind: "name", of: ({ key }) => el("code", {}, key) },
     { name: "Value", kind: "setting", of: ({ key, value, effective }) => withUnit(key, value === effective ? value : `${value} (${effective})`) },
-    { name: "From", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
+    { name: "Source", kind: "name", of: ({ source }) => (source === "default" ? "default" : badge(source.replace(/^flag --set .*/, "flag --set"), "busy")) },
     { name: "Description", kind: "prose", of: described },
     edit && { name: "Action", kind: "action", of: (setting) => action("Change", `Change ${setting.key}`, () => edit(setting)) },
   ], settings.toSorted((a, b) => a.key.localeCompare(b.key)));
 }
 
 function described({ explain, range, default: unset, why }) {
-  return [withCode(`${explain}. `), el("div", { class: "hint" }, withCode(`Possible: ${range}. Default ${unset}: ${why}.`))];
+  return [withCode(`${explain}. `), el("div", { class: "hint" }, withCode(`Valid values: ${range}. Default: ${unset || "none"} (${why}).`))];
 }

@@ -37,7 +37,7 @@ export function fill(node, ...children) {
 
 /** Returns a placeholder for a part of a page that is still loading. */
 export function pending(what) {
-  return el("div", { class: "part", "aria-busy": "true" }, el("p", { class: "quiet" }, `Loading ${what} …`));
+  return el("div", { class: "part", "aria-busy": "true" }, el("p", { class: "quiet" }, `Loading ${what}…`));
 }
 
 /** Returns a sentence in a box: `kind` is empty, bad or good. */

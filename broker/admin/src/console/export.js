@@ -56,13 +56,13 @@ export async function exportRecords(topic, scan, offline, progress, signal) {
   const name = `${topic}.jsonl`;
   if (lines.length > 0) save(name, scan.isNewestFirst ? lines.toReversed() : lines);
   const lacks = [
-    (!scan.isDone || characters > FILE_CHARACTERS_MAX) && "The export has reached its limit before the end of the range.",
-    skipped > 0 && `It lacks ${counted(skipped, "record")}: too large for the console, or unreadable.`,
-    offline.length + scan.failures.length > 0 && "Some partitions cannot be read.",
+    (!scan.isDone || characters > FILE_CHARACTERS_MAX) && "The export hit its size or time limit, so it is incomplete.",
+    skipped > 0 && `Skipped ${counted(skipped, "record")} (unreadable, or too large for the console).`,
+    offline.length + scan.failures.length > 0 && "Some partitions could not be read.",
   ].filter(Boolean);
-  const outcome = lines.length > 0 ? `Exported ${counted(lines.length, "record")} to ${name}.` : "No record was exported.";
+  const outcome = lines.length > 0 ? `Exported ${counted(lines.length, "record")} to ${name}.` : "No records were exported.";
   if (lacks.length === 0) return notice(lines.length > 0 ? "good" : "", outcome);
-  return [el("p", { class: "notice busy" }, el("strong", {}, outcome), ` ${lacks.join(" ")} This command prints the whole topic: `,
+  return [el("p", { class: "notice busy" }, el("strong", {}, outcome), ` ${lacks.join(" ")} To export the whole topic, run `,
     command(`ouzel consume ${topic} --until end --format json`)), scan.failures.slice(0, 3).map(failure)];
 }
 
@@ -93,8 +93,8 @@ function textOf(hex) {
 }
 
 function tooLarge(topic, { partition, offset }) {
-  return new Error(`The console copies at most ${bytes(RECORD_BYTES_MAX)} and 256 headers, and only timestamps below 2^53. `
-    + `This command prints the record: ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1 --format json`);
+  return new Error(`The console can only copy records of up to ${bytes(RECORD_BYTES_MAX)} and 256 headers, with a timestamp below 2^53. `
+    + `To print this one, run: ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1 --format json`);
 }
 
 /** Browsers offer `navigator.clipboard` only with TLS or on localhost. Other pages need the older command. */
@@ -107,7 +107,7 @@ async function copy(text) {
   document.addEventListener("copy", oncopy);
   const isCopied = document.execCommand("copy");
   document.removeEventListener("copy", oncopy);
-  if (!isCopied) throw new Error("The browser does not let this page copy. Select the text instead.");
+  if (!isCopied) throw new Error("Your browser blocked access to the clipboard. Select the text and copy it manually.");
 }
 
 function save(name, lines) {

@@ -20,7 +20,7 @@ export function parseBytes(text) {
   const names = isBinary ? UNITS : UNITS.map((name) => name.replace("i", ""));
   const power = names.findIndex((name) => name.toLowerCase() === (unit || "B").toLowerCase());
   const value = Math.round(number * (isBinary ? 1024 : 1000) ** power);
-  if (power < 0 || value < 1 || !Number.isSafeInteger(value)) throw new Error(`“${text}” is not a size above 0, such as 500KiB or 10MiB.`);
+  if (power < 0 || value < 1 || !Number.isSafeInteger(value)) throw new Error(`“${text}” is not a valid size. Enter a positive value, such as 500KiB or 10MiB.`);
   return value;
 }
 

@@ -10,7 +10,7 @@ export function form(send, ...children) {
     event.preventDefault();
     if (node.classList.contains("sending")) return;
     node.classList.add("sending");
-    fill(said, el("p", { class: "quiet" }, "Waiting for the broker …"));
+    fill(said, el("p", { class: "quiet" }, "Waiting for the broker…"));
     fill(said, await send(event.submitter).catch(failure));
     node.classList.remove("sending");
   };
@@ -54,14 +54,14 @@ export function irreversible(verb, kind, name, effect, send) {
     return send();
   };
   return panel(id, `${verb} this ${kind}`,
-    form(sendOnce, el("p", {}, `${effect} This cannot be undone.`), field(`Type the ${kind}'s name`, typed), button));
+    form(sendOnce, el("p", {}, `${effect} This cannot be undone.`), field(`Type the ${kind} name to confirm`, typed), button));
 }
 
 /** Parses one key=value per line. */
 export function pairs(text) {
   return text.split("\n").map((line) => line.trim()).filter((line) => line !== "").map((line) => {
     const at = line.indexOf("=");
-    if (at < 1) throw new Error(`“${line}” is not key=value.`);
+    if (at < 1) throw new Error(`“${line}” must be in the form key=value.`);
     return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
   });
 }

@@ -14,18 +14,18 @@ import { TOPIC_COLUMN, tabBar, topicHash, topicPage } from "./topics.js";
 export const GROUP_COLUMN = { name: "Group", of: ({ group: name }) => link(groupHash(name), name) };
 export const LAG_COLUMNS = [
   measure("Lag", "lag", (value, { uncommitted_partitions }) => `${uncommitted_partitions > 0 ? "at least " : ""}${count(value)}`),
-  measure("Behind by", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
+  measure("Time lag", "lag_seconds", (value, lag) => (lag.untimed_partitions + lag.uncommitted_partitions > 0 ? atLeast(value, seconds) : seconds(value))),
 ];
 
-const TABS = [["Progress", "", "describe"], ["Settings", "/settings", "describe-configs"]];
+const TABS = [["Offsets", "", "describe"], ["Settings", "/settings", "describe-configs"]];
 const JOB_COUNTS = [["Waiting", "waiting"], ["Locked", "locked"], ["Retried", "retried"], ["Blocked by key", "key_blocked"],
   ["Dead", "dead"], ["Expired", "expired"]];
 
 /** Returns the plots of the lag in records and in time. */
 export function lagPlots() {
   return [
-    new Plot("Lag in records", { lag: "sum" }, count),
-    new Plot("Lag in time", { lag_seconds: "longest" }, seconds, { base: 60 }),
+    new Plot("Consumer lag", { lag: "total" }, count),
+    new Plot("Time lag", { lag_seconds: "max" }, seconds, { base: 60 }),
   ];
 }
 
@@ -43,13 +43,13 @@ export function groups() {
 }
 
 export function readers(topic) {
-  const { node, refresh } = filteredList(["topics", topic, "groups"], "No group reads this topic.", topic);
+  const { node, refresh } = filteredList(["topics", topic, "groups"], "No groups consume this topic.", topic);
   return topicPage(topic, "Groups", refresh, node);
 }
 
 function filteredList(path, none, example) {
   const banner = el("div");
-  const list = pending("the groups");
+  const list = pending("groups");
   let listed = null;
 
   // A group whose lag is unknown may lag.
@@ -60,7 +60,7 @@ function filteredList(path, none, example) {
 
   const refresh = async () => {
     listed = await get(...path);
-    fill(banner, missingPart(listed.missing) || (!listed.complete && notice("", "Some groups may be missing.", "`ouzel group list` shows all.")));
+    fill(banner, missingPart(listed.missing) || (!listed.complete && notice("", "Some groups may be missing.", "Run `ouzel group list` to see them all.")));
     draw();
   };
   return { node: el("div", {}, banner, el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, lagging, " Only groups with lag")), list), refresh };
@@ -71,14 +71,14 @@ function links(names, hash) {
 }
 
 function listOf({ groups: all, complete }, rows, none, example) {
-  if (all.length === 0) return complete && empty(none, "Consume in a group: ", command(`ouzel consume ${example} --group readers`));
-  if (rows.length === 0) return empty("No group matches the filter.", `There are ${count(all.length)}.`);
+  if (all.length === 0) return complete && empty(none, "To start one, run ", command(`ouzel consume ${example} --group readers`));
+  if (rows.length === 0) return empty("No groups match the filter.", `Clear the filter to see all ${count(all.length)}.`);
 
   return [table("Groups", [
     GROUP_COLUMN,
     { name: "State", of: ({ state }) => stateBadge(state) },
     { name: "Topics", of: ({ topics, topics_left_out: more }) => [links(topics, topicHash), more > 0 && ` and ${count(more)} more`] },
-    { name: "Kind", of: ({ kind, protocol_type }) => (protocol_type && !["consumer", "share"].includes(protocol_type) ? `${kind}, ${protocol_type}` : kind) },
+    { name: "Type", of: ({ kind, protocol_type }) => (protocol_type && !["consumer", "share"].includes(protocol_type) ? `${kind}, ${protocol_type}` : kind) },
     measure("Members", "members"),
     ...LAG_COLUMNS,
   ], rows), queuesOf(rows)];
@@ -104,27 +104,27 @@ export function group(name) {
     plots.forEach((plot) => plot.show(history, fittingSpan(history)));
   };
 
-  return groupPage(name, "Progress", refresh, summary, plotRow, tables,
+  return groupPage(name, "Offsets", refresh, summary, plotRow, tables,
     mayHere("read") && resetPanel(name, refresh),
-    mayHere("delete") && deletion("group", name, "All committed offsets of the group are deleted. Stop its members first."));
+    mayHere("delete") && deletion("group", name, "Deleting a group removes all of its committed offsets. Stop its consumers first."));
 }
 
 /** Returns one page of a group, with tabs that lead to the others. */
 export function groupPage(name, here, refresh, ...children) {
-  const node = el("div", {}, tabBar("Pages of the group", TABS, groupHash(name), here), children);
-  return { title: `${here} of ${name}`, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  const node = el("div", {}, tabBar("Group pages", TABS, groupHash(name), here), children);
+  return { title: `${name} – ${here}`, path: [link("#/groups", "Groups"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
 function summaryOf({ state, kind, assignor, epoch, members, offsets, jobs, left_out }) {
   const lags = offsets.filter(({ committed_offset }) => committed_offset !== null).map(({ lag }) => lag);
   const isPartial = offsets.some(({ end_offset }) => end_offset === null);
   return [
-    isPartial && notice("bad", "The lag is not known for all partitions.", "A partition without an end offset is offline or deleted."),
+    isPartial && notice("bad", "Lag is unknown for some partitions.", "They are offline or have been deleted."),
     facts([
       ["State", stateBadge(state)],
       ["Lag", el("span", { class: "total-lag" }, lags.length > 0 ? partialSum(lags, isPartial || left_out > 0, count) : "–")],
       ["Members", count(members.length)],
-      ["Kind", kind],
+      ["Type", kind],
       ["Assignor", assignor || "–"],
       ["Epoch", String(epoch ?? "–")],
     ]),
@@ -136,22 +136,22 @@ function tablesOf({ members, offsets, jobs }) {
   const numbers = (assigned) => assigned.map(({ topic, partitions }) => `${topic} ${partitions.join(", ")}`).join("; ") || "none";
   return [
     el("h2", {}, "Partitions"),
-    offsets.length === 0 ? empty("Nothing is committed yet.", "A group's lag begins with its first commit.")
+    offsets.length === 0 ? empty("No committed offsets yet.", "Lag appears after the group's first commit.")
       : table("Lag", [
         TOPIC_COLUMN,
         { name: "Partition", kind: "number", of: ({ partition }) => String(partition) },
-        { name: jobs ? "First unfinished" : "Committed", kind: "number", of: ({ committed_offset }) => (committed_offset === null ? "–" : count(committed_offset)) },
-        measure("End", "end_offset"),
+        { name: jobs ? "First unfinished" : "Committed offset", kind: "number", of: ({ committed_offset }) => (committed_offset === null ? "–" : count(committed_offset)) },
+        measure("End offset", "end_offset"),
         ...LAG_COLUMNS,
         !jobs && { name: "Member", of: ({ member }) => (member === null ? "–" : el("code", {}, member)) },
       ], offsets),
     el("h2", {}, "Members"),
-    members.length === 0 ? empty("The group has no members.", "Offsets are kept; a new member resumes from them.")
+    members.length === 0 ? empty("The group has no members.", "The next consumer to join will resume from the committed offsets.")
       : table("Members", [
         { name: "Client", of: ({ client }) => client || "–" },
         { name: "Member", of: ({ member }) => el("code", {}, member) },
         { name: "Host", of: ({ host }) => host || "–" },
-        { name: "Assigned", of: ({ assignment }) => numbers(assignment) },
+        { name: "Assigned partitions", of: ({ assignment }) => numbers(assignment) },
       ], members),
   ];
 }

@@ -18,7 +18,7 @@ export function verdictBanner() {
     const counts = [problems.length > 0 && counted(problems.length, "problem"), warnings.length > 0 && counted(warnings.length, "warning")];
     details.className = `notice ${is_well ? "busy" : "bad"}`;
     fill(summary, el("strong", { role: "status" }, sentence(is_well ? warnings[0].what : verdict)), " ",
-      el("span", { class: "more" }, `Advice for ${counts.filter(Boolean).join(" and ")}`));
+      el("span", { class: "more" }, `Show ${counts.filter(Boolean).join(" and ")}`));
     fill(list, findings.map(({ what, advice }) => el("li", {}, el("strong", {}, sentence(what)), " ", withCode(sentence(advice)))));
     fill(node, details);
   };

@@ -93,7 +93,7 @@ function display(createPage) {
     else anchor.removeAttribute("aria-current");
   }
   if (!page) {
-    fill(main, el("h1", {}, "No such page"), notice("", "There is nothing here.", "Choose a page above."));
+    fill(main, el("h1", {}, "Page not found"), notice("", "There is nothing here.", "Check the address, or pick a page from the menu."));
     return;
   }
   document.title = `${page.title} – ouzel`;
@@ -158,7 +158,7 @@ async function sayState() {
     const { nodes: [node], health } = await get("cluster");
     const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
     const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
-    fill(state, link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]), ` node ${node.node}, ${node.version}`);
+    fill(state, link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]), ` node ${node.node} · v${node.version}`);
   } catch ({ status }) {
     fill(state, permissions.session && badge(status === 0 ? "no response" : "state unknown", "bad"));
   }

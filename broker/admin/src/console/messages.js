@@ -3,7 +3,7 @@
 import { get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
-import { count, counted } from "./format.js";
+import { counted } from "./format.js";
 import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
@@ -16,7 +16,7 @@ const LIST_COUNT_MAX = 1000;
 const FOLLOW_EVERY_MS = 1000;
 
 export function messages(name, query) {
-  const node = pending("the partitions");
+  const node = pending("partitions");
   let [browser, isOver] = [null, false];
   const refresh = async () => {
     if (browser) return browser.follow();
@@ -47,13 +47,13 @@ function filterForm(partitions, query, ...more) {
   const reveal = el("button", { type: "button", id: "range", hidden: !range.hidden, onclick: () => {
     [range.hidden, reveal.hidden] = [false, true];
     range.querySelector("input").focus();
-  } }, "Time and offset …");
+  } }, "Time or offset…");
   const form = el("form", { id: "filter" }, el("div", { class: "bar" },
-    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "in keys, values, headers" })),
+    field("Search", el("input", { name: "search", type: "search", maxLength: 1000, autocomplete: "off", placeholder: "keys, values and headers" })),
     field("Partition", select([["", "all"], ...partitions.map(({ partition }) => [partition])], { name: "partition" })),
     field("Order", select([["", "newest first"], ["oldest", "oldest first"]], { name: "order" })),
-    field("Transactions", select([["", "only committed"], ["read_uncommitted", "also open and aborted"]], { name: "isolation" })),
-    reveal, el("button", { class: "main" }, "Read"), more), range);
+    field("Isolation", select([["", "read committed"], ["read_uncommitted", "read uncommitted"]], { name: "isolation" })),
+    reveal, el("button", { class: "main" }, "Search"), more), range);
   for (const control of form.querySelectorAll("[name]")) control.value = query.get(control.name) ?? "";
   return form;
 }
@@ -64,7 +64,7 @@ class Browser {
   #view = select([["text"], ["indented", "indented JSON"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
   #follow = el("input", { type: "checkbox", id: "follow" });
   #status = el("span", { role: "status" });
-  #progress = el("progress", { max: 1, hidden: true, "aria-label": "Share of the offsets that were scanned" });
+  #progress = el("progress", { max: 1, hidden: true, "aria-label": "Scan progress" });
   #stop = el("button", { class: "small", id: "stop", hidden: true, onclick: () => this.#reading?.scan?.pause() }, "Stop");
   #export = el("button", { class: "small", id: "export", hidden: true, onclick: () => this.#exportMatches() }, "Export as JSON lines");
   #exported = el("div", { "aria-live": "polite" });
@@ -152,7 +152,7 @@ class Browser {
     const found = el("span");
     const progress = (number) => fill(found, `Found ${counted(number, "record")}.`);
     this.#exported.replaceChildren(el("p", { class: "notice scanning" },
-      el("button", { class: "small", id: "stop-export", onclick }, "Stop"), el("strong", {}, "Exporting …"), found));
+      el("button", { class: "small", id: "stop-export", onclick }, "Stop"), el("strong", {}, "Exporting…"), found));
 
     this.#export.disabled = true;
     try {
@@ -210,16 +210,16 @@ class Browser {
     this.#export.hidden = this.#rows.length === 0;
     this.#progress.value = scan.progress;
     this.#more.hidden = isBusy || scan.isDone;
-    this.#more.textContent = isPaused ? "Continue the scan" : "Show more";
-    fill(this.#status, isBusy ? "Reading …" : `Shown: ${count(this.#rows.length)}.`,
-      (asked.search || isPaused) && ` Scanned ${counted(scan.scanned, "record")}, ${Math.floor(100 * scan.progress)} % of the range.`,
-      !isBusy && isPaused && " The scan is paused.", hasGaps && " Records arrive faster than the list shows them, so it has gaps.");
+    this.#more.textContent = isPaused ? "Continue scanning" : "Show more";
+    fill(this.#status, isBusy ? "Reading…" : `Showing ${counted(this.#rows.length, "record")}.`,
+      (asked.search || isPaused) && ` Scanned ${counted(scan.scanned, "record")}, ${Math.floor(100 * scan.progress)}% of the range.`,
+      !isBusy && isPaused && " The scan is paused.", hasGaps && " Some records were skipped to keep up with the topic.");
     const hasNone = !isBusy && scan.isDone && this.#rows.length + scan.failures.length + offline.length === 0;
     const hint = `echo hello | ouzel produce ${this.#topic}${asked.partition ? ` --partition ${asked.partition}` : ""}`;
-    fill(this.#notes, offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "The list may lack records."),
-      isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " hides its records and all later ones of its partitions."),
+    fill(this.#notes, offline.length > 0 && notice("bad", partitionsAre(offline, "offline"), "Some records may be missing."),
+      isHeldBack && el("p", { class: "notice" }, "An ", link("#/transactions", "open transaction"), " is holding back newer records. Choose “read uncommitted” to see them."),
       scan.failures.slice(0, 3).map(failure),
-      hasNone && (isEmpty ? empty("There is nothing to show yet.", mayProduce(this.#topic) && ["Produce a message above, or: ", command(hint)])
-        : empty("No record matches.", "Change the search, the partition, the times or the offsets.")));
+      hasNone && (isEmpty ? empty("There are no records yet.", mayProduce(this.#topic) && ["Produce a message above, or run ", command(hint)])
+        : empty("No records match.", "Try a different search, partition or range.")));
   }
 }

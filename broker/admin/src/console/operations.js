@@ -21,13 +21,13 @@ export function nodeActions({ id, live, maintenance, departure, copies }, change
     return action(text, title, () => dialog(title, send, el("p", {}, effect), el("button", { class: "main" }, title)));
   };
   return [
-    maintenance ? offer("End maintenance", `End the maintenance of node ${id}`, "maintenance", false, "The node leads its partitions again.")
-      : live && offer("Maintenance", `Begin the maintenance of node ${id}`, "maintenance", true,
-        "Other nodes take over as leaders, so that this node can be stopped. Its replicas stay, and nothing is copied."),
+    maintenance ? offer("End maintenance", `End maintenance on node ${id}`, "maintenance", false, "Partition leadership will move back to this node.")
+      : live && offer("Maintenance", `Start maintenance on node ${id}`, "maintenance", true,
+        "This moves leadership to other nodes, so that you can stop this one. It keeps its replicas, so no data is copied."),
     " ",
-    departure ? offer(`End ${departure}`, `End the ${departure} of node ${id}`, "departure", null, "The node stays, and may get replicas again.")
+    departure ? offer(`Cancel ${departure}`, `Cancel the ${departure} of node ${id}`, "departure", null, "The node will stay in the cluster and can be assigned replicas again.")
       : offer("Drain", `Drain node ${id}`, "departure", "drain",
-        `The node has ${counted(copies, "replica")}. A drain copies them to other nodes while clients go on. The node stays a member.`),
+        `This moves the node's ${counted(copies, "replica")} to other nodes while clients keep running. The node stays in the cluster.`),
   ];
 }
 
@@ -39,23 +39,23 @@ export function balanceButton(changed) {
     button.disabled = true;
     const [content, isUseful] = await request(true).then((plan) => [planOf(plan), plan.count > 0], (refusal) => [failure(refusal), false]);
     button.disabled = false;
-    if (button.isConnected) dialog("Balance the cluster", start, content, isUseful && el("button", { class: "main" }, "Start the moves"));
+    if (button.isConnected) dialog("Balance the cluster", start, content, isUseful && el("button", { class: "main" }, "Start balancing"));
   };
-  const button = el("button", { id: "balance", hidden: true, onclick }, "Balance …");
+  const button = el("button", { id: "balance", hidden: true, onclick }, "Balance…");
   return button;
 }
 
 function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_obstacle }) {
   const copied = partialSum(moves.map(({ copy_bytes }) => copy_bytes), moves.length < planned, bytes);
   return [
-    el("p", {}, el("strong", {}, planned === 0 ? "No move is planned." : [`${counted(planned, "move")} planned. To copy: `, copied, "."]),
-      planned > 0 && " Nothing has changed yet. The start computes the plan again.",
-      under_way > 0 && ` Moves under way: ${count(under_way)}.`, pinned > 0 && ` Partitions that were assigned by hand and stay: ${count(pinned)}.`),
-    traffic_obstacle && notice("", "The plan ignores the traffic.", sentence(traffic_obstacle)),
+    el("p", {}, el("strong", {}, planned === 0 ? "No moves are planned." : [`${counted(planned, "move")} planned. Data to copy: `, copied, "."]),
+      planned > 0 && " Nothing has changed yet. The plan is recalculated when you start.",
+      under_way > 0 && ` Moves in progress: ${count(under_way)}.`, pinned > 0 && ` ${counted(pinned, "manually assigned partition")} will not be moved.`),
+    traffic_obstacle && notice("", "This plan does not take traffic into account.", sentence(traffic_obstacle)),
     traffic.length > 0 && table("Traffic", [
       { name: "Node", of: ({ node }) => String(node) },
-      measure("Traffic now", "bytes_per_second", byteRate),
-      planned > 0 && measure("After the moves", "planned_bytes_per_second", byteRate),
+      measure("Current traffic", "bytes_per_second", byteRate),
+      planned > 0 && measure("After balancing", "planned_bytes_per_second", byteRate),
     ], traffic),
     planned > 0 && table("Planned moves",
       [...MOVE_COLUMNS, measure("To copy", "copy_bytes", bytes), { name: "Reason", kind: "prose", of: ({ reason }) => reason }],
@@ -76,25 +76,25 @@ export function progressPart() {
 
     const line = ({ name, left, text, obstacle }) => el("li", {}, el("strong", {}, name),
       el("progress", { max: peaks.get(name), value: peaks.get(name) - left, "aria-label": name }),
-      el("span", {}, text, obstacle && [" ", badge("waits", "busy"), " ", withCode(sentence(obstacle))]));
+      el("span", {}, text, obstacle && [" ", badge("waiting", "busy"), " ", withCode(sentence(obstacle))]));
     fill(node, tasks.length > 0 && [el("h2", {}, "Progress"), el("ul", { class: "tasks" }, tasks.map(line))],
-      moves ? moves.count > 0 && movesOf(moves) : el("p", { class: "quiet" }, "It is not known whether partitions move."));
+      moves ? moves.count > 0 && movesOf(moves) : el("p", { class: "quiet" }, "Reassignment progress is unavailable."));
   };
   return { node, show };
 }
 
 function maintenanceTask({ node, done, leaders, obstacle, one_replica_partitions: single }) {
-  const state = done ? "Done: other nodes lead its replicated partitions." : `It still leads ${counted(leaders, "partition")}.`;
-  const text = [state, single > 0 && ` A stop takes ${counted(single, "partition")} with one replica offline.`];
-  return { name: `Maintenance of node ${node}`, left: done ? 0 : leaders + 1, text, obstacle };
+  const state = done ? "Done. Other nodes now lead its replicated partitions." : `It still leads ${counted(leaders, "partition")}.`;
+  const text = [state, single > 0 && ` Stopping it will take ${counted(single, "unreplicated partition")} offline.`];
+  return { name: `Maintenance on node ${node}`, left: done ? 0 : leaders + 1, text, obstacle };
 }
 
 function drainTask({ id, copies }) {
-  return { name: `Drain of node ${id}`, left: copies, text: copies === 0 ? "Done: the node has no replicas." : `${counted(copies, "replica")} left.` };
+  return { name: `Draining node ${id}`, left: copies, text: copies === 0 ? "Done. The node has no replicas left." : `${counted(copies, "replica")} left.` };
 }
 
 function movesTask({ count: left, seconds_left, obstacle }) {
-  if (left === 0) return { name: "Moves", left, text: "Done: no partition moves." };
+  if (left === 0) return { name: "Moves", left, text: "Done. No partitions are being moved." };
   return { name: "Moves", left, text: `${counted(left, "move")} left${seconds_left ? `, about ${seconds(seconds_left)}` : ""}.`, obstacle };
 }
 
@@ -104,9 +104,9 @@ function movesOf({ count: total, moves }) {
   return [
     table("Reassignments", [
       ...MOVE_COLUMNS,
-      { name: "Cause", of: ({ cause }) => cause },
+      { name: "Triggered by", of: ({ cause }) => cause },
       { name: "Copied", by: ({ copied_bytes }) => copied_bytes, of: copied },
-      { name: "State", of: ({ phase, obstacle }) => (obstacle ? [badge("waits", "busy"), ` ${obstacle}`] : badge(phase)) },
+      { name: "State", of: ({ phase, obstacle }) => (obstacle ? [badge("waiting", "busy"), ` ${obstacle}`] : badge(phase)) },
     ], moves.toSorted((a, b) => b.total_bytes - a.total_bytes).slice(0, MOVE_COUNT_MAX)),
     total > MOVE_COUNT_MAX && el("p", { class: "quiet" }, `${count(total - MOVE_COUNT_MAX)} more are not shown.`),
   ];

@@ -17,7 +17,7 @@ const CLIENT_COLUMN = { name: "Client", of: ({ client, host }) => el("span", { t
 
 export function overview() {
   const banner = verdictBanner();
-  const summary = pending("the cluster");
+  const summary = pending("cluster");
   const rankings = el("div", { class: "plots" });
   const gaps = el("p", { class: "quiet" });
   const own = el("div");
@@ -27,7 +27,7 @@ export function overview() {
     new Plot("Throughput", { received: "in", sent: "out" }, byteRate, { base: 1024 }),
     new Plot("Produce latency", { p50_us: "p50", p99_us: "p99" }, (us) => latency(us / 1e6), { least: 100, absent: "–" }),
     lag,
-    new Plot("Requests", { requests: "all" }, rate),
+    new Plot("Requests", { requests: "total" }, rate),
     new Plot("Connections", { connections: "open" }, count),
     lagTime,
   ];
@@ -35,9 +35,9 @@ export function overview() {
   const draw = () => {
     plots.forEach((plot) => plot.show(history, Number(span.value) || fittingSpan(history)));
     const missing = [...new Set(history?.samples.flatMap(({ missing_nodes }) => missing_nodes))].sort((a, b) => a - b);
-    fill(gaps, missing.length === 0 ? "The plots cover all nodes." : `Shaded times lack the numbers of ${numbered("node", missing)}.`);
+    fill(gaps, missing.length === 0 ? "Charts include all nodes." : `Shaded periods are missing data from ${numbered("node", missing)}.`);
   };
-  const span = select([["", "all, up to 1 h"], ...SPANS_MS.map((ms) => [ms, `last ${seconds(ms / 1000)}`])], { id: "field-period", onchange: draw });
+  const span = select([["", "auto"], ...SPANS_MS.map((ms) => [ms, `last ${seconds(ms / 1000)}`])], { id: "field-period", onchange: draw });
 
   const refresh = async () => {
     const parts = ["history", "topics", "clients", "groups"].map((part) => optional("cluster", part));
@@ -52,7 +52,7 @@ export function overview() {
   };
 
   const row = (some) => el("div", { class: "plots" }, some.map((plot) => plot.node));
-  const node = el("div", {}, banner.node, summary, el("div", { class: "heading" }, gaps, el("label", { class: "quiet unit" }, "Period ", span)),
+  const node = el("div", {}, banner.node, summary, el("div", { class: "heading" }, gaps, el("label", { class: "quiet unit" }, "Time range ", span)),
     row(plots.slice(0, 3)), rankings, row(plots.slice(3)), own);
   return { title: "Overview", node, refresh, every_ms: EVERY_MS };
 }
@@ -65,7 +65,7 @@ function summaryOf({ nodes, bucket }, topics, groups) {
     ["Topics", link("#/topics", total(() => 1, count))],
     ["Partitions", total((topic) => topic.partitions, count)],
     ["Records", total((topic) => topic.records, count)],
-    ["Size of one replica", total((topic) => topic.bytes, bytes)],
+    ["Size before replication", total((topic) => topic.bytes, bytes)],
     ["Groups", link("#/groups", known(groups, ({ groups: all, complete }) => partialSum([all.length], !complete, count)))],
     ...(bucket ? bucketFacts(bucket) : []),
   ]);
@@ -74,16 +74,16 @@ function summaryOf({ nodes, bucket }, topics, groups) {
 function bucketFacts({ url, remote_bytes, last_backup_age_ms: age }) {
   return [
     ["In bucket", el("span", { title: url }, bytes(remote_bytes))],
-    ["Last backup", age === null ? "none known" : `${duration(age)} ago`],
+    ["Last backup", age === null ? "none found" : `${duration(age)} ago`],
   ];
 }
 
 function rankingsOf(topics, clients, groups) {
   const traffic = (row) => (row.bytes_in_per_s === null ? null : row.bytes_in_per_s + row.bytes_out_per_s);
   return [
-    ranking("Busiest topics", [TOPIC_COLUMN, ...TRAFFIC_COLUMNS], topics?.topics.filter(({ internal }) => !internal), traffic, "No topic has traffic."),
-    ranking("Busiest clients", [CLIENT_COLUMN, ...TRAFFIC_COLUMNS], clients?.clients, traffic, !clients?.missing && "No client has traffic."),
-    ranking("Groups with most lag", [GROUP_COLUMN, ...LAG_COLUMNS], groups?.groups, ({ lag }) => lag, groups?.complete && "No group lags."),
+    ranking("Busiest topics", [TOPIC_COLUMN, ...TRAFFIC_COLUMNS], topics?.topics.filter(({ internal }) => !internal), traffic, "No traffic right now."),
+    ranking("Busiest clients", [CLIENT_COLUMN, ...TRAFFIC_COLUMNS], clients?.clients, traffic, !clients?.missing && "No traffic right now."),
+    ranking("Groups with the most lag", [GROUP_COLUMN, ...LAG_COLUMNS], groups?.groups, ({ lag }) => lag, groups?.complete && "No groups are lagging."),
   ];
 }
 
@@ -91,17 +91,17 @@ function rankingsOf(topics, clients, groups) {
 function ranking(title, columns, rows, weight, none) {
   const first = rows?.filter((row) => weight(row) !== 0).sort((a, b) => weight(b) - weight(a)).slice(0, RANK_COUNT_MAX);
   return el("section", { class: "ranking" }, el("h2", {}, title),
-    first?.length > 0 ? table(title, columns, first) : el("p", { class: "quiet" }, (rows && none) || "Unknown: a part of the cluster does not respond."));
+    first?.length > 0 ? table(title, columns, first) : el("p", { class: "quiet" }, (rows && none) || "Unavailable, because part of the cluster is not responding."));
 }
 
 function ownNode({ cluster_id, nodes: [node] }) {
   return [el("h2", {}, "This node"), facts([
-    ["Disk in use", diskUse(node)],
+    ["Disk usage", diskUse(node)],
     ["Shards", link("#/shards", `${node.shards.filter(({ state }) => state === "online").length} of ${node.shards.length} online`)],
     ["Memory", known(node.counters.rss_bytes, bytes)],
-    ["Up for", duration(node.uptime_ms)],
+    ["Uptime", duration(node.uptime_ms)],
     ["Kafka", address(node, "kafka")],
     ["Native", address(node, "native")],
-    ["Cluster", cluster_id ?? "–"],
+    ["Cluster ID", cluster_id ?? "–"],
   ])];
 }

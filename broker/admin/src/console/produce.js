@@ -10,7 +10,7 @@ export function producePanel(topic, done) {
   const value = el("textarea", { rows: 4, spellcheck: false, id: "produce-value" });
   const tombstone = el("input", { type: "checkbox", id: "produce-null", onchange: () => { value.disabled = tombstone.checked; } });
   const headers = el("textarea", { rows: 2, spellcheck: false, id: "produce-headers" });
-  const partition = el("input", { type: "number", min: 0, placeholder: "by key, as Kafka's Java client does", id: "produce-partition" });
+  const partition = el("input", { type: "number", min: 0, placeholder: "chosen by key, as in Kafka's Java client", id: "produce-partition" });
   const send = async () => {
     const place = await change("POST", ["topics", topic, "records"], {
       key: key.value || null,
@@ -22,6 +22,6 @@ export function producePanel(topic, done) {
     return notice("good", `Produced to partition ${place.partition} at offset ${place.offset}.`);
   };
   return panel("produce", "Produce a message", form(send, field("Key", key), field("Value", value, "sent as text, without a schema"),
-    el("label", { class: "check" }, tombstone, " No value (a tombstone)"), field("Headers", headers, "one key=value per line"),
+    el("label", { class: "check" }, tombstone, " Null value (tombstone)"), field("Headers", headers, "one key=value per line"),
     field("Partition", partition), el("button", { class: "main" }, "Produce")));
 }

@@ -8,7 +8,7 @@ import { mayOnCluster } from "./permissions.js";
 import { table } from "./table.js";
 
 export function quotas() {
-  const list = pending("the quotas");
+  const list = pending("quotas");
   const said = el("div", { role: "status" });
   let known = { quotas: [] };
   const refresh = async () => {
@@ -18,27 +18,27 @@ export function quotas() {
 
   const quotaOf = (clients) => known.quotas.find((quota) => JSON.stringify(clientsOf(quota)) === JSON.stringify(clients));
   const edit = (listed) => editQuota(listed && quotaOf(clientsOf(listed)), async (clients, rates) => {
-    if (!listed && quotaOf(clients)) throw new Error("These clients have a quota already. Change it in the list.");
+    if (!listed && quotaOf(clients)) throw new Error("A quota for these clients already exists. Change that one instead.");
     const { entity } = await change("POST", ["quotas"], { ...clients, ...rates });
-    fill(said, notice("good", `The quota of ${entity} was ${rates ? "saved" : "deleted"}.`));
+    fill(said, notice("good", `${rates ? "Saved" : "Deleted"} the quota for ${entity}.`));
     await refresh();
   });
 
-  const bar = el("div", { class: "heading" }, el("p", { class: "quiet" }, "A quota limits bytes per second at each node. The most specific one applies."),
+  const bar = el("div", { class: "heading" }, el("p", { class: "quiet" }, "Quotas limit throughput per node. If several match a client, the most specific one applies."),
     mayOnCluster("alter-configs") && el("button", { class: "main", id: "add-quota", onclick: () => edit(null) }, "Add a quota"));
   return { title: "Quotas", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
 }
 
 function listOf({ quotas: all, left_out }, edit) {
-  if (all.length === 0) return empty("There are no quotas.", "No client is limited.");
+  if (all.length === 0) return empty("There are no quotas.", "Clients can produce and consume at any rate.");
 
   const limit = (name, key) => ({ name, kind: "number", by: (quota) => quota[key], of: (quota) => (quota[key] === null ? "not set" : byteRate(quota[key])) });
   return [table("Quotas", [
     { name: "Clients", of: ({ entity }) => entity },
     limit("Produce", "producer_byte_rate"),
     limit("Consume", "consumer_byte_rate"),
-    edit && { name: "Action", kind: "action", of: (quota) => action("Change", `Change the quota of ${quota.entity}`, () => edit(quota)) },
-  ], all), left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown; ouzel quota list shows all.`)];
+    edit && { name: "Action", kind: "action", of: (quota) => action("Change", `Change the quota for ${quota.entity}`, () => edit(quota)) },
+  ], all), left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown. Run ouzel quota list to see them all.`)];
 }
 
 function clientsOf({ user, each_user, client_id, each_client_id }) {
@@ -59,13 +59,13 @@ function editQuota(quota, save) {
   const send = (button) => {
     const clients = clientsOf(quota ?? { ...part("user", user.value.trim().replace(/^User:/, "")), ...part("client_id", client.value.trim()) });
     if (quota && button === remove) return save(clients, null);
-    if (!rateOf(produce) && !rateOf(consume)) throw new Error("A quota needs at least one rate.");
+    if (!rateOf(produce) && !rateOf(consume)) throw new Error("Enter a produce rate, a consume rate or both.");
     return save(clients, { producer_byte_rate: rateOf(produce), consumer_byte_rate: rateOf(consume) });
   };
 
-  dialog(quota ? `Quota of ${quota.entity}` : "Add a quota", send, [
-    !quota && [field("User", user, "* is each user without a quota of its own"), field("Client id", client, "* is each client id; name a user, a client id, or both")],
-    field("Produce, per second", produce, "such as 10MiB; may be empty"),
-    field("Consume, per second", consume, "such as 50MiB; may be empty"),
+  dialog(quota ? `Quota for ${quota.entity}` : "Add a quota", send, [
+    !quota && [field("User", user, "use * to set the default for all users"), field("Client ID", client, "use * for the default; enter a user, a client ID or both")],
+    field("Produce rate (per second)", produce, "optional, for example 10MiB"),
+    field("Consume rate (per second)", consume, "optional, for example 50MiB"),
   ], el("button", { class: "main" }, "Save"), remove);
 }

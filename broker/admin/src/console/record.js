@@ -65,8 +65,8 @@ function valueOf(topic, row, view) {
     fill(node, el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": `Value at offset ${offset}` }, json ? coloured(part) : part),
       format && badge(`${format} #${id}`),
       action && el("button", { type: "button", class: "small plain", "data-key": "toggle", onclick: () => toggle(!isOpen) }, action),
-      error && el("p", { class: "hint" }, `Not decoded with schema ${id}: ${error}`),
-      isOpen && value.cut && el("p", { class: "quiet" }, `These are the first ${bytes(RECORD_BYTES_MAX)}; the whole record: `,
+      error && el("p", { class: "hint" }, `Could not decode with schema ${id}: ${error}`),
+      isOpen && value.cut && el("p", { class: "quiet" }, `Only the first ${bytes(RECORD_BYTES_MAX)} are shown. To see the whole record, run `,
         command(`ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1`)));
   };
   draw(row.value, false);

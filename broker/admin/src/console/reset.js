@@ -8,19 +8,19 @@ import { table } from "./table.js";
 
 /** Returns the panel. Calls `done` after a reset. */
 export function resetPanel(group, done) {
-  const topic = select([["", "all topics with offsets"]], { id: "reset-topic" });
+  const topic = select([["", "all topics with committed offsets"]], { id: "reset-topic" });
   const partition = el("input", { type: "number", min: 0, placeholder: "all", disabled: true, id: "reset-partition" });
-  const target = select([["earliest", "the oldest record"], ["latest", "the end"], ["timestamp", "a time"], ["offset", "an offset"],
-    ["shift", "the committed offset plus a number"]], { id: "reset-to" });
+  const target = select([["earliest", "earliest"], ["latest", "latest"], ["timestamp", "a date and time"], ["offset", "a specific offset"],
+    ["shift", "the current offset, shifted by…"]], { id: "reset-to" });
   const inputs = {
     timestamp: el("input", { type: "datetime-local", step: 1, required: true }),
     offset: el("input", { type: "number", min: 0, required: true }),
     shift: el("input", { type: "number", required: true, placeholder: "-100" }),
   };
   const fields = {
-    timestamp: field("Time", inputs.timestamp, "your time zone"),
+    timestamp: field("Time", inputs.timestamp, "in your local time zone"),
     offset: field("Offset", inputs.offset),
-    shift: field("Shift", inputs.shift, "a negative number makes the group read records again"),
+    shift: field("Shift", inputs.shift, "use a negative number to rewind"),
   };
   const [argument, outcome] = [el("div"), el("div")];
   const apply = el("button", { class: "danger", id: "reset-apply" }, "Reset offsets");
@@ -32,14 +32,14 @@ export function resetPanel(group, done) {
     if (dry_run) planned = { topic: topic.value || null, partition: only, to: kind in inputs ? { [kind]: number } : kind };
     fill(outcome);
     const { offsets, left_out } = await change("POST", ["groups", group, "reset"], { ...planned, dry_run });
-    if (dry_run && planned === null) return notice("", "The form has changed meanwhile. Start the dry run again.");
+    if (dry_run && planned === null) return notice("", "You changed the form during the dry run. Run it again.");
     fill(outcome, dry_run ? notice("", "Dry run: nothing has changed.") : notice("good", "The offsets were reset."), moved(offsets),
       left_out > 0 && el("p", { class: "quiet" }, `${count(left_out)} more are not shown.`), dry_run && offsets.length > 0 && apply);
     if (!dry_run) await done();
   };
-  const node = panel("reset", "Reset offsets", form(send, el("p", {}, "Stop the members of the group first."),
-    field("Topic", topic), field("Partition", partition, "choose a topic first; empty for all its partitions"),
-    field("Move to", target), argument, el("button", { class: "main" }, "Dry run"), outcome));
+  const node = panel("reset", "Reset offsets", form(send, el("p", {}, "Stop the group's consumers first."),
+    field("Topic", topic), field("Partition", partition, "choose a topic first; leave empty for all partitions"),
+    field("Reset to", target), argument, el("button", { class: "main" }, "Dry run"), outcome));
   topic.addEventListener("change", () => {
     partition.disabled = topic.value === "";
     partition.value = "";

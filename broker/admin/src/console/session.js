@@ -14,7 +14,7 @@ export function login() {
     if (location.hash === "#/login") history.replaceState(null, "", "#/");
     location.reload();
   };
-  const hint = ["The first user is admin. On a node's host, ", el("code", {}, "ouzel profile export --for cli"), " prints its password."];
+  const hint = ["First time here? Log in as admin. To get the password, run ", el("code", {}, "ouzel profile export --for cli"), " on one of the nodes."];
   const node = el("div", { class: "login" }, form(send, field("User", user), field("Password", password),
     el("button", { class: "main" }, "Log in"), el("p", { class: "quiet" }, hint)));
   return { title: "Log in", node };

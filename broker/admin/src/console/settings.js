@@ -11,17 +11,17 @@ import { topicPage } from "./topics.js";
 
 /** Returns the page of a topic or a group. `kind` is one of these two words. */
 export function settings(kind, name) {
-  const [list, said] = [pending("the settings"), el("div", { role: "status" })];
+  const [list, said] = [pending("settings"), el("div", { role: "status" })];
   let known = null;
   const draw = () => known && fill(list, listOf(known.filter(({ key }) => filter.matches(key)), edit));
-  const filter = textFilter("part of a key", draw);
+  const filter = textFilter("setting name", draw);
   const refresh = async () => {
     known = (await get(`${kind}s`, name, "settings")).settings;
     draw();
   };
-  const edit = (setting) => editSetting(setting, setting.source === kind && "Use the default", async (configs) => {
+  const edit = (setting) => editSetting(setting, setting.source === kind && "Reset to default", async (configs) => {
     const { shortfall } = await change("PATCH", [`${kind}s`, name], { configs });
-    fill(said, notice("good", `${setting.key} was changed.`, shortfall));
+    fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
     await refresh();
   });
   return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);
@@ -32,14 +32,14 @@ export function editSetting({ key, value, default: unset, explain, range }, rest
   const input = el("input", { value, autocomplete: "off", spellcheck: false, id: "setting-value" });
   const restore = restoreText && el("button", { id: "setting-default" }, restoreText);
   dialog(key, (button) => save({ [key]: button === restore ? null : input.value.trim() }),
-    [el("p", {}, withCode(explain)), field("Value", input, `Possible: ${range}. Default: ${unset || "none"}.`)], el("button", { class: "main" }, "Save"), restore);
+    [el("p", {}, withCode(explain)), field("Value", input, `Valid values: ${range}. Default: ${unset || "none"}.`)], el("button", { class: "main" }, "Save"), restore);
 }
 
 function listOf(all, edit) {
   return [warningNotices(all.map(({ warning }) => warning)), table("Settings", [
-    { name: "Key", kind: "name", of: ({ key }) => el("code", {}, key) },
+    { name: "Setting", kind: "name", of: ({ key }) => el("code", {}, key) },
     { name: "Value", kind: "name", of: ({ key, value }) => withUnit(key, value) },
-    { name: "From", kind: "name", of: ({ source }) => (source === "default" ? source : badge(source, "busy")) },
+    { name: "Source", kind: "name", of: ({ source }) => (source === "default" ? source : badge(source, "busy")) },
     { name: "Default", kind: "name", of: (setting) => withUnit(setting.key, setting.default) },
     { name: "Description", kind: "prose", of: ({ explain }) => el("span", { class: "quiet" }, explain) },
     { name: "Action", kind: "action", of: (setting) => mayHere("alter-configs") && action("Change", `Change ${setting.key}`, () => edit(setting)) },

@@ -6,7 +6,7 @@ import { bytes, count } from "./format.js";
 import { table } from "./table.js";
 
 export function shards() {
-  const node = pending("the shards");
+  const node = pending("shards");
   const refresh = async () => fill(node, listOf((await get("shards")).shards));
   return { title: "Shards", node, refresh, every_ms: EVERY_MS };
 }
@@ -20,7 +20,7 @@ function listOf(all) {
   const some = (value, say) => (value === undefined ? "–" : say(value));
   const hitRate = ({ cache }) => {
     const reads = cache ? cache.hits + cache.misses : 0;
-    return reads > 0 ? `${((100 * cache.hits) / reads).toFixed(1)} %` : "–";
+    return reads > 0 ? `${((100 * cache.hits) / reads).toFixed(1)}%` : "–";
   };
   return [
     all.filter(({ reason }) => reason).map(({ shard, state, reason }) => notice("bad", `Shard ${shard} is ${state}.`, reason)),
@@ -30,18 +30,18 @@ function listOf(all) {
       { name: "Partitions", kind: "number", of: ({ partitions }) => some(partitions, count) },
       { name: "Connections", kind: "number", of: counter("connections", count) },
       { name: "In flight", kind: "number", of: ({ requests_in_flight }) => some(requests_in_flight, count) },
-      { name: "Waiting", of: ({ queues }) => waiting(queues) },
+      { name: "Queued", of: ({ queues }) => waiting(queues) },
       { name: "Journal", by: ({ journal }) => journal?.used_bytes, of: ({ journal }) => journal ? [
-        el("progress", { max: 1, value: journal.occupancy, "aria-label": "Share of the journal in use" }),
+        el("progress", { max: 1, value: journal.occupancy, "aria-label": "Journal usage" }),
         " ", el("span", { class: "unit" }, bytes(journal.used_bytes)),
         " ", el("span", { class: "unit" }, `of ${bytes(journal.bytes_max)}`)] : "–" },
       { name: "Dirty", kind: "number", by: ({ memory }) => memory?.dirty_bytes, of: ({ memory }) => some(memory?.dirty_bytes, bytes) },
       { name: "Cache", kind: "number", by: ({ memory }) => memory?.cache_bytes, of: ({ memory }) => some(memory?.cache_bytes, bytes) },
-      { name: "Read from memory", kind: "number", of: hitRate },
-      { name: "Made durable", kind: "number", by: ({ counters }) => counters.payload_bytes, of: counter("payload_bytes", bytes) },
-      { name: "Flushes", kind: "number", of: counter("journal_syncs", count) },
+      { name: "Cache hit rate", kind: "number", of: hitRate },
+      { name: "Written", kind: "number", by: ({ counters }) => counters.payload_bytes, of: counter("payload_bytes", bytes) },
+      { name: "Fsyncs", kind: "number", of: counter("journal_syncs", count) },
     ], all),
-    el("p", { class: "quiet" }, "A shard is one thread with its own partitions, journal and memory. Dirty bytes are durable in the ",
-      "journal and not in a segment yet; producers are slowed down before the journal is full."),
+    el("p", { class: "quiet" }, "A shard is a thread with its own partitions, memory and journal (write-ahead log). Dirty data is safe in the ",
+      "journal, but has not been written to a segment yet. Producers are throttled before the journal fills up."),
   ];
 }

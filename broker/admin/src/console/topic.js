@@ -29,7 +29,7 @@ export function topic(name) {
   const grow = async () => {
     const { shortfall } = await change("PATCH", ["topics", name], { partitions: Number(total.value) });
     await refresh();
-    return notice("good", `The topic has ${total.value} partitions now.`, shortfall);
+    return notice("good", `The topic now has ${total.value} partitions.`, shortfall);
   };
   const deleteRecords = async () => {
     await change("DELETE", ["topics", name, "records"]);
@@ -40,11 +40,11 @@ export function topic(name) {
     // This user has no page of messages.
     mayHere("write") && !mayHere("read") && producePanel(name, () => {}),
     mayHere("alter") && panel("grow", "Add partitions", form(grow,
-      el("p", {}, "New records of a key may go to another partition than its old ones. Partitions cannot be removed."),
-      field("Partitions in all", total), el("button", { class: "main" }, "Add partitions"))),
+      el("p", {}, "Adding partitions can change which partition a key maps to, and you cannot remove them later."),
+      field("New partition count", total), el("button", { class: "main" }, "Add partitions"))),
     mayHere("delete") && [
-      irreversible("Empty", "topic", name, "All records are deleted. The topic and its settings stay, and offsets go on from their ends.", deleteRecords),
-      deletion("topic", name, "All records of all partitions are deleted."),
+      irreversible("Empty", "topic", name, "Emptying a topic deletes all of its records, but keeps its settings. Offsets continue where they left off.", deleteRecords),
+      deletion("topic", name, "Deleting a topic removes all of its records and settings."),
     ],
   ]);
 }
@@ -60,7 +60,7 @@ function described({ topic: name, topic_id, partitions, warnings }) {
   };
   const troubles = ["offline", "unknown", "under-replicated"].map(troubled).filter(Boolean);
   return [
-    troubles.length > 0 && notice("bad", troubles.join(" "), measured.length < partitions.length ? "The sums lack records." : "A replica is down or behind."),
+    troubles.length > 0 && notice("bad", troubles.join(" "), measured.length < partitions.length ? "The totals are incomplete." : "A replica is down or lagging."),
     warningNotices(Object.values(warnings)),
     facts([
       ["Records", total(({ end_offset, log_start_offset }) => end_offset - log_start_offset, count)],
@@ -70,14 +70,14 @@ function described({ topic: name, topic_id, partitions, warnings }) {
     ]),
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },
-      measure("First offset", "log_start_offset"),
+      measure("Start offset", "log_start_offset"),
       ...(isHeldBack ? STABLE_COLUMNS : []),
       measure("End offset", "end_offset"),
       measure("Size", "bytes", bytes),
       ...bucketColumns(partitions),
       { name: "Shard", kind: "number", of: ({ shard }) => String(shard) },
       { name: "Leader", kind: "number", of: ({ leader }) => (leader === null ? "none" : String(leader)) },
-      { name: "Epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
+      { name: "Leader epoch", kind: "number", of: ({ leader_epoch }) => String(leader_epoch) },
       ...(partitions.some(({ replicas, leader }) => replicas.length > 1 || leader === null) ? REPLICA_COLUMNS : []),
       { name: "State", of: (partition) => healthBadge(stateOf(partition)) },
     ], partitions),

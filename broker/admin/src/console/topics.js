@@ -26,8 +26,8 @@ export function topicHash(name) {
 
 /** Returns one page of a topic, with tabs that lead to the others. */
 export function topicPage(name, here, refresh, ...children) {
-  const node = el("div", {}, tabBar("Pages of the topic", TABS, topicHash(name), here), children);
-  return { title: `${here} of ${name}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
+  const node = el("div", {}, tabBar("Topic pages", TABS, topicHash(name), here), children);
+  return { title: `${name} – ${here}`, path: [link("#/topics", "Topics"), ` / ${name}`], node, refresh, every_ms: EVERY_MS };
 }
 
 /** Returns the links to the permitted pages below `hash`. */
@@ -49,7 +49,7 @@ export function isInternal(name) {
 
 export function topics() {
   const banner = el("div");
-  const list = pending("the topics");
+  const list = pending("topics");
   const internalList = el("div");
   const internal = Object.assign(panel("internal", "Internal topics", internalList), { hidden: true });
   let known = null;
@@ -61,9 +61,9 @@ export function topics() {
     internal.hidden = internalRows.length === 0;
     fill(internalList, !internal.hidden && tableOf("Internal topics", internalRows));
     fill(list, listOf(known.rows.filter(({ topic }) => !isInternal(topic)), isShown),
-      known.left_out > 0 && el("p", { class: "quiet" }, `${count(known.left_out)} more are not shown; ouzel topic list shows all.`));
+      known.left_out > 0 && el("p", { class: "quiet" }, `${count(known.left_out)} more are not shown. Run ouzel topic list to see them all.`));
   };
-  const filter = textFilter("part of a name", draw);
+  const filter = textFilter("topic name", draw);
   const troubled = el("input", { type: "checkbox", id: "troubled", onchange: draw });
 
   const refresh = async () => {
@@ -82,9 +82,9 @@ export function topics() {
 function listOf(all, isShown) {
   const rows = all.filter(isShown);
   if (rows.length > 0) return tableOf("Topics", rows);
-  if (all.length > 0) return empty("No topic matches the filter.", `There are ${count(all.length)}.`);
-  if (!permissions.session?.may_create_topics) return empty("There are no topics that you may see.", "An administrator can add ACLs.");
-  return empty("There are no topics yet.", "Create one above, or on a command line: ", command("ouzel topic create orders --partitions 6"));
+  if (all.length > 0) return empty("No topics match the filter.", `Clear the filter to see all ${count(all.length)}.`);
+  if (!permissions.session?.may_create_topics) return empty("You don't have access to any topics.", "Ask an administrator to grant you access.");
+  return empty("There are no topics yet.", "Create one above, or run ", command("ouzel topic create orders --partitions 6"));
 }
 
 function tableOf(caption, rows) {
@@ -104,8 +104,8 @@ function createForm() {
   const name = el("input", { required: true, maxLength: 249, autocomplete: "off", spellcheck: false, id: "create-name" });
   const partitions = el("input", { type: "number", min: 1, value: 1, required: true, id: "create-partitions" });
   const durability = select([
-    ["", "disk: survives a loss of power (default)"],
-    ["written", "written: survives a process crash, not a loss of power"],
+    ["", "disk: survives power loss (default)"],
+    ["written", "written: survives a process crash, but not power loss"],
   ]);
   durability.id = "create-durability";
   const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=64MiB", id: "create-more" });
@@ -118,8 +118,8 @@ function createForm() {
   };
   return panel("create", "Create a topic", form(send,
     field("Name", name, "letters, digits, dots, underscores and hyphens"),
-    field("Partitions", partitions, "can be raised later, never lowered"),
-    field("Acknowledged when on", durability),
-    field("More settings", more, "one key=value per line"),
+    field("Partitions", partitions, "you can add partitions later, but not remove them"),
+    field("Durability", durability),
+    field("Other settings", more, "one key=value per line"),
     el("button", { class: "main" }, "Create topic")));
 }
