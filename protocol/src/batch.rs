@@ -59,17 +59,17 @@ pub enum Magic {
 pub enum BatchError {
     #[error("a batch needs {needed} bytes, got {got}")]
     Truncated { needed: usize, got: usize },
-    #[error("the length field of a batch is at least {BATCH_LENGTH_MIN}, got {got}")]
+    #[error("the batch length must be at least {BATCH_LENGTH_MIN}, got {got}")]
     LengthTooSmall { got: i32 },
-    #[error("a batch has at most {max} bytes, got {got}")]
+    #[error("a batch can be at most {max} bytes, got {got}")]
     TooLarge { max: usize, got: usize },
     /// Bytes follow the batch, but only one batch is allowed.
-    #[error("a batch of {expected} bytes was expected to fill its {got} bytes")]
+    #[error("the batch header declares {expected} bytes, got {got}")]
     TrailingBytes { expected: usize, got: usize },
     /// Kafka clients older than 0.11 send 0 or 1.
-    #[error("the magic byte of a batch is 2 or 79, got {got}")]
+    #[error("the batch's magic byte must be 2 or 79, got {got}")]
     UnknownMagic { got: u8 },
-    #[error("the batch's checksum is {expected:#010x}, its bytes have {got:#010x}")]
+    #[error("batch checksum mismatch: expected {expected:#010x}, got {got:#010x}")]
     Checksum { expected: u32, got: u32 },
     #[error("the batch header's {field} cannot be {got}")]
     Field { field: &'static str, got: i64 },

@@ -48,19 +48,19 @@ pub enum Codec {
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum CodecError {
     /// The attributes of a batch name no codec. The sender is at fault.
-    #[error("there is no codec number {number}")]
+    #[error("unknown compression codec {number}")]
     Unknown { number: u8 },
     /// The program was built without this codec.
-    #[error("this program is built without {codec}; turn on the cargo feature `{codec}` of ouzel-client")]
+    #[error("this program was built without {codec}; enable the `{codec}` cargo feature of ouzel-client")]
     Absent { codec: Codec },
     /// The bytes decompress, or claim to decompress, to more than is allowed. The sender is at fault.
-    #[error("{codec} bytes decompress to more than the {bytes_max} bytes allowed")]
+    #[error("{codec} data decompresses to more than the limit of {bytes_max} bytes")]
     TooLarge { codec: Codec, bytes_max: usize },
     /// The sender is at fault.
-    #[error("{codec} bytes are malformed: {reason}")]
+    #[error("{codec} data is malformed: {reason}")]
     Malformed { codec: Codec, reason: String },
     /// The bytes decompress to fewer or more bytes than the batch says.
-    #[error("the blob should have {expected} bytes, has {got}")]
+    #[error("expected a blob of {expected} bytes, got {got}")]
     Length { expected: usize, got: usize },
     /// The encoder refused its input, for example an unknown level. The caller is at fault.
     #[error("{codec} compression failed: {reason}")]
@@ -155,7 +155,7 @@ pub fn decompressed_bytes_max(compressed_bytes: usize, bytes_max: usize, ratio_m
 
 /// A text that names no codec.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a codec is `none`, `gzip`, `snappy`, `lz4` or `zstd`, got {0:?}")]
+#[error("the codec must be `none`, `gzip`, `snappy`, `lz4` or `zstd`, got {0:?}")]
 pub struct CodecNameError(String);
 
 fn no_codec(text: &str) -> CodecNameError {

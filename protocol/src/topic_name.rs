@@ -9,7 +9,7 @@ use crate::limits::TOPIC_NAME_BYTES_MAX;
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 #[non_exhaustive]
 pub enum TopicNameError {
-    #[error("a topic name is empty")]
+    #[error("a topic name cannot be empty")]
     Empty,
     #[error("a topic name may have at most {TOPIC_NAME_BYTES_MAX} bytes, got {got}")]
     TooLong { got: usize },

@@ -26,16 +26,18 @@ const MILLISECONDS: &[(&str, u64)] =
 /// person who wrote the text.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     parse(text, BYTES)
-        .ok_or_else(|| format!("`{text}` is not a number of bytes; write it like 65536, 64KiB or 1GiB"))?
-        .ok_or_else(|| format!("`{text}` is too large a number of bytes"))
+        .ok_or_else(|| format!("`{text}` is not a valid size; use a value such as 65536, 64KiB or 1GiB"))?
+        .ok_or_else(|| format!("the size `{text}` is too large"))
 }
 
 /// Parses a span of time with an optional unit into milliseconds: `1500`, `90s`, `12h`, `7d`. The error is a sentence
 /// for the person who wrote the text.
 pub fn parse_ms(text: &str) -> Result<u64, String> {
     parse(text, MILLISECONDS)
-        .ok_or_else(|| format!("`{text}` is not a time; write it like 1500 (milliseconds), 90s, 12h or 7d"))?
-        .ok_or_else(|| format!("`{text}` is too long a time"))
+        .ok_or_else(|| {
+            format!("`{text}` is not a valid duration; use a value such as 1500 (milliseconds), 90s, 12h or 7d")
+        })?
+        .ok_or_else(|| format!("the duration `{text}` is too long"))
 }
 
 /// Returns a number with its noun, such as `1 partition` or `2 partitions`. The plural of the noun must end in `s`.

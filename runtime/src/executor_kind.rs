@@ -67,7 +67,7 @@ impl fmt::Display for ExecutorKind {
 
 /// The error for a name that no executor has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no executor is called \"{name}\"; valid names are \"own\", \"io_uring\", \"epoll\" and \"glommio\"")]
+#[error("unknown executor \"{name}\"; valid names are \"own\", \"io_uring\", \"epoll\" and \"glommio\"")]
 pub struct UnknownExecutor {
     /// The unknown name.
     pub name: String,

@@ -27,7 +27,7 @@ fn submit(job: Job) -> io::Result<()> {
     std::thread::Builder::new()
         .name("ouzel-helper".into())
         .spawn(move || receiver.into_iter().for_each(|job| job()))?;
-    sender.send(job).map_err(|_| io::Error::other("the helper thread ended at once"))?;
+    sender.send(job).map_err(|_| io::Error::other("the helper thread exited immediately"))?;
     *queue = Some(sender);
     Ok(())
 }
@@ -73,7 +73,7 @@ fn spawn<T: Send + 'static>(
 ) -> io::Result<impl Future<Output = io::Result<T>>> {
     let (sender, receiver) = remote_oneshot::channel();
     std::thread::Builder::new().name("ouzel-apart".into()).spawn(move || drop(sender.send(action())))?;
-    Ok(async { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread of a call died"))) })
+    Ok(async { receiver.await.unwrap_or_else(|_| Err(io::Error::other("the thread running a blocking call died"))) })
 }
 
 /// Drops `value` on the helper thread, because closing the last handle of a deleted file may block. If the helper

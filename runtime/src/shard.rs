@@ -40,7 +40,7 @@ where
     F: Future<Output = T>,
 {
     if current::current().is_some() {
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "this thread runs a shard already"));
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "this thread already runs a shard"));
     }
     config.executor.require()?;
     if let Some(cpu) = config.cpu

@@ -26,7 +26,7 @@ pub(crate) async fn pause(core: &Rc<Core>, waiting: &'static str, error: &io::Er
     let now = core.now();
     let next = |due| (due <= now.as_nanos()).then_some(now.as_nanos() + WARNING_INTERVAL_NS);
     if NEXT_WARNING_NS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
-        tracing::warn!(waiting, %error, "descriptors or kernel memory are short: retrying; check `ulimit -n`");
+        tracing::warn!(waiting, %error, "out of file descriptors or kernel memory, retrying; check `ulimit -n`");
     }
     core.sleep_until(now + PAUSE).await;
 }

@@ -51,7 +51,8 @@ impl Signals {
     /// `AlreadyExists` on a second call (caller), or the kernel's error.
     pub fn install() -> io::Result<Self> {
         let (reader, writer) = sys::pipe()?;
-        PIPE.set(writer).map_err(|_| io::Error::new(io::ErrorKind::AlreadyExists, "signals are handled already"))?;
+        PIPE.set(writer)
+            .map_err(|_| io::Error::new(io::ErrorKind::AlreadyExists, "a signal handler is already installed"))?;
         for number in [libc::SIGINT, libc::SIGTERM] {
             // SAFETY: `on_signal` uses only atomics, one `write` and errno, which it restores.
             unsafe { sys::handle_signal(number, on_signal)? };

@@ -74,7 +74,7 @@ fn ensure_thread() -> bool {
 fn serve() {
     // The thread has inherited the CPU and the priority of a shard.
     if let Err(error) = sys::unpin().and(sys::lower_priority(NICENESS)) {
-        tracing::debug!(%error, "a worker thread competes with its shard");
+        tracing::debug!(%error, "cannot unpin a worker thread or lower its priority");
     }
 
     let mut pool = lock();

@@ -145,7 +145,7 @@ impl Keyring {
             || {
                 SecurityError::file(
                     path,
-                    "is no token file; make one with `ouzel token create`, and copy it to each host",
+                    "is not a token file; create one with `ouzel token create` and copy it to each host",
                 )
             },
         )

@@ -222,7 +222,10 @@ impl Core {
     pub(crate) fn poison(&self, error: StorageError) {
         let error = error.poison();
         if self.lifecycle.poison(error.clone()) {
-            tracing::error!(shard = self.shard_index, %error, "log poisoned: no append is acknowledged until a restart");
+            tracing::error!(
+                shard = self.shard_index, %error,
+                "log poisoned: writes will not be acknowledged until the node restarts"
+            );
             self.wake_everyone();
         }
     }

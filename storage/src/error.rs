@@ -34,10 +34,10 @@ pub enum StorageError {
     #[error("offsets {from}..{end} of partition {partition} are damaged in {path} at byte {position}: {detail}")]
     DamagedRecords { partition: PartitionId, from: Offset, end: Offset, path: PathBuf, position: u64, detail: String },
     /// Stored records of a replicated partition cannot be read here, and no other replica has sent them yet.
-    #[error("the records at offset {offset} of partition {partition} are damaged here, and wait for their repair")]
+    #[error("the records at offset {offset} of partition {partition} are damaged on this node and are awaiting repair")]
     AwaitsRepair { partition: PartitionId, offset: Offset },
     /// Nothing was written. Appends are refused until there is space again. No restart is needed.
-    #[error("disk full under {path}: appends are refused until space is freed")]
+    #[error("disk full under {path}: writes are rejected until space is freed")]
     DiskFull { path: PathBuf },
     #[error("partition {partition} is not open on this shard")]
     UnknownPartition { partition: PartitionId },
@@ -47,7 +47,7 @@ pub enum StorageError {
     #[error("batch of {bytes} bytes exceeds the limit of {limit} bytes")]
     BatchTooLarge { bytes: usize, limit: usize },
     /// Nothing was written to the metadata log.
-    #[error("metadata generation of {bytes} bytes has no room below the limit of {limit} bytes: compact first")]
+    #[error("metadata generation of {bytes} bytes does not fit within the limit of {limit} bytes: compact first")]
     Full { bytes: u64, limit: u64 },
     /// The batch of an idempotent producer was refused.
     #[error("sequence {sequence} of producer {producer} in partition {partition}: {reason}")]
@@ -62,15 +62,15 @@ pub enum StorageError {
 pub enum ProducerError {
     #[error("the next sequence is {expected}")]
     OutOfOrder { expected: Sequence },
-    #[error("an earlier batch may have been refused, and must be sent again first")]
+    #[error("an earlier batch may have been rejected and must be resent first")]
     Overtakes,
-    #[error("an aborted transaction has used this sequence")]
+    #[error("an aborted transaction already used this sequence")]
     ReusedSequence,
-    #[error("the producer has appended with the higher epoch {current}")]
+    #[error("the producer has already written with the higher epoch {current}")]
     Fenced { current: ProducerEpoch },
     #[error("the producer has an open transaction, and the batch is not part of it")]
     OutsideTransaction,
-    #[error("there is no memory for a new producer, because all known ones are in use")]
+    #[error("the producer state table is full, and all producers in it are still active")]
     NoRoom,
 }
 

@@ -18,7 +18,7 @@ CLUSTER_MUTATIONS = ["rescue_is_proof", "history_not_checked", "awaited_state_no
 SIMULATED_ROUNDS, REAL_ROUNDS = 500, 100
 # The words of bench/src/verify/ledger.rs for a lost record. If a later commit has survived, the broker finds the loss
 # first, and does not start. If a checkpoint has survived without the blocks of its segments, a read finds the loss.
-LOSS = re.compile(r"is LOST|was read before and is gone|is damaged or missing, but the journal proves|the batch does not match its checksum")
+LOSS = re.compile(r"is LOST|was read before and is gone|is damaged or missing, but the journal proves|the batch is corrupt: it is malformed")
 
 
 def test_each_mutation_of_the_simulator_has_a_test(simulator):

@@ -73,20 +73,20 @@ def test_a_bad_bearer_token_is_refused_and_explained(deployment, node, provider,
     foreign, before = SigningKey(deployment, "foreign"), provider.request_count
     public = openssl("rsa", "-in", key.file, "-pubout")
     header, _, signature = key.token("bob").split(".")
-    rows = [("an unsigned token", key.token("alice", header={"alg": "none"}, sign=lambda _: b""), "no signed JWT"),
+    rows = [("an unsigned token", key.token("alice", header={"alg": "none"}, sign=lambda _: b""), "not a signed JWT"),
             ("an empty signature", key.token("alice", sign=lambda _: b""), "no valid signature"),
             ("the signature of another token", f"{header}.{key.token('alice').split('.')[1]}.{signature}", "no valid signature"),
             ("the public key as a shared secret", key.token("alice", header={"alg": "HS256"}, sign=lambda message: hmac.digest(public, message, "sha256")),
              "no valid signature"),
             ("a foreign key under a known name", foreign.token("alice", header={"kid": key.name}), "no valid signature"),
-            ("a token that brings its own key", foreign.token("alice", header={"jwk": foreign.public()}), "key set lacks"),
+            ("a token that brings its own key", foreign.token("alice", header={"jwk": foreign.public()}), "not in the key set"),
             ("an expired token", key.token("alice", -2), "has expired"),
-            ("a token without an expiry", key.token("alice", exp=None), "lacks one of the claims"),
+            ("a token without an expiry", key.token("alice", exp=None), "missing one of the claims"),
             ("a token of the future", key.token("alice", nbf=int(time.time()) + 300), "not valid yet"),
-            ("a token of another issuer", key.token("alice", iss="https://other.example"), "another issuer"),
-            ("a token for another audience", key.token("alice", aud="other"), "another audience"),
-            ("a token without an audience", key.token("alice", aud=None), "lacks one of the claims"),
-            ("a token that is no JWT", encoded(b"nonsense"), "no signed JWT"),
+            ("a token of another issuer", key.token("alice", iss="https://other.example"), "issuer that does not match"),
+            ("a token for another audience", key.token("alice", aud="other"), "audience that does not match"),
+            ("a token without an audience", key.token("alice", aud=None), "missing one of the claims"),
+            ("a token that is no JWT", encoded(b"nonsense"), "not a signed JWT"),
             *((f"a token for the user {user}", key.token(user), "reserved") for user in (ADMIN, TOKEN_USER, "*"))]
     for title, token, words in rows:
         check_explained(node, title, lambda: refusal(lambda: connect(node).bearer(token)), words)

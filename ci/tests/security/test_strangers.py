@@ -183,7 +183,7 @@ def test_a_bad_file_stops_the_start_and_is_explained(deployment, ca):
     rows = [("a JKS file", {**token, "tls.cert.file": store, "tls.key.file": store}, "keytool -importkeystore"),
             ("a JKS file of CAs", {**token, "tls.client.ca.file": store}, "keytool -importkeystore"),
             ("a certificate of version 1", {**token, "tls.cert.file": ancient, "tls.key.file": ancient}, "version 1"),
-            ("the key of another certificate", {**token, "tls.cert.file": good, "tls.key.file": ca.key}, "is not the key"),
+            ("the key of another certificate", {**token, "tls.cert.file": good, "tls.key.file": ca.key}, "does not match the first certificate"),
             ("a file without a token", {"token.file": good}, "ouzel token create"),
             ("a token in place of its file", {"token.file": deployment.token}, "file")]
     for number, (title, settings, words) in enumerate(rows):

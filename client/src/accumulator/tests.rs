@@ -211,7 +211,7 @@ fn a_batch_fails_after_its_delivery_timeout_and_the_next_one_is_sent() {
     accumulator.request_done(&dispatch.owner);
     let error = accumulator.take_error().unwrap();
     assert!(matches!(error, ClientError::DeliveryTimeout { .. }), "{error}");
-    assert!(error.to_string().contains("no capacity"), "says what the last attempt said: {error}");
+    assert!(error.to_string().contains("is overloaded"), "says what the last attempt said: {error}");
     assert_eq!(first_value(&mut accumulator.take_ready(late)[0].batches[0].batch), b"2");
 }
 

@@ -237,7 +237,7 @@ async fn a_delivery_timeout_names_the_last_error() {
     let (_, producer) = producer(&broker, settings).await;
     let error = producer.send(Record::to("t").value(b"a")).await.unwrap_err();
     assert!(matches!(error, ClientError::DeliveryTimeout { .. }), "{error}");
-    assert!(error.to_string().contains("no capacity"), "{error}");
+    assert!(error.to_string().contains("is overloaded"), "{error}");
 }
 
 #[tokio::test]

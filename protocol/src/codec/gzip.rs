@@ -34,7 +34,7 @@ pub(super) fn encoder<W: Write>(level: Option<i32>, out: W) -> Result<GzEncoder<
     let level = match level {
         None | Some(-1) => Compression::default(),
         Some(level @ 0..=9) => Compression::new(level.unsigned_abs()),
-        Some(level) => return Err(Codec::Gzip.refused(format_args!("no level {level}"))),
+        Some(level) => return Err(Codec::Gzip.refused(format_args!("invalid compression level {level}"))),
     };
     Ok(GzEncoder::new(out, level))
 }

@@ -89,7 +89,7 @@ impl Stream {
         };
         let Some(block) = frame.block(&mut rest).map_err(malformed)? else {
             if !rest.is_empty() {
-                return Err(malformed("the frame does not end where its bytes end"));
+                return Err(malformed("the frame's length does not match the data"));
             }
             self.is_ended = true;
             return Ok(Step::End);

@@ -38,7 +38,7 @@ thread_local! {
 pub(super) fn compress(bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> Result<(), CodecError> {
     let level = level.unwrap_or(LEVEL_DEFAULT);
     if !(zstd_safe::min_c_level()..=zstd_safe::max_c_level()).contains(&level) {
-        return Err(Codec::Zstd.refused(format_args!("no level {level}")));
+        return Err(Codec::Zstd.refused(format_args!("invalid compression level {level}")));
     }
     let refused = |error| Codec::Zstd.refused(error);
     COMPRESSOR.with_borrow_mut(|slot| {

@@ -36,7 +36,7 @@ pub struct RequestHeader<'a> {
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum HeaderError {
     /// The codec has no API with this key. The connection is closed, as in Kafka.
-    #[error("api key {key} is not known (version {version}, correlation {correlation_id})")]
+    #[error("unknown api key {key} (version {version}, correlation {correlation_id})")]
     UnknownApi { key: i16, version: i16, correlation_id: i32 },
     /// The API has no such version. An ApiVersions request gets a response in version 0 with error 35
     /// ([`unsupported_version`](super::ApiVersionsResponse::unsupported_version)). Any other request closes the

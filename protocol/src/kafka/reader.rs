@@ -45,12 +45,12 @@ pub enum DecodeProblem {
     /// The number has no meaning.
     #[error("expected {expected}, got {got}")]
     Unknown { expected: &'static str, got: u64 },
-    #[error("a varint has at most 32 bits")]
+    #[error("a varint exceeds 32 bits")]
     Varint,
     /// Bytes follow the last known field of the message or of a tagged field.
     #[error("expected the end, got {got} more bytes")]
     Trailing { got: usize },
-    #[error("version {got} is not known")]
+    #[error("unknown version {got}")]
     Version { got: i16 },
 }
 

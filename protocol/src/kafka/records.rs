@@ -18,11 +18,11 @@ pub enum RecordsError {
     Missing,
     #[error("a partition needs exactly one batch, got more: the first has {first_bytes} of {got} bytes")]
     Several { first_bytes: usize, got: usize },
-    #[error("the magic byte of a Kafka client's batch is 2, got {got}")]
+    #[error("a Kafka batch's magic byte must be 2, got {got}")]
     Magic { got: u8 },
-    #[error("batches of magic 2 need version {MAGIC_2_FROM} of Produce, got version {version}")]
+    #[error("batches with magic 2 require Produce version {MAGIC_2_FROM} or later, got version {version}")]
     Version { version: i16 },
-    #[error("zstd needs version {ZSTD_FROM} of Produce, got version {version}")]
+    #[error("zstd requires Produce version {ZSTD_FROM} or later, got version {version}")]
     Zstd { version: i16 },
     /// The batch, or one of its records, breaks a rule for all batches.
     #[error(transparent)]

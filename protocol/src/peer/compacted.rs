@@ -5,7 +5,7 @@ use crate::native::table::structures;
 
 structures! {
     /// A request for the progress of compaction.
-    CompactedRequest = "request for the progress of compaction" {
+    CompactedRequest = "compaction progress request" {
         partitions: Vec<CompactedPartition>;
     }
 
@@ -18,7 +18,7 @@ structures! {
     }
 
     /// The response to a [`CompactedRequest`].
-    CompactedResponse = "progress of compaction" {
+    CompactedResponse = "compaction progress" {
         /// The version of the metadata that the sender has applied.
         version: MetadataVersion;
         /// For each partition of the request, the offset up to which it is compacted on disk.

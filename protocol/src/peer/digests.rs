@@ -58,7 +58,7 @@ structures! {
 
     /// The result of a comparison, for one of its replicas.
     #[derive(Copy)]
-    Verdict = "verdict of a comparison" {
+    Verdict = "comparison result" {
         topic_id: TopicId;
         partition: PartitionIndex;
         /// `None` if the receiver agrees with the others.

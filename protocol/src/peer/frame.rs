@@ -20,7 +20,7 @@ use crate::native::{DecodeError, Field, Reader};
 pub const PEER_HEADER_BYTES: usize = 16;
 /// The version that this code speaks.
 pub const PEER_VERSION: u16 = 3;
-const EXPECTED: &str = "3: give both nodes the same version of ouzel";
+const EXPECTED: &str = "3: run the same version of ouzel on both nodes";
 const MAGIC: u16 = u16::from_le_bytes(*b"OP");
 
 /// The header of a received frame.
@@ -39,9 +39,8 @@ impl PeerHeader {
     /// # Errors
     /// The sender speaks another protocol or version, or the frame is too large.
     pub fn parse(bytes: &[u8], body_bytes_max: usize) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("frame of a peer", bytes);
-        for (what, wanted, expected) in [("magic", MAGIC, "the protocol of peers"), ("version", PEER_VERSION, EXPECTED)]
-        {
+        let mut reader = Reader::new("peer frame", bytes);
+        for (what, wanted, expected) in [("magic", MAGIC, "peer protocol"), ("version", PEER_VERSION, EXPECTED)] {
             let got: u16 = reader.read(what)?;
             if got != wanted {
                 return Err(reader.unknown(what, expected, got));
@@ -60,7 +59,7 @@ impl PeerHeader {
     /// # Errors
     /// The header or the message is damaged, or `start` lacks a part of the message.
     pub fn check_length(&self, start: &[u8]) -> Result<(), DecodeError> {
-        let mut frame = Reader::new("frame of a peer", start);
+        let mut frame = Reader::new("peer frame", start);
         let payload_bytes: usize = self.read_message(&mut frame)?.payloads().map(|payload| payload.length).sum();
         if self.message_bytes + payload_bytes != self.body_bytes {
             return Err(frame.unknown("body", "the length of the message and its payloads", self.body_bytes as u32));
@@ -70,7 +69,7 @@ impl PeerHeader {
 
     fn read_message(&self, frame: &mut Reader<'_>) -> Result<Message, DecodeError> {
         let bytes = take_checked(frame, "message", self.message_bytes, self.checksum)?;
-        let mut reader = Reader::new("message of a peer", bytes);
+        let mut reader = Reader::new("peer message", bytes);
         let message = reader.read("kind")?;
         reader.finish()?;
         Ok(message)
@@ -95,7 +94,7 @@ pub fn encode_frame(message: &mut Message, out: &mut Vec<u8>) {
 /// # Errors
 /// The frame is malformed or damaged.
 pub fn decode_frame(header: &PeerHeader, body: &Bytes) -> Result<Message, DecodeError> {
-    let mut frame = Reader::new("frame of a peer", body);
+    let mut frame = Reader::new("peer frame", body);
     let mut message = header.read_message(&mut frame)?;
     for payload in message.payloads() {
         payload.bytes = body.slice_ref(take_checked(&mut frame, "payload", payload.length, payload.checksum)?);

@@ -57,7 +57,7 @@ choices! {
 
 structures! {
     /// A request, and the partition whose owner handles it.
-    OwnerCall = "call of an owner" {
+    OwnerCall = "owner call" {
         to: PartitionId;
         request: OwnerRequest;
     }
@@ -123,7 +123,7 @@ impl OwnerResponse {
     /// # Errors
     /// The peer sent a malformed body.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new("response of an owner", bytes);
+        let mut reader = Reader::new("owner response", bytes);
         let response = reader.read("response")?;
         reader.finish()?;
         Ok(response)

@@ -67,7 +67,7 @@ impl RepairResponse {
             (reached, sound_bytes) = (header.end_offset(), sound_bytes + batch.len());
         }
         if sound_bytes < stored.len() {
-            return Err(reader.unknown("batches", "sound batches in order, up to their end", sound_bytes as u64));
+            return Err(reader.unknown("batches", "intact batches in order, up to their end", sound_bytes as u64));
         }
         Ok(Self::Proven { batches: stored, end })
     }

@@ -18,7 +18,7 @@ structures! {
 
     /// The state of a node at the time of a request.
     #[derive(Default)]
-    NodeReport = "report of a node" {
+    NodeReport = "node report" {
         /// The version of the node's metadata.
         version: MetadataVersion;
         disk: Option<DiskSpace>;

@@ -65,7 +65,7 @@ impl RecordFault {
     #[must_use]
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::MissingKey => "a compacted topic needs a key in each record",
+            Self::MissingKey => "a compacted topic needs a key in every record",
             Self::TooOld => "the timestamp is older than message.timestamp.before.max.ms allows",
             Self::TooNew => "the timestamp is newer than message.timestamp.after.max.ms allows",
             Self::Malformed(what) => what,

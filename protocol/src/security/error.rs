@@ -12,7 +12,7 @@ pub enum SecurityError {
     Read { path: PathBuf, source: io::Error },
     #[error("{path} {problem}")]
     File { path: PathBuf, problem: String },
-    #[error("a cluster token was given in place of a path; write it into a file, and name that file")]
+    #[error("expected a path, but got the cluster token itself; save the token to a file and pass that file's path")]
     TokenAsPath,
     #[error("invalid rule {rule:?}: {problem}")]
     MappingRule { rule: String, problem: String },

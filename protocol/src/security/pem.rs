@@ -38,10 +38,7 @@ pub fn read_identity(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey,
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => SecurityError::file(
             key_path,
-            format!(
-                "is not the key of the first certificate in {}; put the own certificate first",
-                chain_path.display()
-            ),
+            format!("does not match the first certificate in {}; put the leaf certificate first", chain_path.display()),
         ),
         error if format!("{error:?}").contains("UnsupportedCertVersion") => {
             SecurityError::file(chain_path, format!("has a certificate {VERSION_1}"))
@@ -72,18 +69,18 @@ fn unreadable(path: &Path, bytes: &[u8], wanted: &str) -> SecurityError {
     let file = path.display();
     let problem = if JAVA_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
         format!(
-            "is a Java key store, and ouzel reads PEM; convert it: keytool -importkeystore -srckeystore {file} \
+            "is a Java key store, but ouzel needs PEM; convert it: keytool -importkeystore -srckeystore {file} \
              -destkeystore store.p12 -deststoretype PKCS12 && openssl pkcs12 -in store.p12 -nodes -out store.pem"
         )
     } else if bytes.first() == Some(&SEQUENCE) {
         format!(
-            "is PKCS #12 or DER, and ouzel reads PEM; convert it: openssl pkcs12 -in {file} -nodes -out store.pem, or \
-             openssl x509 -inform DER -in {file} -out certificate.pem"
+            "is PKCS #12 or DER, but ouzel needs PEM; convert it: openssl pkcs12 -in {file} -nodes -out store.pem, \
+             or openssl x509 -inform DER -in {file} -out certificate.pem"
         )
     } else if is_encrypted(bytes) {
         format!("has an encrypted key; decrypt it: openssl pkey -in {file} -out key.pem")
     } else {
-        format!("has no {wanted} in PEM")
+        format!("has no {wanted} in PEM format")
     };
     SecurityError::file(path, problem)
 }

@@ -102,7 +102,9 @@ impl ClientExchange {
                 Ok(Some(last.into_bytes()))
             }
             Stage::Signature(expected) if is_equal(expected.as_bytes(), message) => Ok(None),
-            Stage::Signature(_) => Err(SecurityError::Broker("does not know the password, so it is an impostor")),
+            Stage::Signature(_) => {
+                Err(SecurityError::Broker("could not prove that it knows the password, so it may be an impostor"))
+            }
             Stage::Verdict if message.is_empty() => Ok(None),
             // A refusal of OAUTHBEARER is a challenge, and the error follows its acknowledgement.
             Stage::Verdict => Ok(Some(vec![1])),

@@ -84,7 +84,7 @@ impl ScramClient {
 
     /// Returns the last message of the client, and the last one that a broker which knows the password sends.
     pub(crate) fn prove(&self, server_first: &[u8]) -> Result<(String, String), SecurityError> {
-        let malformed = || SecurityError::Broker("has sent an invalid challenge");
+        let malformed = || SecurityError::Broker("sent an invalid challenge");
         let server_first = str::from_utf8(server_first).map_err(|_| malformed())?;
         let mut fields = server_first.split(',');
         let mut field = |name| fields.next().and_then(|field| field.strip_prefix(name)).ok_or_else(malformed);

@@ -25,7 +25,7 @@ impl Secret {
     pub fn read(path: &Path) -> Result<Self, SecurityError> {
         let text = String::from_utf8(read(path)?).unwrap_or_default();
         match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(SecurityError::file(path, "is empty or has no text")),
+            "" => Err(SecurityError::file(path, "is empty or is not a text file")),
             line => Ok(line.into()),
         }
     }

@@ -12,8 +12,8 @@ use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertSt
 pub const NODE_NAME: &str = "node.ouzel.invalid";
 
 /// The flaw of a certificate without extensions, with its remedy.
-pub const VERSION_1: &str = "of X.509 version 1, which rustls refuses; sign it again with an extension, such as \
-    `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)`";
+pub const VERSION_1: &str = "in X.509 version 1 format, which rustls rejects; sign it again with an extension, \
+     such as `openssl x509 -req ... -extfile <(echo subjectAltName=DNS:HOST)`";
 
 /// Returns whether a stream begins with a TLS handshake, or `None` if more bytes must decide. No valid first frame of
 /// Kafka's protocol, of the native one or of that between nodes begins like one.
@@ -58,19 +58,22 @@ pub fn system_cas() -> Vec<CertificateDer<'static>> {
 pub fn explain_at_client(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the broker's certificate is from a CA that this client does not trust; give the client the \
-             cluster's CA or token, as `ouzel profile export` prints it"
+            "the broker's certificate is from a CA that this client does not trust; give the client the cluster's CA \
+             or token (see `ouzel profile export`)"
                 .to_owned()
         }
         Error::InvalidCertificate(
             problem @ (CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
-        ) => format!("{problem}; connect by such a name, or add this one to the broker's tls.names or certificate"),
+        ) => format!(
+            "{problem}; connect using a name in the certificate, or add this one to the broker's tls.names or \
+             certificate"
+        ),
         Error::InvalidCertificate(problem) => format!("the broker's certificate {}", flaw(problem)),
         Error::AlertReceived(alert) if is_about_certificate(*alert) => {
-            format!("the broker refuses this client's certificate ({alert:?}); the broker's log has the reason")
+            format!("the broker rejected this client's certificate ({alert:?}); the broker's log has the reason")
         }
         Error::InvalidMessage(_) => {
-            "the port speaks no TLS; connect without TLS, or give the broker a token".to_owned()
+            "the port does not use TLS; connect without TLS, or give the broker a token".to_owned()
         }
         other => other.to_string(),
     }
@@ -87,14 +90,16 @@ pub fn explain_at_broker(error: &Error) -> String {
         }
         Error::InvalidCertificate(problem) => format!("the client's certificate {}", flaw(problem)),
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
-            "the client says that this node's certificate has expired; replace tls.cert.file, or set the clocks"
+            "the client reports that this node's certificate has expired; replace tls.cert.file, or check the clocks"
                 .to_owned()
         }
         Error::AlertReceived(alert) if is_about_certificate(*alert) => format!(
-            "the client refuses this node's certificate ({alert:?}); give it the CA that `ouzel profile export` \
-             prints, and add the name that it connects to to tls.names"
+            "the client rejected this node's certificate ({alert:?}); give it the CA that `ouzel profile export` \
+             prints, and make sure that tls.names includes the host name it uses"
         ),
-        Error::PeerIncompatible(reason) => format!("the client has no usable TLS 1.2 or 1.3 ({reason:?}); upgrade it"),
+        Error::PeerIncompatible(reason) => {
+            format!("the client does not offer a compatible TLS 1.2 or 1.3 handshake ({reason:?}); upgrade it")
+        }
         other => other.to_string(),
     }
 }
@@ -102,15 +107,15 @@ pub fn explain_at_broker(error: &Error) -> String {
 fn flaw(problem: &CertificateError) -> String {
     match problem {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "has expired; renew it, or set this host's clock".to_owned()
+            "has expired; renew it, or check this host's clock".to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "is not valid yet; set the clocks of both hosts".to_owned()
+            "is not valid yet; check the clocks on both hosts".to_owned()
         }
         other if format!("{other:?}").contains("UnsupportedCertVersion") => format!("is {VERSION_1}"),
         other if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "is marked as a CA, which rustls refuses even if it is trusted; make a self-signed one again with `openssl \
-             req -x509 ... -addext basicConstraints=CA:FALSE`"
+            "is marked as a CA, which rustls rejects even if it is trusted; create a new self-signed certificate \
+             with `openssl req -x509 ... -addext basicConstraints=CA:FALSE`"
                 .to_owned()
         }
         other => format!("is invalid: {other}"),

@@ -197,7 +197,7 @@ impl Core {
         // Not `spawn_local`: it would poll the new task at once, inside the task that spawns it.
         match glommio::spawn_local_into(runner, host.queue) {
             Ok(task) => drop(task.detach()),
-            Err(error) => fatal(&format!("glommio has lost the queue of the shard's tasks: {error}")),
+            Err(error) => fatal(&format!("glommio lost the shard's task queue: {error}")),
         }
     }
 }

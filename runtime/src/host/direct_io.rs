@@ -16,9 +16,9 @@ use crate::sys;
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
 pub enum DirectIoError {
-    #[error("the file system of {} has no direct I/O (O_DIRECT)", .dir.display())]
+    #[error("the file system of {} does not support direct I/O (O_DIRECT)", .dir.display())]
     NotThere { dir: PathBuf },
-    #[error("no file can be created in {} ({source})", .dir.display())]
+    #[error("cannot create a file in {} ({source})", .dir.display())]
     Create { dir: PathBuf, source: io::Error },
     #[error("a direct write of {ALIGN} bytes in {} failed ({source})", .dir.display())]
     Write { dir: PathBuf, source: io::Error },
@@ -38,14 +38,15 @@ impl DirectIoError {
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
-            _ if self.is_disk_full() => "free space or inodes there, or raise the quota",
+            _ if self.is_disk_full() => "free up space or inodes there, or raise the quota",
             Self::NotThere { .. } => "put the data directory on ext4 or XFS",
             Self::Create { source, .. } if source.raw_os_error() == Some(libc::EROFS) => {
-                "mount the file system for writing (`mount -o remount,rw`, and no `ro` in /etc/fstab), or choose another --data-dir"
+                "mount the file system read-write (`mount -o remount,rw`, and no `ro` in /etc/fstab), or choose \
+                 another --data-dir"
             }
             Self::Create { .. } => "make the directory writable for this user, or choose another --data-dir",
-            Self::Write { .. } => "put the data directory on ext4 or XFS, and look at `dmesg`",
-            Self::Blocks { .. } => "put the data directory on a device with blocks of 4096 bytes or fewer",
+            Self::Write { .. } => "put the data directory on ext4 or XFS, and check `dmesg`",
+            Self::Blocks { .. } => "put the data directory on a device with a block size of at most 4096 bytes",
         }
     }
 }

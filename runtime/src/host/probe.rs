@@ -56,7 +56,7 @@ pub fn probe(data_dir: &Path, executor: ExecutorKind) -> Result<ProbeReport, Pro
     } else if let Some(lack) = denials.first() {
         warnings.push(format!("{lack}, so {ON_EPOLL}. For full speed, {}.", lack.remedy()));
     } else {
-        warnings.push(format!("As the setting `executor` demands, {ON_EPOLL}."));
+        warnings.push(format!("Because of the `executor` setting, {ON_EPOLL}."));
     }
     let open_files_max = raise_open_files(&mut warnings);
     let direct_io_align = direct_io(data_dir).unwrap_or_else(|lack| {
@@ -81,7 +81,10 @@ pub fn open_files_max() -> Option<u64> {
 fn memlock_warning() -> Option<String> {
     let (soft, _) = sys::resource_limit(libc::RLIMIT_MEMLOCK).ok()?;
     (soft < MEMLOCK_COMFORTABLE).then(|| {
-        format!("Lockable memory is limited to {soft} bytes; if rings cannot be made, raise it (systemd: `LimitMEMLOCK=infinity`).")
+        format!(
+            "Locked memory is limited to {soft} bytes; if io_uring setup fails, raise the limit (systemd: \
+             `LimitMEMLOCK=infinity`)."
+        )
     })
 }
 
@@ -90,20 +93,19 @@ fn raise_open_files(warnings: &mut Vec<String>) -> u64 {
     let (soft, hard) = match sys::resource_limit(libc::RLIMIT_NOFILE) {
         Ok(limits) => limits,
         Err(error) => {
-            warnings.push(format!("The limit of open files cannot be read: {error}."));
+            warnings.push(format!("Cannot read the open file limit: {error}."));
             return 1024;
         }
     };
     let now = match sys::set_resource_limit(libc::RLIMIT_NOFILE, hard, hard) {
         Ok(()) => hard,
         Err(error) => {
-            warnings.push(format!("The limit of open files stays at {soft}: {error}."));
+            warnings.push(format!("Cannot raise the open file limit above {soft}: {error}."));
             soft
         }
     };
     if now < OPEN_FILES_COMFORTABLE {
-        warnings
-            .push(format!("Only {now} files may be open at once; raise the limit (systemd: `LimitNOFILE=1048576`)."));
+        warnings.push(format!("The open file limit is only {now}; raise it (systemd: `LimitNOFILE=1048576`)."));
     }
     now
 }

@@ -9,27 +9,27 @@ use crate::executor_kind::ExecutorKind;
 
 /// The words of the log and of `ouzel doctor` for a broker without io_uring.
 pub const ON_EPOLL: &str =
-    "the broker uses epoll, which is slower and equally durable (see docs/getting-started/docker.md)";
+    "the broker uses epoll, which is slower but just as durable (see docs/getting-started/docker.md)";
 
 /// A reason why a shard cannot have its ring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
 pub enum RingError {
     /// With 1, io_uring is off for all but one group. With 2, it is off for everybody.
-    #[error("io_uring is switched off (kernel.io_uring_disabled = {value})")]
+    #[error("io_uring is disabled (kernel.io_uring_disabled = {value})")]
     SwitchedOff { value: u32 },
-    #[error("io_uring is forbidden by a seccomp filter, most likely a container's or a service's")]
+    #[error("io_uring is blocked by a seccomp filter, probably from a container runtime or systemd")]
     Seccomp,
-    #[error("io_uring is forbidden by a security module or policy of this host")]
+    #[error("io_uring is blocked by a security module or policy on this host")]
     Forbidden,
     #[error("this kernel was built without io_uring")]
     NotBuilt,
     /// The host charges rings to lockable memory, and the limit is too low.
-    #[error("there is too little lockable memory for an io_uring")]
+    #[error("the locked memory limit is too low for io_uring")]
     Memory,
-    #[error("no file descriptor is left for an io_uring")]
+    #[error("there are no file descriptors left for io_uring")]
     Descriptors,
-    #[error("this kernel's io_uring lacks {what}")]
+    #[error("this kernel's io_uring does not support {what}")]
     TooOld { what: String },
     #[error("io_uring cannot be set up: {detail}")]
     Other { detail: String },
@@ -54,7 +54,8 @@ impl RingError {
                  systemd: `SystemCallFilter=io_uring_setup io_uring_enter io_uring_register`)"
             }
             Self::Forbidden => {
-                "allow io_uring_setup, io_uring_enter and io_uring_register for this user (`dmesg` and `ausearch -m avc` name the rule)"
+                "allow io_uring_setup, io_uring_enter and io_uring_register for this user (`dmesg` and `ausearch -m \
+                 avc` show the rule)"
             }
             Self::NotBuilt => "use a kernel with CONFIG_IO_URING",
             Self::Memory => {
@@ -64,7 +65,7 @@ impl RingError {
                 "raise the limit (systemd: `LimitNOFILE=1048576`, shell: `ulimit -n 1048576`, logins: `* - nofile 1048576` in /etc/security/limits.conf)"
             }
             Self::TooOld { .. } => "upgrade the kernel to 6.1 or newer",
-            Self::Other { .. } => "look at `dmesg`",
+            Self::Other { .. } => "check `dmesg`",
         }
     }
 }

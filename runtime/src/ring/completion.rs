@@ -47,7 +47,7 @@ impl RingDriver {
                 tracing::debug!(
                     shard,
                     error = -completion.result,
-                    "a message between rings failed; the eventfd takes over"
+                    "cannot send a message between rings; falling back to eventfd"
                 );
                 self.wake_failed(shard);
             }

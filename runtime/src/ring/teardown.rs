@@ -44,7 +44,7 @@ impl RingDriver {
             }
             if Instant::monotonic() > limit {
                 fatal(&format!(
-                    "{live} operations did not end within {} s of their cancellation",
+                    "{live} operations were still running {} s after they were canceled",
                     DRAIN_LIMIT.as_secs()
                 ));
             }

@@ -72,7 +72,10 @@ fn option<const N: usize>(fd: &OwnedFd, level: libc::c_int, name: libc::c_int) -
         return Err(io::Error::last_os_error());
     }
     if (length as usize) < N {
-        return Err(io::Error::new(io::ErrorKind::Unsupported, "the kernel does not count the bytes of a connection"));
+        return Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the kernel does not report byte counts for connections",
+        ));
     }
     Ok(value)
 }

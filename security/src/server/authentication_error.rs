@@ -4,9 +4,9 @@
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum AuthenticationError {
-    #[error("the message does not follow the mechanism")]
+    #[error("the SASL message is malformed")]
     Malformed,
-    #[error("the client wants to act as another user")]
+    #[error("the client tried to act as another user")]
     OtherUser,
     #[error("there is no such user, or it has no password for this mechanism")]
     UnknownUser,
@@ -14,8 +14,8 @@ pub enum AuthenticationError {
     WrongPassword,
     #[error("the bearer token {0}")]
     InvalidBearer(&'static str),
-    #[error("the bearer token is signed with a key that the key set lacks")]
+    #[error("the bearer token is signed with a key that is not in the key set")]
     UnknownKey,
-    #[error("the name is reserved for authentication with a password, or is not legal")]
+    #[error("the user name is invalid, or is reserved for password authentication")]
     IllegalName,
 }

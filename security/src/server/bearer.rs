@@ -30,20 +30,20 @@ impl KeySet {
     /// # Errors
     /// The bytes are no JWKS, or have no usable key.
     pub fn parse(json: &[u8]) -> Result<Self, SecurityError> {
-        let set: Value = serde_json::from_slice(json).map_err(|_| SecurityError::KeySet("is no JSON"))?;
+        let set: Value = serde_json::from_slice(json).map_err(|_| SecurityError::KeySet("is not valid JSON"))?;
         let usable = |value: &Value| {
             let jwk: Jwk = serde_json::from_value(value.clone()).ok()?;
             let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
             matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature)).then_some((jwk, key))
         };
         let keys: Vec<_> = set["keys"].as_array().into_iter().flatten().filter_map(usable).collect();
-        if keys.is_empty() { Err(SecurityError::KeySet("has no public key for signatures")) } else { Ok(Self(keys)) }
+        if keys.is_empty() { Err(SecurityError::KeySet("has no public signing key")) } else { Ok(Self(keys)) }
     }
 
     /// Checks a token. Returns its subject, and its expiry in seconds since 1970.
     pub(crate) fn verify(&self, token: &str, expected: &ExpectedClaims) -> Result<(String, u64), AuthenticationError> {
         let invalid = AuthenticationError::InvalidBearer;
-        let header = decode_header(token).map_err(|_| invalid("is no signed JWT"))?;
+        let header = decode_header(token).map_err(|_| invalid("is not a signed JWT"))?;
         let is_named =
             |jwk: &Jwk| if header.kid.is_some() { jwk.common.key_id == header.kid } else { self.0.len() == 1 };
         let (jwk, key) = self.0.iter().find(|(jwk, _)| is_named(jwk)).ok_or(AuthenticationError::UnknownKey)?;
@@ -69,9 +69,9 @@ fn flaw(error: &ErrorKind) -> &'static str {
     match error {
         ErrorKind::ExpiredSignature => "has expired",
         ErrorKind::ImmatureSignature => "is not valid yet",
-        ErrorKind::InvalidIssuer => "has another issuer than sasl.oauthbearer.expected.issuer",
-        ErrorKind::InvalidAudience => "has another audience than sasl.oauthbearer.expected.audience",
-        ErrorKind::MissingRequiredClaim(_) => "lacks one of the claims exp, iss, aud and sub",
+        ErrorKind::InvalidIssuer => "has an issuer that does not match sasl.oauthbearer.expected.issuer",
+        ErrorKind::InvalidAudience => "has an audience that does not match sasl.oauthbearer.expected.audience",
+        ErrorKind::MissingRequiredClaim(_) => "is missing one of the claims exp, iss, aud and sub",
         _ => "has no valid signature",
     }
 }

@@ -69,7 +69,7 @@ fn first_rule(text: &str) -> Result<(Rule, &str), String> {
     };
     // The pattern is checked alone first, because it could close the group around it.
     let whole = Regex::new(pattern).ok().and_then(|_| Regex::new(&format!("^(?:{pattern})$")).ok());
-    let pattern = whole.ok_or("the pattern is no regular expression without lookaround")?;
+    let pattern = whole.ok_or("the pattern is not a valid regular expression (lookaround is not supported)")?;
     Ok((Rule::Replace { pattern, replacement: with_braces(replacement), case }, rest))
 }
 

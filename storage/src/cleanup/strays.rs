@@ -36,7 +36,7 @@ pub(crate) async fn remove_strays(core: Rc<Core>) {
         tracing::info!(shard, segments, bytes, "removed orphaned segment files left by a power loss");
     }
     if let Some(error) = failure {
-        tracing::warn!(shard, %error, "orphaned segment files were not removed; the next start tries again");
+        tracing::warn!(shard, %error, "cannot remove orphaned segment files; will retry at the next startup");
     }
 }
 

@@ -48,7 +48,7 @@ impl Core {
             let shard = self.shard_index;
             let partition = id.partition.0;
             let path = segment_path(&self.data_dir, id, "segment");
-            let effect = if is_repairable { "it will be repaired" } else { "put its files back, and restart the node" };
+            let effect = if is_repairable { "it will be repaired" } else { "restore its files and restart the node" };
             tracing::error!(shard, partition, path = %path.display(), %detail, "damaged segment: {effect}");
         }
     }

@@ -44,9 +44,12 @@ impl Core {
         }
         if is_full {
             self.sets.direct_writes.release_surplus();
-            tracing::error!(shard = self.shard_index, path = %self.data_dir.display(), "disk full: appends are refused, reads continue");
+            tracing::error!(
+                shard = self.shard_index, path = %self.data_dir.display(),
+                "disk full: rejecting writes, but still serving reads"
+            );
         } else {
-            tracing::info!(shard = self.shard_index, "disk has space again: appends are accepted");
+            tracing::info!(shard = self.shard_index, "disk has space again: accepting writes");
         }
         self.journal.recycle_work.notify_all();
         // Entries that wait for capacity request a journal file again.
@@ -136,7 +139,7 @@ impl Core {
             Ok(free) => free >= self.config.free_bytes_min(),
             Err(error) => {
                 // The next operation that needs the disk reports the error.
-                tracing::debug!(shard = self.shard_index, %error, "the free space is not known");
+                tracing::debug!(shard = self.shard_index, %error, "cannot determine the free disk space");
                 false
             }
         }
@@ -146,7 +149,7 @@ impl Core {
 /// Keeps the reserve as large as it must be, and ends the state of a full disk. Runs until the store stops.
 pub(crate) async fn space_watch(core: Rc<Core>) {
     if let Err(error) = core.settled(core.space.reserve.take_back().await) {
-        tracing::debug!(shard = core.shard_index, %error, "the reserve has not taken its space back");
+        tracing::debug!(shard = core.shard_index, %error, "cannot reclaim the reserved disk space");
     }
     while core.lifecycle.is_running() {
         if core.space.is_full() {
@@ -157,7 +160,7 @@ pub(crate) async fn space_watch(core: Rc<Core>) {
             Ok(()) if !core.space.is_full() && !core.lacks_reserve() => core.space.work.notified().await,
             Ok(()) => {}
             // By now the disk counts as full, or the log is poisoned.
-            Err(error) => tracing::debug!(shard = core.shard_index, %error, "the reserve is incomplete"),
+            Err(error) => tracing::debug!(shard = core.shard_index, %error, "cannot reserve enough disk space"),
         }
     }
 }

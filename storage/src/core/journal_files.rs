@@ -57,7 +57,7 @@ impl Core {
                 }
                 Err(error) if error.is_disk_full() => {
                     // The journal continues with its present files, which recycling releases.
-                    tracing::warn!(shard = core.shard_index, %error, "journal keeps its present files: disk full");
+                    tracing::warn!(shard = core.shard_index, %error, "cannot grow the journal: disk full");
                     core.set_disk_full(true);
                     if is_spare {
                         core.shard.sleep(RETRY_AFTER).await;

@@ -104,7 +104,12 @@ impl Core {
             self.journal.allow_files(files);
             let journal_bytes = files as u64 * self.config.journal_file_bytes;
             let shard = self.shard_index;
-            tracing::info!(shard, payload_bytes, journal_bytes, "the journal grows for a large batch until a restart");
+            tracing::info!(
+                shard,
+                payload_bytes,
+                journal_bytes,
+                "enlarging the journal for a large batch, until the next restart"
+            );
         }
     }
 

@@ -252,7 +252,7 @@ impl Checkpoint {
         if version == VERSION_WITH_SETS {
             let rest = std::mem::take(&mut reader.rest);
             sets = sets::decode_all(rest)
-                .map_err(|error| FormatError::new("sound bytes of replica sets", rest.len() as u64, error.at as u64))?;
+                .map_err(|error| FormatError::new("valid bytes of replica sets", rest.len() as u64, error.at as u64))?;
         }
         FormatError::equal("bytes after the last partition of checkpoint", 0u8, reader.rest.len() as u64)?;
         Ok(Self {

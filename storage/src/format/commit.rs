@@ -114,7 +114,7 @@ pub enum CommitError {
     #[error("the commit has {bytes} bytes, fewer are available")]
     NeedMore { bytes: usize },
     /// The checksum matches, but this code cannot read the version. Such a commit must not be cut.
-    #[error("commit of version {got} is not known to this version of ouzel")]
+    #[error("commit format version {got} is not supported by this version of ouzel")]
     UnknownVersion { got: u16 },
     #[error("damaged commit: {0}")]
     Damaged(#[from] FormatError),

@@ -79,7 +79,7 @@ pub enum MetadataEntryError {
     #[error("the entry has {bytes} bytes, fewer are available")]
     NeedMore { bytes: usize },
     /// The checksum matches, but this code cannot read the version. Such an entry must not be cut.
-    #[error("metadata entry of version {got} is not known to this version of ouzel")]
+    #[error("metadata entry format version {got} is not supported by this version of ouzel")]
     UnknownVersion { got: u16 },
     /// The bytes are no entry, or a damaged one.
     #[error("damaged metadata entry: {0}")]

@@ -108,7 +108,7 @@ impl Generations {
     async fn remove_unfinished(&self, fs: &Fs, dir: &Path) -> Result<(), StorageError> {
         let orphan = self.unfinished.iter().find(|(generation, _)| self.complete.is_empty() && *generation > 1);
         if let Some((generation, path)) = orphan {
-            let detail = format!("generation {} that it was to replace is missing", generation - 1);
+            let detail = format!("the previous generation, {}, is missing", generation - 1);
             return Err(StorageError::corrupt(WHAT, path, 0, detail));
         }
         for (_, path) in &self.unfinished {
@@ -230,7 +230,8 @@ async fn read(reader: &mut Reader<'_>, generation: u64) -> Result<Result<Content
     let next = chain.index.saturating_add(1);
     let evidence = reader.evidence(behind, generation, next).await?;
     if let Some((position, proof)) = evidence.durable {
-        let detail = format!("entry {next}: {}; it was durable, by {proof} at byte {position}", end.describe());
+        let detail =
+            format!("entry {next}: {}; it was durable according to {proof} at byte {position}", end.describe());
         return Err(StorageError::corrupt(WHAT, reader.path(), chain.tail, detail));
     }
     let cut = evidence.first_dirty.map(|position| (position, end.describe()));

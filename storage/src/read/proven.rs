@@ -69,7 +69,7 @@ pub(crate) async fn read_proven(
     }
     let next = batches(&bytes).flatten().next().map_or(from.next(), |(header, _)| header.base_offset);
     let segment = segment_at(&partition, from);
-    let error = damaged(core, segment, from..next, "no batch has them, and compaction has not removed them");
+    let error = damaged(core, segment, from..next, "they are missing, although compaction did not remove them");
     core.note_failed_read(segment, &error);
     Err(error)
 }

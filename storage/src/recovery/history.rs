@@ -35,7 +35,7 @@ impl HistoryFile {
         let (bytes, buf) = file.read_new(2 * SLOT_BYTES, 0).await.during("read history", &path)?;
         let slots = decode(&buf[..bytes]);
         for error in slots.iter().filter_map(|slot| slot.err()) {
-            tracing::warn!(path = %path.display(), %error, "a slot of the history is not whole: this start rewrites it");
+            tracing::warn!(path = %path.display(), %error, "rewriting an incomplete slot in the history file");
         }
         let contents = slots.map(Result::unwrap_or_default);
         let sound = usize::from(contents[0].is_none());

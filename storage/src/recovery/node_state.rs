@@ -41,7 +41,10 @@ impl NodeStateFile {
                     return Err(StorageError::corrupt("node state", &path, position, detail));
                 }
                 Slot::Damaged(error) => {
-                    tracing::warn!(path = %path.display(), position, %error, "damaged slot of the node state: this start rewrites it");
+                    tracing::warn!(
+                        path = %path.display(), position, %error,
+                        "rewriting a damaged slot in the node state file"
+                    );
                 }
                 Slot::Blank | Slot::Valid(_) => {}
             }

@@ -161,7 +161,7 @@ pub async fn recover_watched(
             }
             Err(error @ StorageError::Corrupt { what: NEWER_FORMAT, .. }) => return Err(error),
             Err(error) if losses == LossPolicy::SetAside && error.is_damage() => {
-                tracing::error!(%error, "damaged journal: none of its records can be proved; check the disk");
+                tracing::error!(%error, "damaged journal: none of its records can be verified; check the disk");
                 report.damaged.insert(index, DamagedJournal { directory, continued_sets: None });
             }
             Err(error) => return Err(error),
@@ -201,7 +201,7 @@ fn check_partitions(
         if earlier.get(&id).is_some_and(|other| {
             other.assignment_epoch == recovered.assignment_epoch && other.end_offset != recovered.end_offset
         }) {
-            let detail = format!("partition {id} appears in two journals of one start");
+            let detail = format!("partition {id} appears in two journals from the same run");
             return Err(StorageError::corrupt("journal", directory, 0, detail));
         }
     }
@@ -262,19 +262,28 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
     }
     report.wraps += scan.wraps;
     for CutReport { path, position, sequence, detail } in &scan.mended {
-        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit: nothing is lost; check disk and memory");
+        tracing::error!(
+            path = %path.display(), position, sequence, %detail,
+            "damaged journal commit: nothing is lost; check disk and memory"
+        );
     }
     let consequence = match losses {
-        LossPolicy::SetAside => "only other replicas have its records",
+        LossPolicy::SetAside => "its records now exist only on other replicas",
         LossPolicy::Refuse | LossPolicy::Accept => "acknowledged records are lost",
     };
     for CutReport { path, position, sequence, detail } in &scan.given_up {
-        tracing::error!(path = %path.display(), position, sequence, %detail, "damaged journal commit discarded: {consequence}");
+        tracing::error!(
+            path = %path.display(), position, sequence, %detail,
+            "damaged journal commit discarded: {consequence}"
+        );
     }
     report.mended.extend(scan.mended.iter().cloned());
     report.given_up.extend(scan.given_up.iter().cloned());
     if let Some(cut) = &scan.cut {
-        tracing::warn!(path = %cut.path.display(), position = cut.position, sequence = cut.sequence, detail = %cut.detail, "torn tail cut: this commit was never acknowledged");
+        tracing::warn!(
+            path = %cut.path.display(), position = cut.position, sequence = cut.sequence, detail = %cut.detail,
+            "torn tail cut: this commit was never acknowledged"
+        );
         report.cut.push(cut.clone());
     }
 }

@@ -374,7 +374,7 @@ async fn apply_direct_write(
         let valid = partition.valid_bytes();
         let open = open_last(files, partition).await?;
         if open.allocated() < to && !partition.is_repairable {
-            let error = open.corrupt(valid, "the file lacks records that the journal refers to");
+            let error = open.corrupt(valid, "the file is missing records that the journal refers to");
             partition.missing_direct_write = Some((header.segment_base, error));
         }
         note_blocks(&open, partition, &direct.checksums[(valid - from) as usize / BLOCK..]);

@@ -123,7 +123,7 @@ impl JournalScan {
         let (read, buf) = file.file.read_new(commit.bytes, commit.position).await.during("read journal", &file.path)?;
         let same = matches!(parse_commit(&buf), Ok(parsed) if parsed.header().checksum == commit.checksum);
         if read < commit.bytes || !same {
-            let detail = format!("commit {} reads differently a second time", commit.sequence);
+            let detail = format!("commit {} returned different data when it was read again", commit.sequence);
             return Err(StorageError::corrupt("journal commit", &file.path, commit.position, detail));
         }
         Ok(buf)
@@ -331,7 +331,7 @@ async fn read_checkpoint(
             }
             Ok((checkpoint, damage)) => {
                 if let Some(error) = damage {
-                    tracing::warn!(path = %path.display(), %error, "damaged checkpoint: its second copy is used");
+                    tracing::warn!(path = %path.display(), %error, "damaged checkpoint: using its second copy");
                 }
                 if best.as_ref().is_none_or(|best| best.generation < checkpoint.generation) {
                     best = Some(checkpoint);
@@ -397,7 +397,8 @@ async fn scan_file(
                 continue;
             }
             Err(CommitError::UnknownVersion { got }) if peek_ours(bytes, checkpoint) => {
-                let detail = format!("a whole commit of version {got}, which this version of ouzel does not know");
+                let detail =
+                    format!("an intact commit has format version {got}, which this version of ouzel does not support");
                 return Err(StorageError::corrupt(NEWER_FORMAT, &file.path, position, detail));
             }
             Err(_) => {
@@ -489,7 +490,7 @@ fn decide(
     let later = found.range(next..).next().map(|(sequence, _)| *sequence);
     let detail = match (suspect, later, foreign) {
         (Some((_, _, salvage)), Some(later), _) => {
-            Some(format!("commit {next}: {salvage}; the commits from {later} on are cut with it"))
+            Some(format!("commit {next}: {salvage}; the commits from {later} on are discarded with it"))
         }
         (Some((_, _, salvage)), ..) => Some(format!("commit {next}: {salvage}")),
         (None, Some(later), _) => Some(format!("commit {next} is missing before commit {later}")),

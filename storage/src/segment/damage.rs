@@ -190,7 +190,10 @@ impl OpenSegment {
             self.rewrite_check();
             let partition = self.id.partition.0;
             let position = slot.position;
-            tracing::info!(partition, path = %self.path.display(), position, bytes = slot.length, "batches were checked one by one: their range has a checksum again");
+            tracing::info!(
+                partition, path = %self.path.display(), position, bytes = slot.length,
+                "rebuilt a range's checksum after verifying its batches individually"
+            );
         }
     }
 

@@ -284,7 +284,7 @@ fn a_start_is_refused_if_the_file_of_a_direct_write_is_missing() {
             .expect("removed");
         let committed = Some(CommittedStart { incarnation: Incarnation(1), shards: 1 });
         let found = crate::recover(shard, dir, &config(), committed, &[].into(), AssignedIds { next: ID }).await;
-        assert!(found.expect_err("refused").to_string().contains("lacks records"));
+        assert!(found.expect_err("refused").to_string().contains("is missing records"));
     });
 }
 

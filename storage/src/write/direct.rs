@@ -95,7 +95,10 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
         }
     };
     if let Err(error) = for_each_limited(core, direct_writes, DIRECT_WRITES_IN_FLIGHT, write).await {
-        tracing::debug!(shard = core.shard_index, %error, "a direct write failed: its batches go through the journal");
+        tracing::debug!(
+            shard = core.shard_index, %error,
+            "a direct write failed: writing its batches to the journal instead"
+        );
     }
     core.lifecycle.check_poison()?;
     for (journal_index, references) in written_of_sets.take() {

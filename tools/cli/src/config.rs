@@ -270,7 +270,7 @@ mod tests {
             ("auto.create.topics.enable = 1", "neither true nor false"),
             ("spin.us = \"auto\"", "spin.us"),
             ("cpus = \"0;1\"", "list of cores"),
-            ("executor = \"tokio\"", "no executor is called \"tokio\""),
+            ("executor = \"tokio\"", "unknown executor \"tokio\""),
             ("shards = ", "not TOML"),
             ("log.retention.ms = \"a week\"", "`log.retention.ms` from file"),
             ("unclean.leader.election.enable = 1", "expected true or false"),

@@ -104,7 +104,10 @@ impl fmt::Display for ReadableParts {
             return write!(f, "a damaged commit without entries");
         }
         let Self { entry_count, entries_read, batches_whole, .. } = self;
-        write!(f, "a damaged commit, {entries_read} of {entry_count} entries readable, {batches_whole} batches whole")?;
+        write!(
+            f,
+            "a damaged commit, {entries_read} of {entry_count} entries readable, {batches_whole} batches intact"
+        )?;
         for (partition, (from, end)) in self.offsets.iter().take(NAMED_MAX) {
             write!(f, ", partition {partition} offsets {from}..{end}")?;
         }
@@ -168,7 +171,7 @@ mod tests {
         let mut bytes = commit();
         bytes[COMMIT_HEADER_BYTES + ENTRY_HEADER_BYTES + 3] ^= 1;
         let found = salvage(&bytes, 0x0123_4567_89ab_cdef, Incarnation(7)).expect("ours");
-        let text = "a damaged commit, 3 of 3 entries readable, 0 batches whole, \
+        let text = "a damaged commit, 3 of 3 entries readable, 0 batches intact, \
                     partition 3 offsets 100..120, partition 9 offsets 40..50";
         assert_eq!(found.to_string(), text);
         assert_eq!(salvage(&bytes, 1, Incarnation(8)), None);

@@ -29,8 +29,8 @@ impl ShortFile {
     pub(super) fn report(&self, sequence: u64) -> CutReport {
         let Self { path, bytes, expected_bytes } = self;
         let detail = format!(
-            "the file is missing or was cut short, with {bytes} of {expected_bytes} bytes left; the rest may have had \
-             acknowledged commits from {sequence} on"
+            "the file is missing or truncated, with {bytes} of {expected_bytes} bytes left; the lost part may have \
+             held acknowledged commits from {sequence} on"
         );
         CutReport { path: path.clone(), position: *bytes, sequence, detail }
     }
@@ -49,15 +49,15 @@ pub(super) async fn read_witness(
             let (witness, error) = Witness::decode(buf.get(..bytes).unwrap_or_default(), Some(journal_id));
             if let Some(error) = error {
                 tracing::warn!(path = %path.display(), %error,
-                    "damaged witness: a lost end of its journal may go unnoticed; unless the machine has just crashed, \
-                     check the disk");
+                    "damaged witness file: cannot tell whether the journal was truncated; check the disk, unless the \
+                     machine just crashed");
             }
             Ok(witness)
         }
         Err(error) if is_lost(&error) => {
             tracing::warn!(path = %path.display(), %error,
-                "no witness: a lost end of its journal may go unnoticed; unless an older version of ouzel ran last, \
-                 check the disk");
+                "no witness file: cannot tell whether the journal was truncated; check the disk, unless you just \
+                 upgraded ouzel");
             Ok(None)
         }
         Err(error) => Err(StorageError::io("read witness", &path, error)),

@@ -115,7 +115,7 @@ impl SegmentFiles {
         if let Some(error) = &problem {
             let partition = id.partition.0;
             let path = side.path.display();
-            tracing::error!(partition, %path, %error, "damaged side file: the batches of the ranges concerned are checked one by one");
+            tracing::error!(partition, %path, %error, "damaged side file: verifying the affected batches individually");
         }
         // The content behind the valid slots is unknown, so the next sync rewrites the file from the last whole block
         // on.
@@ -148,7 +148,7 @@ impl SegmentFiles {
         // The check of the files reports a missing one, unless its segment was deleted meanwhile.
         if !check.is_empty() && !matches!(CheckMap::salvage(id, &check, synced_bytes), Ok((_, None))) {
             let path = segment.path.display();
-            tracing::error!(partition = id.partition.0, %path, "damaged side file: it is written again from memory");
+            tracing::error!(partition = id.partition.0, %path, "damaged side file: rebuilding it from memory");
             segment.rewrite_check();
         }
         if IndexMap::from_bytes(id, &index, synced_bytes).1 != IndexEnd::Clean {

@@ -331,7 +331,7 @@ mod tests {
         let token = text.expose().trim();
         for result in [start(&format!("--token-file {token}"), &[]), start("", &[("OUZEL_TOKEN_FILE", token)])] {
             let error = format!("{:#}", result.expect_err("no path"));
-            assert!(error.contains("in place of a path") && !error.contains(token), "{error}");
+            assert!(error.contains("expected a path") && !error.contains(token), "{error}");
         }
     }
 

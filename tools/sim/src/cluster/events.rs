@@ -30,7 +30,7 @@ const EXPLAINED_BY_LOSS: &str = "intact replica";
 const EXPLAINED_BY_DAMAGE: [&str; 5] =
     ["damaged journal", "the metadata log", "acknowledged records are", "records may be lost", "may have lost writes"];
 /// The event of a lost commit. If that commit had released a direct write, the segment may be deleted already.
-const DISCARDED_COMMIT: &str = "damaged journal commit discarded: only other replicas have its records";
+const DISCARDED_COMMIT: &str = "damaged journal commit discarded: its records now exist only on other replicas";
 const EXPLAINED_BY_DISCARDED_COMMIT: &str = "an entry of a replica set is damaged in its segment";
 /// The event of a wrong response of the bucket, and a part of the errors that it causes.
 pub(super) const WRONG_READ: &str = "bucket: wrong read";
