@@ -49,7 +49,7 @@ def test_maintenance_lasts_and_names_its_limits(cluster, ouzel):
     ouzel("topic create single -p 1 -r 1")
     ouzel("topic reassign single -p 0 --nodes 1")
     assert "1 partition with one replica (in topics such as single)" in ouzel("cluster maintenance 1").stderr
-    assert "the first partition has" in ouzel("topic reassign single -p 1 --nodes 1", status=1).stderr
+    assert "numbered from 0" in ouzel("topic reassign single -p 1 --nodes 1", status=1).stderr
     assert "no node 9" in ouzel("cluster maintenance 9", status=1).stderr
 
     cluster.kill()

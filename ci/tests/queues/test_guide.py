@@ -106,7 +106,7 @@ def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(broker
         assert again == job | {"offset": 1, "timestamp": again["timestamp"], "headers": job["headers"][:2]}
         assert again["timestamp"] > letters[-1]["timestamp"]
 
-    assert "of topic mail" in shell(broker, "ouzel produce dlq.mail -f dead-letters < dead.jsonl", status=1)
+    assert "from topic mail" in shell(broker, "ouzel produce dlq.mail -f dead-letters < dead.jsonl", status=1)
     assert "not a dead letter" in shell(broker, "ouzel consume mail -e -f json | ouzel produce mail -f dead-letters", status=1)
 
 
@@ -121,7 +121,7 @@ def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(broker, clie
 
     with Section(PAGE, "Replay dead letters") as steps:
         steps.run(broker)
-        assert "no copy of its job" in steps.run(broker, status=1)
+        assert "does not contain the original job" in steps.run(broker, status=1)
 
 
 @own_broker()

@@ -162,7 +162,7 @@ def test_the_plan_of_a_reset_warns_of_pending_dead_letters(broker, client, queue
     def warns():
         node = nodes_of(broker)[0]
         words = [node.binary, "group", "reset-offsets", queue.group, "--to-latest", "--bootstrap", node.native]
-        return "discards the dead letters" in subprocess.run(words, capture_output=True, text=True, check=True, timeout=WITHIN_S).stderr
+        return "discards any dead letters" in subprocess.run(words, capture_output=True, text=True, check=True, timeout=WITHIN_S).stderr
     assert not warns()
     queue.configure({DEAD_LETTERS: client.create(name=fresh("dlq.jobs"), config={TAKES_DEAD_LETTERS: "true"})})
     assert warns()

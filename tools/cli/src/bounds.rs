@@ -54,7 +54,7 @@ impl Bounds {
 pub(crate) fn check_partitions(topic: &str, count: u32, partitions: &[u32]) -> Result<()> {
     if let Some(missing) = partitions.iter().find(|partition| **partition >= count) {
         let count = counted(count, "partition");
-        bail!("topic {topic} has {count} and no partition {missing}; the first partition has the number 0");
+        bail!("topic {topic} has no partition {missing}; it has {count}, numbered from 0");
     }
     Ok(())
 }

@@ -13,13 +13,13 @@ use crate::urls;
 /// The flags that complete the URL of a bucket.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct BucketArgs {
-    /// Server of the bucket, for a store other than Amazon's
+    /// Object storage endpoint, if you are not using Amazon S3
     #[arg(long, value_name = "URL", env = "OUZEL_REMOTE_STORAGE_ENDPOINT", hide_env_values = true)]
     pub(crate) endpoint: Option<String>,
-    /// Region of the bucket
+    /// Bucket region
     #[arg(long, value_name = "NAME", env = "OUZEL_REMOTE_STORAGE_REGION")]
     pub(crate) region: Option<String>,
-    /// File with aws_access_key_id and aws_secret_access_key; without it, the AWS_* variables apply
+    /// File containing aws_access_key_id and aws_secret_access_key [default: the AWS_* variables]
     #[arg(long, value_name = "FILE", env = "OUZEL_REMOTE_STORAGE_CREDENTIALS_FILE")]
     pub(crate) credentials_file: Option<PathBuf>,
 }

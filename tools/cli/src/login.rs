@@ -26,30 +26,29 @@ const DATA_DIRS: [&str; 2] = ["./ouzel-data", "/var/lib/ouzel"];
 #[group(skip)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct LoginArgs {
-    /// Authenticate as a superuser with this cluster token [env: OUZEL_TOKEN_FILE] [default: that of a node on this
-    /// host]
+    /// Authenticate as a superuser with this cluster token [env: OUZEL_TOKEN_FILE] [default: the local node's token]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Authenticate as this user; the spelling --login-user works in every command [env: OUZEL_USER]
+    /// Authenticate as this user (alias: --login-user) [env: OUZEL_USER]
     #[arg(id = "login_user", long = "user", alias = "login-user", value_name = "USER")]
     #[arg(global = true, help_heading = HEADING)]
     pub(crate) user: Option<String>,
-    /// File with the password of that user [env: OUZEL_PASSWORD_FILE, or the password itself in OUZEL_PASSWORD]
+    /// File containing the user's password [env: OUZEL_PASSWORD_FILE, or OUZEL_PASSWORD for the password itself]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// The password itself. It has no flag, because all users of a host can read the arguments of a process.
     #[arg(skip)]
     pub(crate) password: Option<InlinePassword>,
-    /// SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN [env: OUZEL_MECHANISM] [default: SCRAM-SHA-256]
+    /// SASL mechanism: SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN [env: OUZEL_MECHANISM] [default: SCRAM-SHA-256]
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", value_parser = parse_mechanism)]
     pub(crate) mechanism: Option<String>,
-    /// Authenticate with the JWT of an identity provider in this file [env: OUZEL_BEARER_FILE]
+    /// Authenticate with the JWT in this file [env: OUZEL_BEARER_FILE]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) bearer_file: Option<PathBuf>,
-    /// Authenticate with this client certificate (mTLS), in PEM [env: OUZEL_CERT_FILE]
+    /// Authenticate with this PEM client certificate (mTLS) [env: OUZEL_CERT_FILE]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) cert_file: Option<PathBuf>,
-    /// Private key of that certificate, in PEM [env: OUZEL_KEY_FILE] [default: the file of the certificate]
+    /// PEM private key for the client certificate [env: OUZEL_KEY_FILE] [default: the certificate file]
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// Use TLS, and trust the CAs in this PEM file [env: OUZEL_CA_FILE]
@@ -58,7 +57,7 @@ pub(crate) struct LoginArgs {
     /// The authorities themselves, in PEM.
     #[arg(skip)]
     pub(crate) authority: Option<String>,
-    /// Use TLS; without --ca-file, trust the CAs of this host [env: OUZEL_TLS=1]
+    /// Use TLS, and trust the system's CAs unless you pass --ca-file [env: OUZEL_TLS=1]
     #[arg(long, global = true, help_heading = HEADING)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) tls: bool,
@@ -162,7 +161,7 @@ impl LoginArgs {
         ensure!(self.key_file.is_none() || self.cert_file.is_some(), "--key-file needs --cert-file");
         if !self.names_client() {
             let has_password = self.password_file.is_some() || self.password.is_some();
-            ensure!(!has_password, "a password needs its user; add --login-user, or set OUZEL_USER");
+            ensure!(!has_password, "a password was given without a user; add --login-user, or set OUZEL_USER");
             if let Some(keyring) = self.keyring()? {
                 return Ok(ouzel_admin::token_security(&keyring));
             }
@@ -218,7 +217,7 @@ impl LoginArgs {
 
     fn login(&self) -> Result<Option<Login>> {
         Ok(match (&self.user, self.bearer_file.clone()) {
-            (Some(_), Some(_)) => bail!("--user and --bearer-file are two ways to authenticate; leave one out"),
+            (Some(_), Some(_)) => bail!("--user and --bearer-file cannot be used together"),
             (Some(user), None) => {
                 let password = self.password()?.with_context(|| {
                     format!("user {user} needs a password; add --password-file, or set OUZEL_PASSWORD")
@@ -243,7 +242,7 @@ pub(crate) fn local_token() -> Option<PathBuf> {
 
 fn parse_mechanism(text: &str) -> Result<String, &'static str> {
     match text.to_ascii_uppercase().parse() {
-        Ok(Mechanism::OauthBearer) => Err("this mechanism has no password; use --bearer-file alone"),
+        Ok(Mechanism::OauthBearer) => Err("this mechanism does not use a password; pass --bearer-file instead"),
         Ok(mechanism) => Ok(mechanism.name().to_owned()),
         Err(_) => Err("expected SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN"),
     }
@@ -256,7 +255,7 @@ pub(crate) fn long_login_user(flag: Arg) -> Arg {
 
 pub(crate) fn parse_user(text: &str) -> Result<String, &'static str> {
     match text.strip_prefix(USER_PREFIX).unwrap_or(text) {
-        "" => Err("expected the name of a user"),
+        "" => Err("expected a user name"),
         name => Ok(name.to_owned()),
     }
 }

@@ -67,7 +67,7 @@ pub(crate) fn print_secret(text: &str) -> Result<()> {
         && stat.st_mode & 0o077 != 0
         && fchmod(&stdout, Mode::RUSR | Mode::WUSR).is_err()
     {
-        print_note("warning: other users can read the file on stdout; protect it with chmod 600");
+        print_note("warning: other users can read the output file; protect it with chmod 600");
     }
     print_line(text)
 }

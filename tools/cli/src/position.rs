@@ -45,9 +45,8 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Position, String> {
-        Position::parse(text, now_ms()).ok_or_else(|| {
-            format!("a position is earliest, end, an offset, -5 for the last five, or a time like {TIMES}")
-        })
+        Position::parse(text, now_ms())
+            .ok_or_else(|| format!("expected earliest, end, an offset, -5 for the last five, or a time like {TIMES}"))
     }
 }
 

@@ -40,7 +40,7 @@ impl JsonRecord {
         let headers = headers.into_iter().flatten().map(header).collect::<Result<_>>()?;
         let (key, value) = (take_bytes(&mut fields, "key")?, take_bytes(&mut fields, "value")?);
         if let Some(name) = fields.keys().find(|name| !IGNORED.split(' ').any(|ignored| ignored == *name)) {
-            bail!("the field `{name}` is unknown");
+            bail!("unknown field `{name}`");
         }
         Ok(JsonRecord { partition, timestamp, key, value, headers })
     }
@@ -90,7 +90,7 @@ fn header(mut fields: Map<String, Value>) -> Result<Header> {
     let name = take_bytes(&mut fields, "name")?.context("a header has no `name`")?;
     let value = take_bytes(&mut fields, "value")?;
     if let Some(unknown) = fields.keys().next() {
-        bail!("the field `{unknown}` of a header is unknown");
+        bail!("unknown field `{unknown}` in a header");
     }
     Ok((name, value))
 }
@@ -105,7 +105,7 @@ fn take_bytes(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Vec<
             let bytes = hex.as_str().and_then(from_hex);
             bytes.map(Some).with_context(|| format!("`{name}_hex` must be pairs of hexadecimal digits"))
         }
-        _ => bail!("`{name}` and `{name}_hex` exclude each other"),
+        _ => bail!("`{name}` and `{name}_hex` cannot be used together"),
     }
 }
 

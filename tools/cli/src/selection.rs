@@ -40,8 +40,8 @@ impl Selection {
         let mut topics = self.matching(admin).await?;
         if let Some(pattern) = self.patterns.iter().find(|pattern| !topics.keys().any(|name| pattern.fits(name))) {
             bail!(
-                "no topic matches `{}`; write a regular expression for the whole name, where .* is any text, and see \
-                 `ouzel topic list`",
+                "no topic matches `{}`; patterns are regular expressions that must match the whole name (.* matches \
+                 any text); see `ouzel topic list`",
                 pattern.as_str()
             );
         }
@@ -88,5 +88,5 @@ pub(crate) fn is_pattern(word: &str) -> bool {
 /// Parses a regular expression that must match a whole name.
 pub(crate) fn parse_pattern(word: &str) -> Result<SubscriptionPattern> {
     SubscriptionPattern::parse(word)
-        .map_err(|error| anyhow!("`{word}`: {error}; write a regular expression, where .* is any text"))
+        .map_err(|error| anyhow!("`{word}`: {error}; expected a regular expression (.* matches any text)"))
 }

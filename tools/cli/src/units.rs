@@ -18,7 +18,7 @@ pub(crate) fn parse_time(text: &str) -> Result<i64, &'static str> {
 
 /// Parses the value of a flag that takes the id of a cluster.
 pub(crate) fn parse_cluster_id(text: &str) -> Result<ClusterId, &'static str> {
-    ClusterId::parse(text).ok_or("expected the id of a cluster, which has 22 characters")
+    ClusterId::parse(text).ok_or("expected a 22-character cluster id")
 }
 
 /// Formats milliseconds since 1970 with a fixed width, in UTC. A time outside the calendar stays a number.

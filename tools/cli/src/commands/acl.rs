@@ -24,24 +24,27 @@ type Resource = (ResourceType, PatternType, String);
 /// `ouzel acl ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// List the ACLs
+    /// List ACLs
     #[command(after_help = "Examples:\n  ouzel acl list\n  ouzel acl list --user alice\n  \
                             ouzel acl list --topic orders --json")]
     List {
-        /// Only the ACLs of this user
+        /// Only show this user's ACLs
         #[arg(long, value_name = "USER", value_parser = parse_user)]
         user: Option<String>,
-        /// Only the ACLs that apply to this topic
+        /// Only show ACLs that apply to this topic
         #[arg(long, value_name = "TOPIC", conflicts_with = "group")]
         topic: Option<String>,
-        /// Only the ACLs that apply to this group
+        /// Only show ACLs that apply to this group
         #[arg(long, value_name = "GROUP")]
         group: Option<String>,
-        /// Only the ACLs that apply to this transactional id
+        /// Only show ACLs that apply to this transactional id
         #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
         transactional_id: Option<String>,
     },
-    /// Allow or deny operations to a user
+    /// Allow or deny operations for a user
+    ///
+    /// Use --preset to grant everything that a typical producer or consumer needs, or --operation to choose individual
+    /// operations.
     #[command(after_help = "Examples:\n  ouzel acl add --user alice --preset producer --topic orders\n  \
                             ouzel acl add --user alice --preset producer --topic orders --transactional-id shop-1\n  \
                             ouzel acl add --user bob --preset consumer --topic-prefix shop. --group billing\n  \
@@ -51,7 +54,10 @@ pub(crate) enum AclCommand {
     #[command(mut_arg("user", |user| user.required(true)))]
     #[command(group = ArgGroup::new("action").required(true).args(["preset", "operations"]))]
     Add(AclArgs),
-    /// Delete the ACLs that match all given flags: those that allow, or with --deny those that deny
+    /// Delete the ACLs that match a filter
+    ///
+    /// Deletes the allow rules that match all of the given flags, or the matching deny rules if you add --deny. Fails
+    /// if nothing matches.
     #[command(after_help = "Examples:\n  ouzel acl delete --user alice --preset producer --topic orders\n  \
                             ouzel acl delete --user bob\n  ouzel acl delete --topic payments --deny")]
     Delete(AclArgs),
@@ -60,10 +66,10 @@ pub(crate) enum AclCommand {
 /// `ouzel acl add` and `ouzel acl delete`.
 #[derive(Debug, Args)]
 pub(crate) struct AclArgs {
-    /// User of the ACLs, with or without `User:`; '*' stands for all users
+    /// User that the ACLs apply to, with or without `User:`, or '*' for all users
     #[arg(long, value_name = "USER", value_parser = parse_user)]
     pub(crate) user: Option<String>,
-    /// The operations of a role: producer, consumer, or reader (of the console)
+    /// Permissions for a common role: producer, consumer, or reader (for browsing in the console)
     #[arg(long, value_name = "ROLE", value_parser = parse_preset, requires = "user")]
     #[arg(conflicts_with_all = ["operations", "cluster", "deny"])]
     pub(crate) preset: Option<Preset>,
@@ -71,31 +77,31 @@ pub(crate) struct AclArgs {
     #[arg(long = "operation", value_name = "OPERATION", value_parser = parse_operation)]
     #[arg(num_args = 1.., value_delimiter = ',')]
     pub(crate) operations: Vec<Operation>,
-    /// A topic, may be repeated; '*' stands for all topics
+    /// Topic name, or '*' for all topics (can be repeated)
     #[arg(long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// All topics whose names begin with this, may be repeated
+    /// All topics that start with this prefix (can be repeated)
     #[arg(long = "topic-prefix", value_name = "PREFIX")]
     pub(crate) topic_prefixes: Vec<String>,
-    /// A group, may be repeated; '*' stands for all groups
+    /// Group name, or '*' for all groups (can be repeated)
     #[arg(long = "group", value_name = "GROUP")]
     pub(crate) groups: Vec<String>,
-    /// All groups whose names begin with this, may be repeated
+    /// All groups that start with this prefix (can be repeated)
     #[arg(long = "group-prefix", value_name = "PREFIX")]
     pub(crate) group_prefixes: Vec<String>,
-    /// A transactional id, may be repeated; '*' stands for all ids
+    /// Transactional id, or '*' for all ids (can be repeated)
     #[arg(long = "transactional-id", value_name = "ID")]
     pub(crate) transactional_ids: Vec<String>,
-    /// All transactional ids that begin with this, may be repeated
+    /// All transactional ids that start with this prefix (can be repeated)
     #[arg(long = "transactional-id-prefix", value_name = "PREFIX")]
     pub(crate) transactional_id_prefixes: Vec<String>,
     /// The cluster itself
     #[arg(long)]
     pub(crate) cluster: bool,
-    /// Only for clients at this IP address
+    /// Only apply to clients that connect from this IP address
     #[arg(long, value_name = "IP")]
     pub(crate) host: Option<IpAddr>,
-    /// ACLs that deny; they win over all that allow
+    /// Use deny rules, which take precedence over allow rules
     #[arg(long)]
     pub(crate) deny: bool,
 }
@@ -140,7 +146,8 @@ fn warn_of_no_effect(args: &AclArgs) {
         let stands_for_all = pattern_type == PatternType::Literal && name == WILDCARD;
         if name.contains(WILDCARD) && !stands_for_all {
             print_note(&format!(
-                "warning: the * in '{name}' matches only itself; give --topic-prefix or --group-prefix the text before it"
+                "warning: the * in '{name}' is not a wildcard; to match a prefix, use --topic-prefix or \
+                 --group-prefix without the *"
             ));
         }
     }
@@ -155,9 +162,9 @@ async fn delete(admin: &Admin, args: &AclArgs, filters: &[AclBindingFilter], jso
         filters.iter().any(|filter| AclBindingFilter { permission: None, ..filter.clone() }.matches(acl))
     };
     if denies.iter().any(is_selected) {
-        print_note("warning: matching ACLs that deny stay; add --deny to delete those");
+        print_note("warning: matching deny rules were kept; add --deny to delete them");
     }
-    ensure!(!deleted.is_empty(), "no ACL matches, so none was deleted; see `ouzel acl list`");
+    ensure!(!deleted.is_empty(), "no ACL matches, so nothing was deleted; see `ouzel acl list`");
     print(Some("deleted"), deleted, json)
 }
 
@@ -186,11 +193,11 @@ fn of_preset(preset: Preset, principal: &str, resources: &[Resource]) -> Result<
     let [topics, groups, ids] = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId].map(patterns);
     let (is_producer, is_consumer) = (matches!(preset, Preset::Producer), matches!(preset, Preset::Consumer));
     ensure!(!topics.is_empty() || !(is_producer || is_consumer), "this preset needs --topic or --topic-prefix");
+    ensure!(!groups.is_empty() || !is_consumer, "a consumer needs --group or --group-prefix; use '*' for all groups");
     ensure!(
-        !groups.is_empty() || !is_consumer,
-        "a consumer needs --group or --group-prefix; '*' stands for all groups"
+        groups.is_empty() || !is_producer,
+        "the producer preset does not take a group; remove it, or use --preset consumer"
     );
-    ensure!(groups.is_empty() || !is_producer, "a producer has no group; leave it out, or use --preset consumer");
     ensure!(ids.is_empty() || !is_consumer, "--transactional-id needs --preset producer or reader");
     let mut acls = presets::preset(preset, principal, &topics, &groups);
     for (pattern_type, id) in ids {
@@ -208,7 +215,7 @@ fn of_preset(preset: Preset, principal: &str, resources: &[Resource]) -> Result<
 fn of_operations(operations: &[Operation], principal: &str, resources: &[Resource]) -> Result<Vec<AclBinding>> {
     ensure!(
         !resources.is_empty(),
-        "name a resource: --topic, --topic-prefix, --group, --group-prefix, --transactional-id or --cluster"
+        "specify a resource with --topic, --topic-prefix, --group, --group-prefix, --transactional-id or --cluster"
     );
     let mut acls = Vec::new();
     for (kind, pattern_type, name) in resources {
@@ -220,11 +227,11 @@ fn of_operations(operations: &[Operation], principal: &str, resources: &[Resourc
             ..AclBinding::allow(principal, *operation, *kind, name)
         }));
         let known = known.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        ensure!(acls.len() > count_before, "--operation names no operation of a {kind}; these are {known}");
+        ensure!(acls.len() > count_before, "no --operation applies to a {kind}; choose from {known}");
     }
     for operation in operations {
         let is_used = acls.iter().any(|acl| acl.operation == *operation);
-        ensure!(is_used, "--operation {operation} has no meaning for these resources; leave it out");
+        ensure!(is_used, "--operation {operation} does not apply to these resources; remove it");
     }
     Ok(acls)
 }

@@ -51,12 +51,13 @@ complete -c ouzel -n __fish_ouzel_names -s t -l topic -s g -l group -l profile -
 
 /// `ouzel completions`.
 #[derive(Debug, Args)]
-#[command(after_help = "The Debian package includes them.\n\nExamples:\n  \
+#[command(after_help = "The Debian package installs completions for you.\n\n\
+                        Examples:\n  \
                         ouzel completions bash > ~/.local/share/bash-completion/completions/ouzel\n  \
                         ouzel completions zsh > ~/.zfunc/_ouzel\n  \
                         ouzel completions fish > ~/.config/fish/completions/ouzel.fish")]
 pub(crate) struct CompletionsArgs {
-    /// Shell to print completions for
+    /// Shell to generate completions for
     #[arg(value_enum, value_name = "SHELL")]
     pub(crate) shell: clap_complete::Shell,
 }

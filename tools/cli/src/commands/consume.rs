@@ -92,7 +92,7 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
         let start = if args.queue.is_some() { "`ouzel group describe`" } else { "--from" };
         bail!(
-            "{} of {} came from {}, then none for {timeout_ms} ms; check {start}, or raise --timeout-ms",
+            "received {} of {} from {}, then timed out after {timeout_ms} ms; check {start}, or raise --timeout-ms",
             progress.printed.get(),
             counted(count, "record"),
             [&args.names[..], &args.topics].concat().join(", ")
@@ -109,14 +109,14 @@ fn check_group(args: &ConsumeArgs) -> Result<()> {
     }
     if args.last.is_some() || args.stop().is_some_and(|stop| stop != Position::END) {
         bail!(
-            "a member of a group stops only at the end, because its partitions can change; use -e, --count or \
-             --timeout-ms, or leave --group out"
+            "a group member cannot stop at a specific position, because its partitions can change; use -e, --count \
+             or --timeout-ms, or remove --group"
         );
     }
     if !matches!(args.start(), Position::EARLIEST | Position::END) {
         bail!(
-            "a group resumes at its committed offsets: --from earliest or latest applies to partitions without one, \
-             and `ouzel group reset-offsets` moves the offsets"
+            "with --group, --from must be earliest or latest, and only applies to partitions with no committed \
+             offset; use `ouzel group reset-offsets` to move the group"
         );
     }
     Ok(())
@@ -126,12 +126,12 @@ fn check_group(args: &ConsumeArgs) -> Result<()> {
 fn check_queue(args: &ConsumeArgs) -> Result<()> {
     let Some(group) = &args.queue else { return Ok(()) };
     if args.stop().is_some() {
-        bail!("a queue has no end, because released jobs come again; use --count or --timeout-ms");
+        bail!("a queue has no end, because released jobs are redelivered; use --count or --timeout-ms");
     }
     if args.from.is_some() {
         bail!(
-            "the start of a queue is a setting of its group; leave --from out, and run `ouzel group alter {group} \
-             --config share.auto.offset.reset=earliest` before the first worker"
+            "--from does not work with --queue; to start from the beginning, run `ouzel group alter {group} --config \
+             share.auto.offset.reset=earliest` before you start the first worker"
         );
     }
     Ok(())

@@ -110,7 +110,10 @@ fn matching(all: &[ListedGroup], args: &GroupNameArgs) -> Result<BTreeSet<String
     for word in &args.groups {
         let pattern = parse_pattern(word)?;
         let mut matching = all.iter().map(|group| &group.group_id).filter(|id| pattern.fits(id)).peekable();
-        ensure!(matching.peek().is_some(), "no group matches `{word}` with its whole name; see `ouzel group list`");
+        ensure!(
+            matching.peek().is_some(),
+            "no group matches `{word}` (the pattern must match the whole name); see `ouzel group list`"
+        );
         groups.extend(matching.cloned());
     }
     Ok(groups)
@@ -312,7 +315,9 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     };
     let resets = plan(admin, args, to).await?;
     if has_dead_letters(admin, &args.group).await {
-        print_note("warning: a reset discards the dead letters that are not written yet; see docs/guides/queues.md");
+        print_note(
+            "warning: a reset discards any dead letters that have not been written yet; see docs/guides/queues.md",
+        );
     }
     if args.execute {
         admin.reset_offsets(&args.group, &resets).await?;
@@ -337,7 +342,7 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     });
     let rows = table(&["topic", "partition", "from", "to"], &[1, 2, 3], rows);
     let done = match (resets.is_empty(), args.execute) {
-        (true, _) => format!("group {} has no offsets; name the topics with --topic", args.group),
+        (true, _) => format!("group {} has no offsets; specify the topics with --topic", args.group),
         (false, true) => format!("reset offsets of group {}", args.group),
         (false, false) => "nothing was changed; add --execute to apply the reset".to_string(),
     };
@@ -376,10 +381,10 @@ async fn named_partitions(admin: &Admin, topics: &[String], indexes: &[u32]) -> 
     let mut wanted = BTreeSet::new();
     for word in topics {
         let (topic, list) = word.split_once(':').map_or((word.as_str(), None), |(topic, list)| (topic, Some(list)));
-        ensure!(list.is_none() || indexes.is_empty(), "--topic `{word}` names partitions; leave out --partition");
+        ensure!(list.is_none() || indexes.is_empty(), "--topic `{word}` already lists partitions; remove --partition");
         let listed = list.map(|list| list.split(',').map(str::parse).collect::<Result<Vec<u32>, _>>().ok());
         let named = listed.unwrap_or_else(|| Some(indexes.to_vec()));
-        let named = named.with_context(|| format!("--topic `{word}` is not like orders:0,1"))?;
+        let named = named.with_context(|| format!("invalid --topic `{word}`; expected something like orders:0,1"))?;
         let count = admin.partition_count(topic).await?;
         check_partitions(topic, count, &named)?;
         let partitions = if named.is_empty() { (0..count).collect() } else { named };
@@ -392,7 +397,7 @@ async fn named_partitions(admin: &Admin, topics: &[String], indexes: &[u32]) -> 
 async fn delete_all(admin: &Admin, args: &GroupDeleteArgs, json: bool) -> Result<()> {
     let groups = Vec::from_iter(selected(admin, &args.names).await?);
     if args.names.regex {
-        let deletion = format!("{} with all offsets: {}", counted(groups.len(), "group"), groups.join(", "));
+        let deletion = format!("{} and all committed offsets: {}", counted(groups.len(), "group"), groups.join(", "));
         confirm_matches(&deletion, args.yes)?;
     }
     let mut refusals = Vec::new();

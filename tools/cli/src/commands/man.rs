@@ -12,7 +12,8 @@ use crate::output::print_json;
 
 /// `ouzel man`.
 #[derive(Debug, Args)]
-#[command(after_help = "One page for each command, in section 1. The Debian package includes them.\n\nExamples:\n  \
+#[command(after_help = "Writes one page per command, in section 1. The Debian package installs them for you.\n\n\
+                        Examples:\n  \
                         ouzel man ~/.local/share/man/man1\n  \
                         ouzel man /tmp/man && man -l /tmp/man/ouzel-serve.1")]
 pub(crate) struct ManArgs {
@@ -27,9 +28,7 @@ pub(crate) fn run(args: &ManArgs, root: Command, json: bool) -> Result<()> {
     command.build();
     let mut pages = Vec::new();
     let written = std::fs::create_dir_all(dir).and_then(|()| write(&command, dir, &mut pages));
-    written.with_context(|| {
-        format!("cannot write man pages to {}; choose a directory that you may write", dir.display())
-    })?;
+    written.with_context(|| format!("cannot write man pages to {}; choose a writable directory", dir.display()))?;
     if json { print_json(&json!({ "dir": dir.display().to_string(), "pages": pages })) } else { Ok(()) }
 }
 

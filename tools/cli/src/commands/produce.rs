@@ -188,7 +188,7 @@ async fn send_records(
 fn record_of<'a>(args: &ProduceArgs, blank: Record<'a>, line: &'a [u8], count: u32) -> Result<Record<'a>> {
     if let Some(format) = args.format {
         let parsed = JsonRecord::parse(line)
-            .map_err(|fault| anyhow!("is not a record as `ouzel consume --format json` prints it: {fault}"))?;
+            .map_err(|fault| anyhow!("is not a record in the format of `ouzel consume --format json`: {fault}"))?;
         let keeps_partition = args.partition.is_none() && !args.repartition;
         let JsonRecord { partition, timestamp, key, value, headers } = match format {
             InputFormat::Json => parsed,
@@ -262,8 +262,8 @@ async fn stopped_at(
     let status = producer.statistics();
     let reason = match &reason {
         ClientError::BatchTooLarge { bytes, .. } if *bytes <= limit => format!(
-            "{reason}; use --compression, or raise memory.bytes.max and journal.bytes.max: `ouzel config` on the node \
-             names its limit"
+            "{reason}; use --compression, or raise memory.bytes.max and journal.bytes.max; run `ouzel config` on the \
+             node to see its limit"
         ),
         ClientError::BatchTooLarge { topic, partition, bytes } => format!(
             "topic {topic} partition {partition}: a batch of {bytes} bytes exceeds the topic's max.message.bytes of \

@@ -18,33 +18,35 @@ const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteR
 /// `ouzel quota ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// List the quotas
+    /// List quotas
     #[command(after_help = "Example:\n  ouzel quota list --json")]
     List,
-    /// Limit the bytes per second that some clients produce or consume at each node
+    /// Limit the produce or consume throughput of a user or client id
+    ///
+    /// Quotas are in bytes per second, and apply to each node separately.
     #[command(after_help = "Examples:\n  ouzel quota set --user alice --produce 10MiB --consume 50MiB\n  \
                             ouzel quota set --each-client-id --produce 1MiB")]
     #[command(group = ArgGroup::new("rate").required(true).multiple(true))]
     Set {
         #[command(flatten)]
         clients: QuotaClients,
-        /// Produced bytes per second, like 10MiB
+        /// Produce limit in bytes per second, such as 10MiB
         #[arg(long, group = "rate", value_name = "RATE", value_parser = parse_rate)]
         produce: Option<u64>,
-        /// Consumed bytes per second, like 10MiB
+        /// Consume limit in bytes per second, such as 10MiB
         #[arg(long, group = "rate", value_name = "RATE", value_parser = parse_rate)]
         consume: Option<u64>,
     },
-    /// Delete both limits of some clients, or one of them
+    /// Delete the quotas of a user or client id
     #[command(after_help = "Examples:\n  ouzel quota delete --user alice\n  \
                             ouzel quota delete --each-client-id --produce")]
     Delete {
         #[command(flatten)]
         clients: QuotaClients,
-        /// Only the limit for producing
+        /// Only delete the produce quota
         #[arg(long)]
         produce: bool,
-        /// Only the limit for consuming
+        /// Only delete the consume quota
         #[arg(long)]
         consume: bool,
     },
@@ -54,16 +56,16 @@ pub(crate) enum QuotaCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct QuotaClients {
-    /// The connections of this user
+    /// User that the quota applies to
     #[arg(long, value_name = "USER", value_parser = parse_user, conflicts_with = "each_user")]
     pub(crate) user: Option<String>,
-    /// Each user that has no quota of its own
+    /// Apply to every user that has no quota of its own
     #[arg(long)]
     pub(crate) each_user: bool,
-    /// The connections with this client id
+    /// Client id that the quota applies to
     #[arg(long, value_name = "ID", conflicts_with = "each_client_id")]
     pub(crate) client_id: Option<String>,
-    /// Each client id that has no quota of its own
+    /// Apply to every client id that has no quota of its own
     #[arg(long)]
     pub(crate) each_client_id: bool,
 }
@@ -93,7 +95,7 @@ pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Re
                 ensure!(!keys.is_empty(), "{entity} has no such quota; see `ouzel quota list`");
                 for (key, _) in keys {
                     admin.set_quota(&entity, key, None).await?;
-                    deleted.push(format!("deleted {key} of {entity}"));
+                    deleted.push(format!("deleted {key} for {entity}"));
                 }
             }
         }

@@ -26,25 +26,33 @@ const ENFORCE: &str = "`ouzel security enforce --token-file FILE`";
 /// `ouzel security ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecurityCommand {
-    /// Show the mode of each node, the clients that would fail under enforcement, and the next step
-    #[command(after_help = "Examples:\n  ouzel security status\n  \
-                            ouzel security status --admin a.lan:9191 --token-file token --json")]
+    /// Show whether the cluster is secure, and what to do next
+    ///
+    /// Lists each node's security mode and the clients that would fail if you enforced security. Exits with 0 either
+    /// way, so scripts should read `is_enforced` from the --json output.
+    #[command(after_help = "Examples:\n  \
+                            ouzel security status\n  \
+                            ouzel security status -b a.lan --token-file token --json")]
     Status(AdminArgs),
-    /// Require TLS, authentication and ACLs on all nodes, for good
+    /// Require TLS, authentication and ACLs on all nodes (cannot be undone)
     #[command(after_help = "Examples:\n  ouzel security enforce --token-file token\n  ouzel security enforce --force")]
     Enforce {
-        /// Enforce even though some clients will fail
+        /// Enforce security even if some clients will fail
         #[arg(long)]
         force: bool,
-        /// Trust the passwords that were set before all nodes had the token, when an intruder could set them too
+        /// Keep passwords that were set before all nodes had the token, even though anyone could have set them
         #[arg(long)]
         keep_passwords: bool,
         #[command(flatten)]
         port: AdminArgs,
     },
-    /// After a rotation, test which clients trust the new CA, and drop the old one from the token file if all do
-    #[command(after_help = "The test makes all clients connect again. One that lacks the new CA sees a failed \
-                            handshake.\n\nExamples:\n  ouzel security replace-ca token --dry-run\n  \
+    /// Retire the old CA after a token rotation
+    ///
+    /// Tests whether clients trust the new CA, and removes the old one from the token file if they all do.
+    #[command(after_help = "The test forces all clients to reconnect. Any client that does not trust the new CA will \
+                            see a failed handshake.\n\n\
+                            Examples:\n  \
+                            ouzel security replace-ca token --dry-run\n  \
                             ouzel security replace-ca token")]
     ReplaceCa(ReplaceCaArgs),
 }
@@ -52,17 +60,17 @@ pub(crate) enum SecurityCommand {
 /// `ouzel security replace-ca`.
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceCaArgs {
-    /// The token file; it also authenticates, unless other credentials are given
+    /// Token file to update; also used to authenticate, unless you pass other credentials
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Duration of the test, in which each client must connect
+    /// How long to run the test; every client must connect during this time
     // A node looks at its idle connections every 5 s.
     #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(6..))]
     pub(crate) wait: u32,
-    /// Only test, and leave the file as it is
+    /// Run the test without changing the token file
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Drop the old CA without a test; clients that lack the new one fail at once
+    /// Drop the old CA without testing; clients that do not trust the new one will fail immediately
     #[arg(long, conflicts_with = "dry_run")]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -97,19 +105,19 @@ async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool)
     if json {
         return print_json(&json!({ "is_enforced": true }));
     }
-    print_line("security is enforced, for good: every client needs TLS, authentication and its ACLs")
+    print_line("security is enforced permanently: every client needs TLS, authentication and ACLs")
 }
 
 async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
     let keyring = Keyring::read(&args.file)?;
     let path = args.file.display();
     ensure!(keyring.tokens().len() == 1, "{path} has two tokens; first run `ouzel token rotate {path} --finish`");
-    ensure!(keyring.kept_ca().is_some(), "{path} has no old CA; a new CA comes with `ouzel token rotate {path}`");
+    ensure!(keyring.kept_ca().is_some(), "{path} has no old CA; to create a new CA, run `ouzel token rotate {path}`");
 
     let unready = if args.force { Vec::new() } else { test_ca(args, &keyring).await? };
     let is_replaced = unready.is_empty() && !args.dry_run;
     if is_replaced {
-        ensure!(Keyring::read(&args.file)? == keyring, "{path} has changed during the test; run the command again");
+        ensure!(Keyring::read(&args.file)? == keyring, "{path} changed during the test; run the command again");
         let written = ouzel_broker::write_token_file(&args.file, &keyring.newest().clone().into());
         written.with_context(|| format!("cannot write {path}"))?;
     }
@@ -118,10 +126,10 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
         print_json(&json!({ "file": path.to_string(), "replaced": is_replaced, "unready_clients": unready }))?;
     } else if is_replaced {
         let steps = [
-            format!("{} Clients without the new CA then fail.", copy_step(&args.file)),
+            format!("{} Clients without the new CA will then fail.", copy_step(&args.file)),
             format!("Check that `ouzel security status` shows CA {} for every node.", keyring.newest().fingerprint()),
             format!("Give the clients only the new CA, which `ouzel token ca {path}` prints, and restart them."),
-            "If the old token was stolen, replace all passwords once more, and store a new one for admin.".to_owned(),
+            "If the old token was stolen, replace all passwords again, and set a new one for admin.".to_owned(),
         ];
         print_steps(&format!("dropped the CA of token {} from {path}", keyring.ca().fingerprint()), &steps)?;
     } else if unready.is_empty() {
@@ -131,8 +139,8 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
     }
     ensure!(
         unready.is_empty(),
-        "the old CA stays: give these clients the CAs that `ouzel token ca {path}` prints and restart them, \
-         give idle ones a longer --wait, or lock them out with --force"
+        "the old CA was kept: restart these clients with the CAs from `ouzel token ca {path}`, raise --wait if they \
+         are idle, or lock them out with --force"
     );
     Ok(())
 }
@@ -148,7 +156,10 @@ async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyC
     let unready_clients = async |http: &mut Http| -> Result<_> {
         let status: SecurityStatus = parse(&http.get(STATUS_PATH).await?)?;
         if let Some(NodeSecurity { node, .. }) = status.nodes.iter().find(|node| !has_file(node)) {
-            bail!("node {node} is down, or has another token file; start it with a copy of {}", args.file.display());
+            bail!(
+                "node {node} is down, or has a different token file; start it with a copy of {}",
+                args.file.display()
+            );
         }
         Ok(status.unready_clients)
     };
@@ -162,7 +173,8 @@ async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyC
 
 fn unready_table(clients: &[UnreadyClient]) -> String {
     let rows = clients.iter().map(|one| {
-        let reason = if one.has_refused { "its host has refused it" } else { "has not connected during a test" };
+        let reason =
+            if one.has_refused { "a client on its host rejected the CA" } else { "did not connect during a test" };
         [one.host.clone(), one.client_id.clone(), one.principal.clone(), reason.to_owned()].map(or_dash).into()
     });
     let clients = table(&["host", "client id", "principal", "reason"], &[], rows);
@@ -187,19 +199,19 @@ fn verdict(status: &SecurityStatus) -> String {
         let state = if is_rotating { "secure, except against the old token" } else { "secure" };
         return format!("{state}: every client needs TLS and authentication{}", if unknown > 0 { &silent } else { "" });
     }
-    let state = if count("enforcing") == status.nodes.len() { "secure, but not for good" } else { "not secure" };
+    let state = if count("enforcing") == status.nodes.len() { "secure, but not permanently" } else { "not secure" };
     let next = if open > 0 {
         format!(
-            "no token on {}. Make one with `ouzel token create` unless another node has one, and restart the nodes \
-             in turn with `ouzel serve --token-file FILE --set security.mode=permissive`",
+            "no token on {}. Create one with `ouzel token create` unless another node has one, and restart the nodes \
+             one at a time with `ouzel serve --token-file FILE --set security.mode=permissive`",
             counted(open, "node")
         )
     } else if unknown > 0 {
         format!("the mode of {} is unknown. See `ouzel cluster status`", counted(unknown, "node"))
     } else if !status.violations.is_empty() {
-        format!("the clients above would fail. Give them what they lack, then run {ENFORCE}")
+        format!("the clients above would fail. Fix what they are missing, then run {ENFORCE}")
     } else if !status.obstacles.is_empty() {
-        format!("remove the obstacles above, then run {ENFORCE}")
+        format!("resolve the blockers above, then run {ENFORCE}")
     } else {
         format!("no client would fail. Run {ENFORCE}")
     };
@@ -240,7 +252,7 @@ fn text(status: &SecurityStatus) -> String {
             .map(or_dash)
             .into()
         });
-        let clients = table(&["host", "client id", "principal", "lacks", "node", "seen"], &[4], rows);
+        let clients = table(&["host", "client id", "principal", "needs", "node", "seen"], &[4], rows);
         parts.push(format!("Clients that would fail under enforcement:\n{clients}"));
     }
     parts.extend((!status.unready_clients.is_empty()).then(|| unready_table(&status.unready_clients)));
@@ -249,7 +261,7 @@ fn text(status: &SecurityStatus) -> String {
         .iter()
         .flat_map(|node| node.warnings.iter().map(|warning| format!("warning: node {}: {warning}", node.node)));
     let warnings = status.warnings.iter().map(|warning| format!("warning: {warning}"));
-    let obstacles = status.obstacles.iter().filter(|_| !status.is_enforced).map(|text| format!("obstacle: {text}"));
+    let obstacles = status.obstacles.iter().filter(|_| !status.is_enforced).map(|text| format!("blocker: {text}"));
     let notes: Vec<String> = warnings.chain(of_nodes).chain(obstacles).map(|note| printable(&note)).collect();
     parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
     parts.push(verdict(status));
@@ -269,7 +281,7 @@ mod tests {
             ("open", false, vec![], "not secure: no token on 1 node"),
             ("permissive", false, client, "10.0.0.9"),
             ("permissive", false, vec![], "not secure: no client would fail"),
-            ("enforcing", false, vec![], "secure, but not for good"),
+            ("enforcing", false, vec![], "secure, but not permanently"),
             ("unknown", true, vec![], "secure: every client needs TLS and authentication; the mode of 1 node"),
         ] {
             let nodes = vec![NodeSecurity { mode: mode.to_owned(), ..NodeSecurity::default() }];

@@ -14,29 +14,37 @@ use crate::output::{print_json, print_line, print_note, print_secret};
 /// `ouzel token ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Print a new cluster token; all nodes of a cluster get the same one
+    /// Generate a cluster token and print it
+    ///
+    /// The token is the secret that secures a cluster, and every node needs the same one. It grants full access, so
+    /// keep it private.
     #[command(after_help = "Example:\n  ouzel token create > token && chmod 600 token")]
     Create,
-    /// Add a new token to a token file, or drop the old one; the cluster keeps running
+    /// Rotate the cluster token without downtime
+    ///
+    /// First add a new token to the file and copy it to every node, then drop the old token with --finish. Each step
+    /// prints what to do next.
     #[command(after_help = "Examples:\n  \
-                            ouzel token rotate token             the file then has both tokens\n  \
-                            ouzel token rotate token --finish    the file then has only the new one")]
+                            ouzel token rotate token             add a new token to the file\n  \
+                            ouzel token rotate token --finish    drop the old token")]
     Rotate {
-        /// The token file
+        /// Token file to update
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// Drop the old token, after all nodes have both; its CA stays until `ouzel security replace-ca`
+        /// Drop the old token once all nodes have both; its CA is kept until you run `ouzel security replace-ca`
         #[arg(long)]
         finish: bool,
     },
-    /// Print the CA certificate that clients must trust, in PEM; it is no secret
+    /// Print the CA certificate that clients need to trust, in PEM format
     #[command(
-        after_help = "This CA can sign for any name, so keep it out of browsers and of a system's trust store.\n\n\
-                            Example:\n  ouzel token authority token > ca.pem"
+        after_help = "The certificate is not secret, but this CA can sign for any host name, so do not add it to a \
+                      browser or system trust store.\n\n\
+                      Example:\n  \
+                      ouzel token authority token > ca.pem"
     )]
     #[command(visible_alias = "ca")]
     Authority {
-        /// The token file
+        /// Token file to read
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -66,7 +74,7 @@ fn create(json: bool) -> Result<()> {
     }
     print_secret(token)?;
     print_note(&format!(
-        "created token {fingerprint}; it gives all rights, so keep its file private (umask 077 or chmod 600)"
+        "created token {fingerprint}; it grants full access, so keep its file private (umask 077 or chmod 600)"
     ));
     print_note("copy the file to each host, and start each node with `ouzel serve --token-file FILE`");
     Ok(())
@@ -76,7 +84,7 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
     let before = Keyring::read(file)?;
     let path = file.display();
     let is_rotating = before.tokens().len() > 1;
-    ensure!(finish || !is_rotating, "{path} has two tokens already; end that rotation with --finish");
+    ensure!(finish || !is_rotating, "{path} already has two tokens; complete that rotation with --finish");
     ensure!(!finish || is_rotating, "{path} has only one token; begin with `ouzel token rotate {path}`");
     let after = if finish { before.rotated() } else { before.rotating() };
     ouzel_broker::write_token_file(file, &after).with_context(|| format!("cannot write {path}"))?;
@@ -93,18 +101,18 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
             format!("Keep a copy of {path}, and run `ouzel security replace-ca {path}`."),
         ];
         let done = format!(
-            "dropped token {old} from {path}; it now has only {new}\nClients keep their CA, so token {} can still pose \
-             as a node towards them.",
+            "dropped token {old} from {path}; it now has only {new}\n\
+             Clients still trust the old CA, so token {} can still be used to impersonate a node.",
             after.ca().fingerprint()
         );
         (done, steps)
     } else {
         let steps = vec![
-            "If a thief has a node, remove it with `ouzel cluster remove`.".to_owned(),
+            "If a node was compromised, remove it with `ouzel cluster remove`.".to_owned(),
             copy,
             "Check that `ouzel security status` shows both tokens for every node.".to_owned(),
-            "Unless admin has a stored password, its password ends with the old token: give its clients new settings \
-             from `ouzel profile export`."
+            "Unless admin has a stored password, its password expires with the old token, so give its clients new \
+             settings from `ouzel profile export`."
                 .to_owned(),
             format!("Run `ouzel token rotate {path} --finish`."),
         ];
@@ -120,7 +128,8 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
 /// Returns the step that follows each change of a token file.
 pub(crate) fn copy_step(file: &Path) -> String {
     format!(
-        "Copy {} to every host. Each node reads it within a second; under systemd or Compose, restart them in turn.",
+        "Copy {} to every host. Each node reads it within a second; under systemd or Compose, restart them one at a \
+         time.",
         file.display()
     )
 }

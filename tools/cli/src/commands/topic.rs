@@ -235,7 +235,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     }
     let partitions = partitions_table(&topic, &replicas, &stable);
     if topic.configs.is_empty() {
-        let hidden = "the configuration needs the permission describe-configs";
+        let hidden = "you need the describe-configs permission to see the configuration";
         return print_line(&format!("{} ({})\n\n{partitions}\n\n{hidden}", topic.name, topic.topic_id));
     }
     let is_shown = |(key, _, is_default): &&(String, String, bool)| !is_default || MAIN_CONFIGS.contains(&&**key);
@@ -247,7 +247,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     });
     let configs = table(&["config", "value", "from"], &[], configs);
     print_line(&format!("{} ({})\n\n{partitions}\n\n{configs}", topic.name, topic.topic_id))?;
-    print_line(&format!("\n{left_out} more have their defaults: --json lists them"))?;
+    print_line(&format!("\n{left_out} more settings are at their defaults; use --json to see them"))?;
     print_warnings(name, &warnings);
     Ok(())
 }
@@ -312,8 +312,8 @@ fn partitions_table(
     let numbers = Vec::from_iter(0..8 + usize::from(is_tiered) + usize::from(is_held_back));
     let mut partitions = table(&header, &numbers, rows);
     if is_held_back {
-        partitions +=
-            "\n\ncommitted reads end at the stable offset: `ouzel transaction list` shows the open transactions";
+        partitions += "\n\n\
+             read_committed consumers stop at the stable offset; `ouzel transaction list` shows the open transactions";
     }
     partitions
 }
@@ -417,7 +417,7 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
 async fn delete_all(admin: &Admin, args: &TopicDeleteArgs, json: bool) -> Result<()> {
     let selection = Selection::parse(args.topics.iter())?;
     let words =
-        |topics: &[String]| format!("{} with all records: {}", counted(topics.len(), "topic"), topics.join(", "));
+        |topics: &[String]| format!("{} and all records: {}", counted(topics.len(), "topic"), topics.join(", "));
     let mut topics = args.topics.clone();
     if selection.has_patterns() {
         topics = selection.existing(admin).await?.into_keys().collect();

@@ -79,12 +79,12 @@ async fn started_ms(admin: &Admin, listing: &TransactionListing) -> Result<Optio
 /// Words the failure of a list. The client's own error may name an address that the user never gave.
 fn incomplete(error: ClientError) -> anyhow::Error {
     if error.code() == Some(ErrorCode::PolicyViolation) {
-        return anyhow!("the list is too large for one response; select a part with --state or --older-than");
+        return anyhow!("the list is too large for one response; narrow it down with --state or --older-than");
     }
     if !error.is_retriable() {
         return error.into();
     }
-    anyhow!("a node or a coordinator does not respond, so the list would be incomplete; see `ouzel cluster status`")
+    anyhow!("a node or coordinator is not responding, so the list would be incomplete; see `ouzel cluster status`")
 }
 
 /// Returns the time since `started_ms`. It is 0 if the broker's clock is ahead.
@@ -121,7 +121,7 @@ async fn describe(admin: &Admin, id: &str, json: bool) -> Result<()> {
 }
 
 async fn abort(admin: &Admin, id: &str, json: bool) -> Result<()> {
-    const WAITS: &str = "it ends when its partitions have leaders; see `ouzel cluster status`";
+    const WAITS: &str = "it will finish once its partitions have leaders; see `ouzel cluster status`";
     let is_aborted = admin.abort_transaction(id).await?;
     // A failure here only loses the state.
     let phase = admin.describe_transaction(id).await.ok().map(|described| described.phase);
@@ -132,10 +132,10 @@ async fn abort(admin: &Admin, id: &str, json: bool) -> Result<()> {
         return print_json(&json!({ "transactional_id": id, "aborted": is_aborted, "state": phase.map(<&str>::from) }));
     }
     print_line(&match (is_aborted, phase == Some(TransactionPhase::PrepareAbort)) {
-        (true, true) => format!("the abort of {name} is decided and its producer is fenced; {WAITS}"),
-        (true, false) => format!("aborted the transaction of {name}, and fenced its producer"),
+        (true, true) => format!("transaction {name} is aborting and its producer is fenced; {WAITS}"),
+        (true, false) => format!("aborted transaction {name} and fenced its producer"),
         // The producer may have aborted by itself, and is then not fenced.
-        (false, true) => format!("the abort of {name} is already decided; {WAITS}"),
+        (false, true) => format!("transaction {name} is already aborting; {WAITS}"),
         (false, false) => format!("{name} has no open transaction"),
     })
 }

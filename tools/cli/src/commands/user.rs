@@ -22,28 +22,36 @@ pub(crate) enum UserCommand {
     /// List the users that have a password
     #[command(after_help = "Example:\n  ouzel user list --json")]
     List,
-    /// Create a user, without any permission, and print its generated password
+    /// Create a user and print a generated password
+    ///
+    /// The password is only shown once. Use `ouzel acl add` to give the new user permissions.
     #[command(after_help = "Examples:\n  ouzel user create alice > alice.pass\n  \
                             ouzel user create bob --new-password-file bob.pass")]
     Create(PasswordArgs),
-    /// Replace the password of a user, print the generated one, and close the user's connections
+    /// Change a user's password and close their connections
+    ///
+    /// Generates and prints a new password, unless you pass --new-password-file.
     #[command(after_help = "Examples:\n  ouzel user password alice > alice.pass\n  \
                             ouzel user password admin --new-password-file admin.pass")]
     Password(PasswordArgs),
-    /// Delete a user, and close its connections; its ACLs and quotas stay
+    /// Delete a user and close their connections
+    ///
+    /// The user's ACLs and quotas are kept.
     #[command(after_help = "Example:\n  ouzel user delete alice")]
     Delete {
-        /// Name of the user
+        /// User name
         #[arg(value_name = "NAME", value_parser = parse_user)]
         name: String,
     },
-    /// Show or delete the idle groups and transactional ids that a user holds, also a deleted user
+    /// Delete a user's idle groups and transactional ids
+    ///
+    /// This is a dry run unless you add --execute. It also works for users that have been deleted.
     #[command(after_help = "Examples:\n  ouzel user purge alice\n  ouzel user purge Address:10.0.0.7 --execute")]
     Purge {
-        /// Name of the user, or a holder as `ouzel cluster usage` shows it
+        /// User name, or a holder from the output of `ouzel cluster usage`
         #[arg(value_name = "NAME", value_parser = parse_holder)]
         holder: Holder,
-        /// Delete them, with their committed offsets
+        /// Delete the groups, their committed offsets and the ids, instead of only listing them
         #[arg(long)]
         execute: bool,
     },
@@ -52,10 +60,10 @@ pub(crate) enum UserCommand {
 /// `ouzel user create` and `ouzel user password`.
 #[derive(Debug, Args)]
 pub(crate) struct PasswordArgs {
-    /// Name of the user
+    /// User name
     #[arg(value_name = "NAME", value_parser = parse_user)]
     pub(crate) name: String,
-    /// File with the new password; /dev/stdin reads it from a pipe [default: a generated password]
+    /// Read the password from this file instead of generating one; use /dev/stdin for a pipe
     #[arg(long, value_name = "FILE")]
     pub(crate) new_password_file: Option<PathBuf>,
 }
@@ -101,7 +109,7 @@ async fn set_password(admin: &Admin, args: &PasswordArgs, is_new: bool, json: bo
     let name = &args.name;
     let given = args.new_password_file.as_deref().map(Secret::read).transpose()?;
     let exists = is_stored(admin, name).await? || name == ADMIN_USER;
-    ensure!(!is_new || !exists, "user {name} already exists; `ouzel user password {name}` replaces its password");
+    ensure!(!is_new || !exists, "user {name} already exists; change its password with `ouzel user password {name}`");
     ensure!(is_new || exists, "user {name} does not exist; create it with `ouzel user create {name}`");
     let password = given.clone().unwrap_or_else(Secret::generate);
     admin.set_password(name, &password).await?;
@@ -109,7 +117,7 @@ async fn set_password(admin: &Admin, args: &PasswordArgs, is_new: bool, json: bo
     let done = if is_new {
         format!("created user {name}; give it permissions with `ouzel acl add --user {name}`")
     } else {
-        format!("replaced the password of user {name}; its connections are closed")
+        format!("changed the password for user {name} and closed its connections")
     };
     let object = json!({ "user": name, "created": is_new, "password": generated });
     match generated {
@@ -119,7 +127,7 @@ async fn set_password(admin: &Admin, args: &PasswordArgs, is_new: bool, json: bo
         Some(password) => {
             print_secret(password)?;
             print_note(&done);
-            print_note("the password is on stdout, and cannot be shown again");
+            print_note("the password was written to stdout and cannot be shown again");
             Ok(())
         }
     }
@@ -127,16 +135,18 @@ async fn set_password(admin: &Admin, args: &PasswordArgs, is_new: bool, json: bo
 
 async fn delete(admin: &Admin, name: &str, json: bool) -> Result<()> {
     if !is_stored(admin, name).await? {
-        ensure!(name != ADMIN_USER, "user {name} is built in; `ouzel user password {name}` replaces its password");
+        ensure!(name != ADMIN_USER, "user {name} is built in; change its password with `ouzel user password {name}`");
         anyhow::bail!("user {name} does not exist; see `ouzel user list`");
     }
     admin.delete_user(name).await?;
     match name {
         _ if json => print_json(&json!({ "user": name, "deleted": true })),
-        ADMIN_USER => print_line(&format!("deleted the stored password of {name}; that of the token is valid again")),
+        ADMIN_USER => print_line(&format!(
+            "deleted the stored password for {name}; the password derived from the token is valid again"
+        )),
         _ => print_line(&format!(
-            "deleted user {name}; its ACLs stay until `ouzel acl delete --user {name}`, and its groups until \
-             `ouzel user purge {name}`; its quotas and topics stay too"
+            "deleted user {name}; its ACLs, groups, quotas and topics were kept; remove the ACLs with `ouzel acl \
+             delete --user {name}` and the groups with `ouzel user purge {name}`"
         )),
     }
 }
@@ -154,9 +164,14 @@ async fn purge(admin: &Admin, holder: &Holder, execute: bool, json: bool) -> Res
     }
 
     let done = match kinds.iter().all(|(_, held)| held.idle_count == 0) {
-        true => format!("{holder} holds nothing that is idle; `ouzel cluster usage` names the largest holders"),
+        true => {
+            format!("{holder} has no idle groups or transactional ids; `ouzel cluster usage` shows who has the most")
+        }
         false if execute => {
-            format!("deleted the idle groups and transactional ids of {holder}; repeat this for any in use")
+            format!(
+                "deleted the idle groups and transactional ids of {holder}; run this again later for any that are \
+                 still in use"
+            )
         }
         false => "nothing was deleted; add --execute to delete the idle ones, with their offsets".to_owned(),
     };
@@ -168,7 +183,10 @@ async fn purge(admin: &Admin, holder: &Holder, execute: bool, json: bool) -> Res
 
 /// Returns whether the cluster stores a password of this user. Refuses the user of the token, which never has one.
 async fn is_stored(admin: &Admin, name: &str) -> Result<bool> {
-    ensure!(name != TOKEN_USER, "user {name} belongs to the cluster token; `ouzel token rotate` replaces its password");
+    ensure!(
+        name != TOKEN_USER,
+        "user {name} belongs to the cluster token; change its password with `ouzel token rotate`"
+    );
     Ok(admin.users().await?.iter().any(|user| user.name == name))
 }
 

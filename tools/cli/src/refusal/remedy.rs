@@ -20,14 +20,15 @@ pub(crate) fn explained(error: &ClientError) -> String {
         }
         ClientError::Damaged { topic, partition, offset } => format!(
             "topic {topic} partition {partition}: the records at offset {offset} are damaged on the broker's disk; \
-             the broker's log names their end, so continue there with --partition {partition} and --from"
+             the broker's log shows where the damage ends, so resume from there with --partition {partition} and \
+             --from"
         ),
         ClientError::Partition { topic, code: ErrorCode::InvalidTopic, .. } => {
-            format!("topic {topic} is internal, and only the broker writes to it; choose another topic")
+            format!("topic {topic} is internal, and only the broker can write to it; choose another topic")
         }
         ClientError::Transaction { id, code: ErrorCode::ConcurrentTransactions, .. } => format!(
-            "{error}; `ouzel transaction describe {id}` shows its partitions, and `ouzel cluster status` the nodes \
-             that are down"
+            "{error}; `ouzel transaction describe {id}` shows its partitions, and `ouzel cluster status` shows which \
+             nodes are down"
         ),
         _ => remedy(error).map_or_else(|| error.to_string(), |remedy| format!("{error}; {remedy}")),
     }
@@ -35,11 +36,11 @@ pub(crate) fn explained(error: &ClientError) -> String {
 
 fn remedy(error: &ClientError) -> Option<&'static str> {
     Some(match error {
-        ClientError::UnknownPartition { .. } => "the first partition has the number 0",
+        ClientError::UnknownPartition { .. } => "partitions are numbered from 0",
         ClientError::Corrupt { .. } => "continue after it with --partition and --from",
         ClientError::RecordTooLarge { .. } => "split it into smaller records",
         ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } | ClientError::Abandoned => {
-            "check that the broker runs, and try again"
+            "check that the broker is running, and try again"
         }
         ClientError::Tls { .. } | ClientError::Login { .. } => LOGIN_FLAGS,
         _ => match error.code()? {
@@ -55,8 +56,8 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
             }
             ErrorCode::SecurityDisabled => "start the broker with --secure or --token-file",
             ErrorCode::TopicAlreadyExists => "choose another name, or add --if-not-exists",
-            ErrorCode::InvalidPartitions => "give the wanted total with --partitions, which can only grow",
-            ErrorCode::InvalidReplicationFactor => "leave --replication-factor out, or add nodes",
+            ErrorCode::InvalidPartitions => "--partitions is the new total, and can only be increased",
+            ErrorCode::InvalidReplicationFactor => "omit --replication-factor, or add nodes",
             ErrorCode::GroupIdNotFound => "see `ouzel group list`",
             ErrorCode::NonEmptyGroup => "`ouzel group describe` shows the members to stop",
             ErrorCode::TransactionalIdNotFound => "see `ouzel transaction list`",
@@ -64,7 +65,7 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
                 "change --transaction-timeout, or raise transaction.max.timeout.ms with `ouzel cluster config`"
             }
             ErrorCode::MissingKey => "add --key or --key-separator",
-            ErrorCode::InvalidTimestamp => "check the clocks of this host and of the broker",
+            ErrorCode::InvalidTimestamp => "check the clocks on this host and the broker",
             ErrorCode::DiskFull => "free some space, or delete a topic",
             ErrorCode::StorageError => "see the broker's log",
             ErrorCode::LeaderNotAvailable

@@ -47,7 +47,7 @@ fn a_group_continues_at_its_offsets_even_after_a_crash_of_the_broker() {
     assert_eq!(consume(&broker, "billing", "7"), 7);
     assert_eq!(offsets(&broker, "billing"), [(json!(6), json!(0)), (json!(6), json!(0))]);
     let output = broker.run(&["consume", "orders", "--group", "billing", "--count", "1", "--timeout-ms", "300"]);
-    assert_refused(&output, &["0 of 1 record came"]);
+    assert_refused(&output, &["received 0 of 1 record"]);
     broker.stop();
 }
 

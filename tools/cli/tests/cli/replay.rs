@@ -54,10 +54,10 @@ fn a_line_that_is_no_record_is_refused_with_its_number() {
     for (line, reason) in [
         ("tea", "column"),
         (r#"{"item":"tea"}"#, "`value` is missing"),
-        (r#"{"value":"a","kye":"b"}"#, "`kye` is unknown"),
+        (r#"{"value":"a","kye":"b"}"#, "unknown field `kye`"),
         (r#"{"value":{"item":"tea"}}"#, "a string or null"),
         (r#"{"value_hex":"abc"}"#, "hexadecimal"),
-        (r#"{"value":"a","value_hex":"61"}"#, "exclude"),
+        (r#"{"value":"a","value_hex":"61"}"#, "cannot be used together"),
         (r#"{"value":"a","headers":[{"value":"b"}]}"#, "no `name`"),
     ] {
         let output = broker.produce(&words("t -f json -H by=test"), &format!("{{\"value\":\"ok\"}}\n{line}\n"));

@@ -85,7 +85,7 @@ fn the_deletion_of_a_quota_names_it() {
     let secured = Secured::start();
     stdout_of(&secured.run_with_token("quota set --user alice --produce 1MiB"));
     let said = stdout_of(&secured.run_with_token("quota delete --user alice"));
-    assert!(said.starts_with("deleted producer_byte_rate of") && said.contains("alice"), "{said}");
+    assert!(said.starts_with("deleted producer_byte_rate for") && said.contains("alice"), "{said}");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_star_within_a_name_gets_a_warning() {
     for (resource, is_warned) in [("--topic shop.*", true), ("--group-prefix *", true), ("--topic *", false)] {
         let output = secured.run_with_token(&format!("acl add --user alice --deny --operation read {resource}"));
         stdout_of(&output);
-        assert_eq!(stderr_of(&output).contains("matches only itself"), is_warned, "{resource}");
+        assert_eq!(stderr_of(&output).contains("is not a wildcard"), is_warned, "{resource}");
     }
 }
 

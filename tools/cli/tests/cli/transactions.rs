@@ -76,7 +76,7 @@ fn an_open_transaction_holds_back_later_records_until_its_input_ends() {
     assert_records(&broker, &["before"], &all);
     assert_eq!(broker.stdout(&["consume", "orders", "--last", "1"]), "before\n");
     let behind = broker.run(&["consume", "orders", "--from", "2", "-e"]);
-    assert_refused(&behind, &["behind an open transaction", "ouzel transaction list", "read_uncommitted"]);
+    assert_refused(&behind, &["blocked by an open transaction", "ouzel transaction list", "read_uncommitted"]);
     broker.stdout(&["group", "reset-offsets", "late", "--topic", "orders", "--to-latest", "--execute"]);
     assert!(broker.stdout(&["topic", "describe", "orders"]).contains("stable"));
     let partition = &json(&broker, "/api/v1/topics/orders")["partitions"][0];
@@ -121,7 +121,7 @@ fn an_operator_finds_an_open_transaction_and_aborts_it() {
     assert_eq!(shown, described);
 
     assert_eq!(broker.json(&["transaction", "abort", "shop"])["aborted"], true);
-    assert_refused(&end(producer), &["the transaction of shop was aborted", "timeout of 60s", "operator"]);
+    assert_refused(&end(producer), &["transaction shop was aborted", "timeout of 60s", "operator"]);
     await_markers(&broker);
     assert_records(&broker, &["before"], &["before", "open"]);
     let again = broker.json(&["transaction", "abort", "shop"]);
@@ -135,7 +135,7 @@ fn a_line_after_an_abort_by_the_broker_gets_the_same_error_as_a_commit() {
     broker.stdout(&["transaction", "abort", "shop"]);
     await_markers(&broker);
     producer.stdin.as_mut().expect("stdin").write_all(b"late\n").expect("it reads");
-    assert_refused(&end(producer), &["the transaction of shop was aborted", "timeout of 60s", "operator"]);
+    assert_refused(&end(producer), &["transaction shop was aborted", "timeout of 60s", "operator"]);
 }
 
 #[test]
@@ -144,9 +144,9 @@ fn a_signal_or_a_bad_line_aborts_the_transaction() {
     let producer = begin(&broker);
     let pid = i32::try_from(producer.id()).ok().and_then(Pid::from_raw).expect("a process");
     kill_process(pid, Signal::INT).expect("it runs");
-    assert_refused(&end(producer), &["the transaction of shop was aborted", "signal"]);
+    assert_refused(&end(producer), &["transaction shop was aborted", "signal"]);
     let refused = broker.produce(&["orders", "--transactional-id", "shop", "-K", ":"], "k:good\nbad\n");
-    assert_refused(&refused, &["the transaction of shop was aborted", "line 2"]);
+    assert_refused(&refused, &["transaction shop was aborted", "line 2"]);
     stdout_of(&broker.produce(&["orders"], "after\n"));
     await_markers(&broker);
     assert_records(&broker, &["before", "after"], &["before", "open", "good", "after"]);

@@ -10,33 +10,35 @@ use crate::units::{parse_cluster_id, parse_time};
 const CREATE_EXAMPLES: &str = "\
 Examples:
   ouzel backup create
-  ouzel backup create --full    after a pack was lost or damaged";
+  ouzel backup create --full    if an earlier backup is damaged";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
   ouzel backup list
   ouzel backup list --from s3://acme/ouzel    without a running cluster
 
-The command reads the bucket itself, so it needs the bucket's credentials.";
+This command reads the bucket directly, so it needs the bucket's credentials.";
 
 const VERIFY_EXAMPLES: &str = "\
 Examples:
   ouzel backup verify
   ouzel backup verify --from s3://acme/ouzel --backup 2026-01-31T08:00:00Z --token-file token
 
-The command reads the bucket itself, so it needs the bucket's credentials. With a token, it also checks that the token \
-decrypts the users, ACLs and quotas.";
+This command reads the bucket directly, so it needs the bucket's credentials. With a token, it also checks that the \
+token decrypts the users, ACLs and quotas.";
 
 /// The subcommands of `ouzel backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Make a backup now, and wait until the bucket has it
+    /// Take a backup now and wait for it to finish
     #[command(after_help = CREATE_EXAMPLES)]
     Create(CreateArgs),
-    /// List the backups in the bucket, the oldest first
+    /// List the backups in the bucket, oldest first
     #[command(after_help = LIST_EXAMPLES)]
     List(SourceArgs),
-    /// Read a backup with all its records, and exit with 0 if it is intact
+    /// Check that a backup is intact
+    ///
+    /// Reads every record in the backup, and exits with 0 only if there are no problems.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(VerifyArgs),
 }
@@ -44,7 +46,7 @@ pub(crate) enum BackupCommand {
 /// `ouzel backup create`.
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Upload all records that are not tiered, even if an earlier backup has them
+    /// Upload all non-tiered records again, instead of reusing earlier backups
     #[arg(long)]
     pub(crate) full: bool,
     #[command(flatten)]
@@ -54,11 +56,12 @@ pub(crate) struct CreateArgs {
 /// The bucket and the cluster whose backups a command reads.
 #[derive(Debug, Args)]
 pub(crate) struct SourceArgs {
-    /// The bucket, as in remote.storage.url [default: that of the running cluster]
+    /// Bucket URL, in the same format as remote.storage.url [default: the running cluster's bucket]
     #[arg(long, value_name = "URL")]
     pub(crate) from: Option<String>,
-    /// Only the backups of the cluster with this id; with --from, `verify` needs it if several clusters have backups
-    /// [default without --from: the running cluster]
+    /// Only use this cluster's backups [default: the running cluster, unless you pass --from]
+    ///
+    /// To verify a backup with --from, this is required if the bucket has backups of more than one cluster.
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true)]
     pub(crate) cluster: Option<ClusterId>,
     #[command(flatten)]
@@ -70,10 +73,10 @@ pub(crate) struct SourceArgs {
 /// `ouzel backup verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// The newest backup at or before this time [default: the newest]
+    /// Verify the latest backup taken at or before this time [default: the latest]
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) backup: Option<i64>,
-    /// Read only the footer of each chunk, and not its records
+    /// Only check each chunk's footer, without reading its records
     #[arg(long)]
     pub(crate) quick: bool,
     #[command(flatten)]

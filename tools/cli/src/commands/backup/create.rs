@@ -24,19 +24,19 @@ pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
 
     let mut progress = Progress::new(json);
     while !backup.is_done {
-        progress.pause(format!("the backup has run for {} s", begun.elapsed().as_secs())).await;
+        progress.pause(format!("backing up, {} s elapsed", begun.elapsed().as_secs())).await;
         let body = http.get(&format!("{PATH}/{}", backup.id)).await;
-        backup = parse(&body.context("the outcome is unknown; see `ouzel backup list`")?)?;
+        backup = parse(&body.context("cannot tell whether the backup finished; see `ouzel backup list`")?)?;
     }
 
-    let Some(time_ms) = backup.time_ms else { bail!("the backup has failed: {}", backup.error.unwrap_or_default()) };
+    let Some(time_ms) = backup.time_ms else { bail!("the backup failed: {}", backup.error.unwrap_or_default()) };
     let time = rfc_3339(time_ms);
     let overtaken = backup.overtaken_partitions;
     if json {
         return print_json(&json!({ "time": time, "time_ms": time_ms, "overtaken_partitions": overtaken }));
     }
     if let Some(warning) = overtaken_warning("the backup", overtaken) {
-        print_note(&format!("warning: {warning}; `ouzel backup verify` names them"));
+        print_note(&format!("warning: {warning}; `ouzel backup verify` lists them"));
     }
     print_line(&format!("created backup {time}"))
 }

@@ -28,7 +28,7 @@ pub(super) async fn run(args: &SourceArgs, json: bool) -> Result<()> {
         return print_json(&json!({ "backups": rows.iter().map(Row::as_json).collect::<Value>() }));
     }
     if rows.is_empty() {
-        return print_line(&format!("there is no backup in {}", source.url));
+        return print_line(&format!("no backups found in {}", source.url));
     }
 
     print_line(&table(&COLUMNS, &[1, 3, 4, 5, 6], rows.iter().map(Row::cells)))?;

@@ -25,7 +25,7 @@ impl Source {
 
         let body = args.port.http()?.get("/api/v1/bucket").await;
         let api::Bucket { url, endpoint, region, cluster_id, .. } =
-            parse(&body.context("without --from, a running cluster must name the bucket")?)?;
+            parse(&body.context("cannot get the bucket from a running cluster (use --from to specify it)")?)?;
         let given = args.bucket.clone();
         let flags = BucketArgs { endpoint: given.endpoint.or(endpoint), region: given.region.or(region), ..given };
         let cluster = args.cluster.or(cluster_id.as_deref().and_then(ClusterId::parse));
@@ -35,7 +35,7 @@ impl Source {
     /// Adds the remedy to the failure of a request.
     pub(super) fn failure(&self, error: &BucketError) -> anyhow::Error {
         anyhow!(
-            "{}: {error}; this command reads the bucket itself, so check --from, --endpoint and --credentials-file",
+            "{}: {error}; this command reads the bucket directly, so check --from, --endpoint and --credentials-file",
             self.url
         )
     }

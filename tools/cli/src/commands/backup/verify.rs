@@ -88,7 +88,7 @@ fn text(Report { read, problems, unchecked_token }: &Report, time: &str, is_quic
     if problems.is_empty() {
         lines.push(format!(
             "backup {time} {}: {}, {} in packs, {} in {}",
-            if is_quick { "has all its objects" } else { "is intact" },
+            if is_quick { "has no missing objects" } else { "is intact" },
             counted(read.partition_count, "partition"),
             human_bytes(read.packed_bytes),
             human_bytes(read.chunk_bytes),
@@ -96,7 +96,9 @@ fn text(Report { read, problems, unchecked_token }: &Report, time: &str, is_quic
         ));
     }
     lines.extend(
-        unchecked_token.iter().map(|token| format!("a restore needs the token {token}; --token-file checks it")),
+        unchecked_token
+            .iter()
+            .map(|token| format!("a restore needs the token {token}; pass --token-file to check yours")),
     );
     lines.join("\n")
 }

@@ -12,18 +12,18 @@ use crate::position::Position;
 
 /// `ouzel consume`.
 #[derive(Debug, Args)]
-#[command(after_help = r"By default, starts at the end and follows until Ctrl-C.
+#[command(after_help = r"By default, prints new records as they arrive, until you press Ctrl-C.
 
-Positions, in each partition:
-  earliest, end            the first record; the end at the start of the command
-  4711, -5, +5             an offset; five before the end; five after the first record
-  -1h, -90s, -2d, now      a time before now
-  2026-01-01T08:00         a date, with or without time and zone; UTC by default
-  @1767254400000           milliseconds since 1970
+Positions (applied to each partition):
+  earliest, end            the oldest record, or the end when the command starts
+  4711, -5, +5             an offset, five before the end, or five after the oldest record
+  -1h, -90s, -2d, now      a time relative to now
+  2026-01-01T08:00         a date with an optional time and zone (UTC by default)
+  @1767254400000           a Unix timestamp in milliseconds
 
 Format strings:
   %t topic   %p partition   %o offset   %k key   %v value   %h headers   %d date   %T milliseconds
-  %K bytes of the key   %V bytes of the value   %% a percent sign   \n \t \r \0 \xNN \\
+  %K key size   %V value size   %% a percent sign   \n \t \r \0 \xNN \\
 
 Examples:
   ouzel consume orders --from earliest --count 100
@@ -37,68 +37,76 @@ Examples:
   ouzel consume orders --group billing --from earliest
   ouzel consume orders --queue packers --count 10")]
 pub(crate) struct ConsumeArgs {
-    /// Names of topics, or regular expressions that match whole names, like 'orders.*'
+    /// Topic names, or regular expressions that match the whole name, such as 'orders.*'
     #[arg(value_name = "TOPIC", required_unless_present = "topics")]
     pub(crate) names: Vec<String>,
-    /// A topic or a regular expression, as a flag; may be repeated
+    /// Alternative to the TOPIC argument (can be repeated)
     #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
-    /// Where to start [default: end; earliest if there is a position to stop at]
+    /// Position to start from [default: end, or earliest with --until or -e]
     #[arg(short = 'o', long, alias = "offset", value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) from: Option<Position>,
-    /// Stop before this position, and exit
+    /// Position to stop at (exclusive)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     pub(crate) until: Option<Position>,
-    /// Stop at the end, like --until end
+    /// Exit at the end of the topic; short for --until end
     #[arg(short = 'e', conflicts_with = "until")]
     pub(crate) until_end: bool,
-    /// Print the records at the last N offsets of each partition, and exit; markers of transactions and aborted records
-    /// take offsets too. --from -N keeps following
+    /// Print the last N records of each partition and exit
+    ///
+    /// This counts offsets, so you may get fewer records from a compacted or transactional topic. To keep following
+    /// afterwards, use --from -N instead.
     #[arg(long, value_name = "N", conflicts_with = "from")]
     pub(crate) last: Option<u64>,
-    /// Read only these partitions, separated by commas
+    /// Only read these partitions (comma-separated)
     #[arg(short, long = "partition", value_name = "P", value_delimiter = ',', conflicts_with = "group")]
     pub(crate) partitions: Vec<u32>,
-    /// Read as a member of this group: partitions are shared with its other members, and offsets are committed. --from,
-    /// earliest or latest, applies to partitions without a committed offset
+    /// Join this consumer group and commit offsets
+    ///
+    /// Resumes from the group's committed offsets. For partitions that have none, you can set --from to earliest or
+    /// latest.
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     pub(crate) group: Option<String>,
-    /// Read as a worker of this share group: workers share each partition, and each printed record is accepted. The
-    /// settings of the group decide the start and the isolation level. On a cluster, each exit may cost some unprinted
-    /// jobs an attempt. A pipe takes more jobs than its reader may handle, so use --count instead of `head`
+    /// Join this share group as a queue worker, and accept each record that is printed
+    ///
+    /// The start position and isolation level come from the group's settings. On a cluster, exiting may use up a
+    /// delivery attempt for jobs that were fetched but not printed. Use --count rather than piping to `head`, because
+    /// jobs are accepted as soon as they enter the pipe.
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partitions", "isolation", "rack"])]
     pub(crate) queue: Option<String>,
-    /// With read_committed, skip aborted records, and end or wait before the first open transaction
+    /// Isolation level; read_committed skips aborted records and does not read past an open transaction
     #[arg(long, value_name = "LEVEL", default_value = "read_committed", value_parser = isolation())]
     pub(crate) isolation: IsolationLevel,
     /// Exit after this many records
     #[arg(short = 'n', short_alias = 'c', long, value_name = "N")]
     pub(crate) count: Option<u64>,
-    /// Exit when no record arrives for this long, like 500 or 5s; exits 1 if --count was not reached
+    /// Exit if no record arrives for this long, such as 500 or 5s; fails if --count was not reached
     #[arg(long, value_name = "MS", value_parser = parse_ms)]
     pub(crate) timeout_ms: Option<u64>,
-    /// How to print a record: value, key-value, json, or a format string
+    /// Output format: value, key-value, json, or a format string (see below)
     #[arg(short, long, default_value = "value", allow_hyphen_values = true)]
     pub(crate) format: String,
-    /// Print these fields before the value, separated by commas
+    /// Fields to print before the value (comma-separated)
     #[arg(long, value_name = "FIELD", value_delimiter = ',')]
     pub(crate) print: Vec<Field>,
-    /// Text between the fields; without other fields, prints the key before the value [default: a tab]
+    /// Field separator; on its own, this also prints the key before the value [default: tab]
     #[arg(short = 'K', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
     pub(crate) key_separator: Option<Bytes>,
-    /// Text after each record [default: a newline]
+    /// Text to print after each record [default: newline]
     #[arg(short = 'D', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
     pub(crate) record_separator: Option<Bytes>,
-    /// Text for a null key or value [default: nothing; with --print or on a terminal, a null value is (tombstone)]
+    /// Text to print for a null key or value
+    ///
+    /// By default, nulls are empty, except that a null value is shown as (tombstone) on a terminal or with --print.
     #[arg(long, value_name = "TEXT")]
     pub(crate) null: Option<String>,
-    /// Print keys and values in Avro, Protobuf or JSON Schema as JSON, with the schemas of this registry
+    /// Use this schema registry to decode Avro, Protobuf and JSON Schema records as JSON
     #[arg(long, value_name = "URL")]
     pub(crate) schema_registry: Option<String>,
-    /// Read at the replicas in this rack, if they are in sync
+    /// Fetch from in-sync replicas in this rack when possible
     #[arg(long, value_name = "RACK")]
     pub(crate) rack: Option<String>,
-    /// Do not say why the command waits for records
+    /// Do not explain on stderr why no records are arriving
     #[arg(short, long)]
     pub(crate) quiet: bool,
     /// Whether headers are printed in the form of `kafka-console-consumer`.

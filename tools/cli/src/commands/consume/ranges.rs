@@ -161,8 +161,8 @@ async fn check_offset(admin: &Admin, offset: u64, all: &[Bounds], isolation: Iso
     let is_past_stable = isolation == IsolationLevel::ReadCommitted && offset > *end;
     if is_past_stable && high_watermarks.iter().any(|high_watermark| offset <= high_watermark.0) {
         bail!(
-            "offset {offset} of topic {topic} partition {partition} is behind an open transaction, which starts at \
-             {end}; see `ouzel transaction list`, or add --isolation read_uncommitted"
+            "offset {offset} of topic {topic} partition {partition} is blocked by an open transaction, which starts \
+             at {end}; see `ouzel transaction list`, or add --isolation read_uncommitted"
         );
     }
     bail!(

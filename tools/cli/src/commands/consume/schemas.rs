@@ -56,7 +56,8 @@ impl Schemas {
         // The error does not repeat the URL, which may have a password.
         ensure!(
             (url.starts_with("http://") || url.starts_with("https://")) && !url.contains(['@', '?', '#', ',']),
-            "--schema-registry takes one URL like http://HOST:8081; for a password, use a proxy on this host"
+            "--schema-registry takes one URL like http://HOST:8081; if the registry needs a password, use a local \
+             proxy"
         );
         Ok(Schemas { registry: SchemaRegistry::new(url), json, warned: HashSet::new(), undecoded_values: 0 })
     }
@@ -71,7 +72,7 @@ impl Schemas {
             if self.warned.len() < WARNING_COUNT_MAX && self.warned.insert(*id) {
                 let ConsumedRecord { topic, partition, offset, .. } = record;
                 let place = format!("topic {topic} partition {partition} offset {offset}");
-                let line = format!("{place}: the {name} with schema {id} is not decoded: {why}");
+                let line = format!("{place}: the {name} with schema {id} could not be decoded: {why}");
                 print_note(&if self.json {
                     json!({ "warning": line }).to_string()
                 } else {

@@ -63,6 +63,9 @@ impl Worker {
 pub(super) fn warn_of_pipe(args: &ConsumeArgs, json: bool) {
     let is_pipe = || fstat(std::io::stdout()).is_ok_and(|file| FileType::from_raw_mode(file.st_mode) == FileType::Fifo);
     if args.queue.is_some() && args.count.is_none() && !args.quiet && is_pipe() {
-        print_warning("each job in the pipe is accepted, even if nobody reads it; --count limits the jobs", json);
+        print_warning(
+            "jobs are accepted once they enter the pipe, even if nothing reads them; use --count to set a limit",
+            json,
+        );
     }
 }

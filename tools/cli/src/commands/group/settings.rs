@@ -31,7 +31,7 @@ pub(super) async fn alter(admin: &Admin, args: GroupAlterArgs, json: bool) -> Re
         && has_started(admin, &args.group).await
     {
         start.warning = Some(format!(
-            "{START} applies only to topics that are new to the group; to move it in its present topics, stop the \
+            "{START} applies only to topics that are new to the group; for topics that it already reads, stop the \
              workers and use `ouzel group reset-offsets`"
         ));
     }
@@ -43,8 +43,8 @@ pub(super) async fn warning_after_deletion(admin: &Admin, group: &str) -> Option
     let settings = timeout(WARNING_WAIT, admin.group_settings(group)).await.ok()?.ok()?;
     let start = settings.into_iter().find(|setting| setting.key == START && setting.value != "latest")?.value;
     Some(format!(
-        "the group keeps {START}={start}, so its next worker repeats finished jobs; `ouzel group alter {group} -c \
-         {START}=` prevents that"
+        "the group keeps {START}={start}, so its next worker will repeat finished jobs; to prevent that, run `ouzel \
+         group alter {group} -c {START}=`"
     ))
 }
 

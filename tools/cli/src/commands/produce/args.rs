@@ -14,7 +14,8 @@ use crate::escapes::parse_separator;
 
 /// `ouzel produce`.
 #[derive(Debug, Args)]
-#[command(after_help = r"Exits 0 only when every record was acknowledged. Separators take \n, \t, \r, \0, \xNN and \\.
+#[command(after_help = r"Exits with 0 only if every record was acknowledged.
+Separators support the escapes \n, \t, \r, \0, \xNN and \\.
 
 Examples:
   seq 1 100000 | ouzel produce orders
@@ -26,43 +27,47 @@ Examples:
   ouzel consume orders -e --format json | ouzel produce orders-copy --format json
   ouzel produce logs --compression zstd < app.log")]
 pub(crate) struct ProduceArgs {
-    /// Name of the topic
+    /// Topic to write to
     #[arg(value_name = "TOPIC", required_unless_present = "topic")]
     name: Option<String>,
-    /// The topic, as a flag
+    /// Alternative to the TOPIC argument
     #[arg(short, long, value_name = "TOPIC", conflicts_with = "name")]
     topic: Option<String>,
-    /// With json, each line is a record as `ouzel consume --format json` prints it: key, value, headers, timestamp and
-    /// partition. With dead-letters, each such line is a dead letter: its job returns to its partition, with a new
-    /// timestamp
+    /// Read each line as a JSON record instead of a plain value
+    ///
+    /// Use json to replay the output of `ouzel consume --format json` with its keys, values, headers, timestamps and
+    /// partitions. If that output came from a dead letter topic, use dead-letters to send each job back to its original
+    /// partition with a new timestamp.
     #[arg(short, long, value_name = "FORMAT")]
     #[arg(conflicts_with_all = ["key", "key_separator", "files", "tombstone", "empty_as_tombstone"])]
     pub(crate) format: Option<InputFormat>,
-    /// Ignore the partitions in the JSON, for a topic with another number of partitions; the keys decide
+    /// Partition by key, ignoring the partitions in the JSON input
     #[arg(long, requires = "format", conflicts_with = "partition")]
     pub(crate) repartition: bool,
-    /// Key of every record
+    /// Key to use for every record
     #[arg(short, long, conflicts_with = "key_separator")]
     pub(crate) key: Option<String>,
-    /// Text that separates key and value in a line; without it the whole line is the value
+    /// Split each line into a key and a value at this separator
     #[arg(short = 'K', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
     pub(crate) key_separator: Option<Bytes>,
-    /// Text that ends a record [default: a newline]
+    /// Separator between records [default: newline]
     #[arg(short = 'D', long, value_name = "TEXT", allow_hyphen_values = true, value_parser = parse_separator)]
     pub(crate) record_separator: Option<Bytes>,
-    /// Header of every record, may be repeated; NAME:VALUE works too, and a name alone has a null value
+    /// Header to add to every record (can be repeated)
+    ///
+    /// NAME:VALUE also works, and a name on its own gets a null value.
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE")]
     pub(crate) headers: Vec<String>,
-    /// Send this whole file as one record instead of reading lines, may be repeated; - is stdin
+    /// Send a whole file as one record; use - for stdin (can be repeated)
     #[arg(long = "file", value_name = "FILE", conflicts_with_all = ["key_separator", "record_separator"])]
     pub(crate) files: Vec<PathBuf>,
-    /// Send one tombstone for the key instead of reading lines
+    /// Send a single tombstone for --key instead of reading stdin
     #[arg(long, requires = "key", conflicts_with_all = ["files", "key_separator", "record_separator"])]
     pub(crate) tombstone: bool,
     /// Send each empty value as a tombstone
     #[arg(short = 'Z', long)]
     pub(crate) empty_as_tombstone: bool,
-    /// Codec of the batches
+    /// Compression codec
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec())]
     pub(crate) compression: Codec,
     /// Which acknowledgement to wait for
@@ -71,22 +76,23 @@ pub(crate) struct ProduceArgs {
     /// Send everything to this partition
     #[arg(short, long, value_name = "P")]
     pub(crate) partition: Option<u32>,
-    /// Disable idempotence: a line may be stored twice if its response is lost
+    /// Disable idempotence, so a retry may write a record twice
     #[arg(long)]
     pub(crate) no_idempotence: bool,
-    /// Send all records in one transaction: commit at the end of the input, abort at an error or a signal. Fences any
-    /// other producer with this id
+    /// Send all records in a single transaction with this id
+    ///
+    /// Commits at the end of the input, and aborts on an error or a signal. Any other producer with the same id is
+    /// fenced.
     #[arg(long, value_name = "ID", conflicts_with = "no_idempotence", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) transactional_id: Option<String>,
-    /// Time after its first record at which the broker aborts the transaction, like 30s or 10m; a bare number is
-    /// in milliseconds
+    /// How long the transaction can stay open, in milliseconds or with a unit, such as 30s or 10m
     #[arg(long = "transaction-timeout", value_name = "TIME", default_value = "60s", value_parser = parse_ms)]
     #[arg(requires = "transactional_id")]
     pub(crate) transaction_timeout_ms: u64,
-    /// Print partition and offset of each record when it is acknowledged
+    /// Print each record's partition and offset once it is acknowledged
     #[arg(short, long)]
     pub(crate) verbose: bool,
-    /// Print no summary on stderr
+    /// Do not print a summary to stderr
     #[arg(short, long)]
     pub(crate) quiet: bool,
     #[command(flatten)]

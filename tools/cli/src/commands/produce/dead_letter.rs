@@ -15,15 +15,16 @@ pub(super) fn job_of(mut letter: JsonRecord, topic: Option<&str>) -> Result<Json
     let source = header(&letter, "topic")?;
     ensure!(
         topic.is_none_or(|topic| topic == source),
-        "is a dead letter of topic {}: remove it, or add --repartition",
+        "is a dead letter from topic {}: remove it, or add --repartition",
         source.escape_debug()
     );
-    let partition = header(&letter, "partition")?.parse().ok().context("has no number in __dlq.errors.partition")?;
+    let partition =
+        header(&letter, "partition")?.parse().ok().context("has an invalid __dlq.errors.partition header")?;
 
     letter.headers.retain(|(name, _)| !name.starts_with(PREFIX));
     ensure!(
         letter.key.is_some() || letter.value.is_some() || !letter.headers.is_empty(),
-        "has no copy of its job: remove it, and read the job at the offset in its headers"
+        "does not contain the original job: remove it, and read the job at the offset in its headers"
     );
     Ok(JsonRecord { partition: Some(partition), timestamp: None, ..letter })
 }
@@ -31,5 +32,5 @@ pub(super) fn job_of(mut letter: JsonRecord, topic: Option<&str>) -> Result<Json
 fn header<'a>(letter: &'a JsonRecord, suffix: &str) -> Result<&'a str> {
     let found = letter.headers.iter().rfind(|(name, _)| name.strip_prefix(PREFIX) == Some(suffix.as_bytes()));
     let text = found.and_then(|(_, value)| str::from_utf8(value.as_deref()?).ok());
-    text.with_context(|| format!("is not a dead letter: it lacks the header __dlq.errors.{suffix}"))
+    text.with_context(|| format!("is not a dead letter: it is missing the header __dlq.errors.{suffix}"))
 }

@@ -64,6 +64,10 @@ fn read_whole(path: &Path) -> Result<Vec<u8>> {
         if path == Path::new("-") { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
     let mut bytes = Vec::new();
     source.take(RECORD_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    ensure!(bytes.len() <= BATCH_BYTES_MAX, "a record holds {} at most; split the file", human_bytes(RECORD_BYTES_MAX));
+    ensure!(
+        bytes.len() <= BATCH_BYTES_MAX,
+        "a record can be at most {}; split the file",
+        human_bytes(RECORD_BYTES_MAX)
+    );
     Ok(bytes)
 }

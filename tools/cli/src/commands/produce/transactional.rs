@@ -26,7 +26,7 @@ pub(super) async fn in_transaction<T>(
     let limit = config.transaction_timeout;
     let mut producer = client.transactional_producer(id, config).await.map_err(|error| match error.code() {
         Some(ErrorCode::InvalidTransactionTimeout) => {
-            anyhow!(error).context(format!("a timeout of {limit:?} is refused"))
+            anyhow!(error).context(format!("the broker rejected a timeout of {limit:?}"))
         }
         _ => error.into(),
     })?;
@@ -39,7 +39,7 @@ pub(super) async fn in_transaction<T>(
     };
     let sent = tokio::select! {
         biased;
-        () = interrupt.signalled() => Err(anyhow!("a signal has ended the command")),
+        () = interrupt.signalled() => Err(anyhow!("interrupted by a signal")),
         sent = sending => sent,
     };
     interrupt.note_printed();
@@ -61,8 +61,8 @@ pub(super) fn is_aborted_by_broker(error: &ClientError) -> bool {
 
 fn aborted_by_broker(id: &str, limit: Duration) -> anyhow::Error {
     anyhow!(
-        "the transaction of {id} was aborted by its timeout of {limit:?}, by an operator, or by another producer with \
-         this id; raise --transaction-timeout, or give each producer its own --transactional-id"
+        "transaction {id} was aborted by its timeout of {limit:?}, by an operator, or by another producer with this \
+         id; raise --transaction-timeout, or give each producer its own --transactional-id"
     )
 }
 
@@ -70,7 +70,7 @@ async fn commit(transaction: Transaction<'_>, id: &str, limit: Duration) -> Resu
     match transaction.commit().await {
         Ok(()) => Ok(()),
         Err(CommitError::Aborted(reason)) if !is_aborted_by_broker(&reason) => {
-            bail!("the transaction of {id} was aborted: {}", explained(&reason))
+            bail!("transaction {id} was aborted: {}", explained(&reason))
         }
         Err(CommitError::Aborted(_)) => Err(aborted_by_broker(id, limit)),
         Err(CommitError::Fenced) => bail!(
@@ -79,8 +79,8 @@ async fn commit(transaction: Transaction<'_>, id: &str, limit: Duration) -> Resu
             aborted_by_broker(id, limit)
         ),
         Err(CommitError::Unknown(pending)) => bail!(
-            "it is not known whether the transaction of {id} was committed: {}; `ouzel transaction describe {id}` \
-             shows its state",
+            "cannot tell whether transaction {id} was committed: {}; `ouzel transaction describe {id}` shows its \
+             state",
             pending.error()
         ),
         Err(error) => Err(error.into()),
@@ -90,8 +90,8 @@ async fn commit(transaction: Transaction<'_>, id: &str, limit: Duration) -> Resu
 /// Aborts a transaction. Returns its outcome, for the beginning of an error.
 async fn abort(transaction: Transaction<'_>, id: &str) -> String {
     match timeout(ABORT_WAIT_MAX, transaction.abort()).await {
-        Ok(Ok(())) => format!("the transaction of {id} was aborted"),
-        Ok(Err(error)) if error.is_fenced() => format!("the transaction of {id} was aborted"),
-        _ => format!("the transaction of {id} was not committed, and may hold back consumers until its timeout"),
+        Ok(Ok(())) => format!("transaction {id} was aborted"),
+        Ok(Err(error)) if error.is_fenced() => format!("transaction {id} was aborted"),
+        _ => format!("transaction {id} was not committed, and may hold back consumers until its timeout"),
     }
 }

@@ -17,36 +17,42 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
                             ouzel topic create clicks views --config ouzel.durability=written")]
     Create(TopicCreateArgs),
-    /// Show partitions, leaders, replicas, offsets, bytes and configuration of topics
+    /// Show a topic's partitions, replicas, offsets, size and configuration
     #[command(after_help = "Examples:\n  ouzel topic describe orders --json\n  ouzel topic describe 'shop[.].*'")]
     Describe(TopicDescribeArgs),
-    /// Add partitions or change the configuration of a topic
-    #[command(after_help = "Examples:\n  ouzel topic alter orders --partitions 12\n  \
+    /// Change a topic's partition count, replication factor or configuration
+    #[command(after_help = "Examples:\n  \
+                            ouzel topic alter orders --partitions 12\n  \
                             ouzel topic alter orders --replication-factor 3\n  \
                             ouzel topic alter orders --config ouzel.durability=written\n  \
-                            ouzel topic alter orders --config ouzel.durability=      back to the default")]
+                            ouzel topic alter orders --config ouzel.durability=      restore the default")]
     Alter(TopicAlterArgs),
-    /// Move one partition to the given nodes, and wait for that; balancing then leaves it there
+    /// Move a partition to specific nodes
+    ///
+    /// Waits for the move to finish. The partition is then pinned, so the balancer will not move it.
     #[command(after_help = "Examples:\n  ouzel topic reassign orders --partition 2 --nodes 3,1,4\n  \
                             ouzel topic reassign orders --partition 2 --cancel")]
     Reassign(ReassignArgs),
-    /// Delete topics and all their records; asks first on a terminal
+    /// Delete topics and all their records
+    ///
+    /// Asks for confirmation when run in a terminal.
     #[command(after_help = "Examples:\n  ouzel topic delete orders\n  ouzel topic delete 'test-.*' --yes")]
     Delete(TopicDeleteArgs),
-    /// Delete the oldest records of a topic, or all of them; asks first on a terminal
-    #[command(
-        after_help = "The topic keeps its settings, and new records continue at the same offsets.\n\nExamples:\n  \
-                            ouzel topic delete-records orders --all\n  \
-                            ouzel topic delete-records orders --before -7d --dry-run\n  \
-                            ouzel topic delete-records orders --partition 2 --before 4711"
-    )]
+    /// Delete a topic's oldest records, or empty it
+    ///
+    /// Asks for confirmation when run in a terminal.
+    #[command(after_help = "The topic keeps its settings, and its end offsets do not change.\n\n\
+                      Examples:\n  \
+                      ouzel topic delete-records orders --all\n  \
+                      ouzel topic delete-records orders --before -7d --dry-run\n  \
+                      ouzel topic delete-records orders --partition 2 --before 4711")]
     DeleteRecords(DeleteRecordsArgs),
 }
 
 /// `ouzel topic describe`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicDescribeArgs {
-    /// Names of topics, or regular expressions that match whole names
+    /// Topic names, or regular expressions that match the whole name
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
 }
@@ -55,22 +61,22 @@ pub(crate) struct TopicDescribeArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).args(["nodes", "cancel"]))]
 pub(crate) struct ReassignArgs {
-    /// Name of the topic
+    /// Topic name
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
-    /// Number of the partition
+    /// Partition to move
     #[arg(short, long, value_name = "P")]
     pub(crate) partition: u32,
-    /// Ids of 1, 3 or 5 nodes, separated by commas, the preferred leader first; 2 and 4 get one more
+    /// Comma-separated ids of 1, 3 or 5 nodes, preferred leader first; a list of 2 or 4 gets an extra node
     #[arg(long, alias = "replicas", value_name = "NODE", value_delimiter = ',')]
     pub(crate) nodes: Vec<u32>,
-    /// Allow fewer replicas than the partition has; the others are deleted
+    /// Allow the move to reduce the number of replicas
     #[arg(long)]
     pub(crate) fewer_replicas: bool,
-    /// Cancel the reassignment that is under way
+    /// Cancel the reassignment in progress
     #[arg(long)]
     pub(crate) cancel: bool,
-    /// Return at once; the cluster goes on by itself
+    /// Return immediately, and let the partition move in the background
     #[arg(long)]
     pub(crate) no_wait: bool,
 }
@@ -79,7 +85,7 @@ pub(crate) struct ReassignArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("records").required(true).args(["before", "all"]))]
 pub(crate) struct DeleteRecordsArgs {
-    /// Name of the topic
+    /// Topic name
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
     /// Delete the records before this position: an offset, a time like -7d or 2026-01-01, or -5 to keep the last five
@@ -88,13 +94,13 @@ pub(crate) struct DeleteRecordsArgs {
     /// Delete all records
     #[arg(long)]
     pub(crate) all: bool,
-    /// Only these partitions, separated by commas
+    /// Only delete from these partitions (comma-separated)
     #[arg(short, long = "partition", value_name = "P", value_delimiter = ',')]
     pub(crate) partitions: Vec<u32>,
-    /// Only show the new first offsets
+    /// Show the new start offsets without deleting anything
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub(crate) yes: bool,
 }
@@ -102,13 +108,13 @@ pub(crate) struct DeleteRecordsArgs {
 /// `ouzel topic delete`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicDeleteArgs {
-    /// Names of topics, or regular expressions that match whole names; these never match an internal topic
+    /// Topic names, or regular expressions that match the whole name; patterns never match internal topics
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
-    /// Do not ask; without a terminal, a regular expression needs this flag
+    /// Skip the confirmation prompt; required to delete by pattern in a script
     #[arg(short, long)]
     pub(crate) yes: bool,
-    /// Delete even an internal topic, with all groups and offsets in it
+    /// Allow deleting an internal topic, along with the group or transaction state stored in it
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -116,19 +122,19 @@ pub(crate) struct TopicDeleteArgs {
 /// `ouzel topic create`.
 #[derive(Debug, Args)]
 pub(crate) struct TopicCreateArgs {
-    /// Names of the topics: 1 to 249 of letters, digits, `.`, `_` and `-`
+    /// Topic names, each made of up to 249 letters, digits, `.`, `_` and `-`
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
-    /// Number of partitions [default: the broker's]
+    /// Number of partitions [default: the cluster's num.partitions]
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// Number of replicas of each partition: 1, 3 or 5; 2 and 4 are rounded up [default: 3, or 1 with fewer than three
-    /// nodes]
+    /// Replicas per partition: 1, 3 or 5 (2 and 4 are rounded up) [default: 3, or 1 with fewer than three nodes]
     #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
-    /// Configuration of the topic, may be repeated: ouzel.durability (disk, written), ouzel.flush.interval.ms,
-    /// segment.bytes, max.message.bytes, message.timestamp.type (CreateTime, LogAppendTime), and Kafka's other keys;
-    /// `ouzel topic describe` shows every key
+    /// Topic setting, such as cleanup.policy=compact (can be repeated)
+    ///
+    /// Accepts Kafka's topic settings and ouzel's own, such as ouzel.durability (disk or written) and
+    /// ouzel.flush.interval.ms. To see them all, run `ouzel topic describe TOPIC --json`.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
     /// Succeed if the topic already exists
@@ -140,16 +146,16 @@ pub(crate) struct TopicCreateArgs {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["partitions", "replication_factor", "configs"]))]
 pub(crate) struct TopicAlterArgs {
-    /// Name of the topic
+    /// Topic name
     #[arg(value_name = "TOPIC")]
     pub(crate) topic: String,
-    /// New number of partitions; it can only grow
+    /// New total number of partitions, which can only be increased
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// New number of replicas: 1, 3 or 5; 2 and 4 are rounded up. The partitions move in the background
+    /// New replication factor: 1, 3 or 5 (2 and 4 are rounded up); applied in the background
     #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
-    /// Configuration to change, may be repeated; an empty value restores the default, and [] is an empty list
+    /// Setting to change; `KEY=` restores the default, and `KEY=[]` is an empty list (can be repeated)
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
 }

@@ -15,7 +15,7 @@ use crate::position::Position;
 
 pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> Result<()> {
     let topic = &args.topic;
-    ensure!(!is_internal(topic), "topic {topic} is internal, and only the broker deletes its records");
+    ensure!(!is_internal(topic), "topic {topic} is internal, and only the broker can delete its records");
     let count = admin.partition_count(topic).await?;
     check_partitions(topic, count, &args.partitions)?;
     let is_wanted = |partition: &u32| args.partitions.is_empty() || args.partitions.contains(partition);
@@ -45,7 +45,7 @@ pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> 
     }
     let rows = rows.map(|row| row.map(|number| number.to_string()).to_vec());
     let rows = table(&["partition", "old start", "new start", "end"], &[0, 1, 2, 3], rows);
-    let done = if args.dry_run { "without --dry-run, this deletes" } else { "deleted" };
+    let done = if args.dry_run { "dry run: would delete" } else { "deleted" };
     print_line(&format!("{rows}\n\n{done} {amount}"))
 }
 
@@ -53,12 +53,13 @@ pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> 
 fn check_offset(offset: u64, log: &Bounds, args: &DeleteRecordsArgs) -> Result<()> {
     let topic = &args.topic;
     if args.partitions.is_empty() && log.partitions.len() > 1 {
-        bail!("each partition of topic {topic} has its own offsets; add --partition, or give a time to --before");
+        bail!("each partition of topic {topic} has its own offsets; add --partition, or pass a time to --before");
     }
     match log.partitions.iter().zip(&log.bounds).find(|(_, (_, end))| offset > *end) {
         Some((partition, (_, end))) => {
             bail!(
-                "topic {topic} partition {partition} ends at {end}, before offset {offset}; --all deletes all records"
+                "topic {topic} partition {partition} ends at {end}, before offset {offset}; use --all to delete all \
+                 records"
             )
         }
         None => Ok(()),

@@ -9,7 +9,7 @@ use super::args::ReassignArgs;
 use crate::output::{listed, print_json, print_line};
 use crate::progress::Progress;
 
-const UNDER_WAY: &str = "moves; `ouzel cluster moves` shows the progress and any obstacle";
+const UNDER_WAY: &str = "is moving; run `ouzel cluster moves` to see the progress";
 
 pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Result<()> {
     let ReassignArgs { topic, partition, .. } = args;
@@ -26,7 +26,8 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
         // An even number of nodes gets one more.
         ensure!(
             args.fewer_replicas || (args.nodes.len() | 1) + adding >= present.len(),
-            "{subject} has the replicas {}, and would keep fewer; name all its nodes, or add --fewer-replicas",
+            "{subject} has replicas {}, and this would leave it with fewer; list all the nodes it should be on, or \
+             add --fewer-replicas",
             listed(&present)
         );
         admin.reassign(topic, index, &Vec::from_iter(args.nodes.iter().copied().map(NodeId))).await?;
@@ -39,7 +40,7 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
     }
 
     let nodes = replicas(admin, topic, index).await?;
-    let place = format!("{subject} has the replicas {}", listed(&nodes));
+    let place = format!("{subject} has replicas {}", listed(&nodes));
     ensure!(is_queued || nodes.starts_with(&args.nodes), "the reassignment was cancelled or replaced: {place}");
     if json {
         return print_json(&json!({ "topic": topic, "partition": partition, "replicas": nodes, "done": !is_queued }));
@@ -49,7 +50,7 @@ pub(super) async fn run(admin: &Admin, args: &ReassignArgs, json: bool) -> Resul
 
 async fn replicas(admin: &Admin, topic: &str, partition: PartitionIndex) -> Result<Vec<u32>> {
     let topics = admin.metadata(Some(vec![topic.to_owned()])).await?.topics;
-    let found = topics.first().context("the response lacks the topic")?;
+    let found = topics.first().context("the topic is missing from the broker's response")?;
     let topic = topic.to_owned();
     match found.error {
         ErrorCode::None => {}

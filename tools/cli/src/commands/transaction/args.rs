@@ -10,14 +10,14 @@ use strum::VariantNames;
 /// `ouzel transaction ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransactionCommand {
-    /// List the transactional ids of all nodes, with their states and the ages of their open transactions
+    /// List transactions with their states and how long they have been open
     #[command(after_help = "Examples:\n  ouzel transaction list\n  ouzel transaction list --state ongoing --json\n  \
                             ouzel transaction list --older-than 5m")]
     List(TransactionListArgs),
-    /// Show the producer, the state, the timeout and the partitions of a transactional id
+    /// Show a transaction's state, producer, timeout and partitions
     #[command(after_help = "Example:\n  ouzel transaction describe billing-0 --json")]
     Describe(TransactionIdArgs),
-    /// Abort the open transaction of an id in all of its partitions, and fence its producer
+    /// Abort an open transaction and fence its producer
     #[command(after_help = "Example:\n  ouzel transaction abort billing-0")]
     Abort(TransactionIdArgs),
 }
@@ -25,10 +25,10 @@ pub(crate) enum TransactionCommand {
 /// `ouzel transaction list`.
 #[derive(Debug, Args)]
 pub(crate) struct TransactionListArgs {
-    /// Only ids in this state, may be repeated; in upper or lower case
+    /// Filter by state, ignoring case (can be repeated)
     #[arg(long = "state", value_name = "STATE", ignore_case = true, value_parser = phase())]
     pub(crate) phases: Vec<TransactionPhase>,
-    /// Only transactions that have been open for this long, like 30s or 5m
+    /// Only show transactions that have been open for this long, such as 30s or 5m
     #[arg(long = "older-than", value_name = "TIME", value_parser = parse_ms)]
     pub(crate) age_ms_min: Option<u64>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct TransactionListArgs {
 /// A transactional id.
 #[derive(Debug, Args)]
 pub(crate) struct TransactionIdArgs {
-    /// The transactional id
+    /// Transactional id
     #[arg(value_name = "ID")]
     pub(crate) id: String,
 }
