@@ -161,92 +161,102 @@ const fn text(unit: &'static str, range: &'static str) -> Kind {
 
 const OF_BROKERS: &[Setting] = &[
     Setting::of_cluster("auto.create.topics.enable", Kind::Switch, "true")
-        .explain("Whether a missing topic is created when a Kafka client requests it; never for native clients")
+        .explain("Whether to create a missing topic when a Kafka client requests it; does not apply to native clients")
         .why("Kafka's default: many programs rely on it"),
     Setting::of_cluster("num.partitions", number("partitions", 1, TOPIC_PARTITION_COUNT_MAX as u64), "1")
-        .explain("Partitions of a topic that is created without a partition count")
+        .explain("Default number of partitions for a new topic")
         .why("Kafka's default; one partition keeps all records in order, and more can be added"),
     Setting::of_cluster("default.replication.factor", number("replicas", 1, 5), "auto")
-        .explain("Replicas of a topic that is created without a factor; in a cluster, the topic waits for enough nodes")
-        .why("auto is 3 if the cluster has three nodes or `join` promises them, and otherwise 1"),
+        .explain("Default replication factor for a new topic; in a cluster, topic creation waits for enough nodes")
+        .why("auto is 3 if the cluster or its `join` list has at least three nodes, and 1 otherwise"),
     Setting::of_cluster("balance.enable", Kind::Switch, "true")
         .explain(
-            "Whether partitions are reassigned automatically when nodes have unequal shares; drains and new replicas \
-             always reassign them",
+            "Whether to reassign partitions automatically when the nodes are unbalanced; draining a node and adding \
+             replicas work either way",
         )
-        .why("A node that joins should take its share without a command"),
+        .why("a new node should take its share of the load automatically"),
     Setting::of_cluster("balance.bytes.per.second", number("bytes", 1_024, i64::MAX as u64), "104857600")
-        .explain("Most bytes that balancing copies to one node in a second")
-        .why("Balancing is never urgent, so it leaves most of a disk and of a fast link to clients"),
+        .explain("Maximum rate at which balancing copies data to one node, in bytes per second")
+        .why("balancing is never urgent, so it leaves most of the disk and network bandwidth to clients"),
     Setting::of_cluster("balance.window.ms", number("ms", 1_000, KAFKA_INT_MAX), "300000")
-        .explain("How long the traffic of nodes or cores must be uneven before partitions move")
-        .why("Five minutes outlast most bursts, and a consumer that catches up after a restart"),
+        .explain("How long traffic must be uneven across nodes or cores before partitions are moved")
+        .why("five minutes is long enough to ignore most bursts, or a consumer catching up after a restart"),
     Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
-        .explain("Longest pause between two runs of retention, and how long new records with old timestamps stay")
+        .explain(
+            "Maximum interval between retention checks; also how long newly written records with old timestamps are \
+             kept",
+        )
         .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),
     Setting::of_cluster("group.initial.rebalance.delay.ms", number("ms", 0, SESSION_TIMEOUT_MS_MAX as u64), "3000")
-        .explain("How long the first members of an empty group wait for others; 0 suits single consumers")
-        .why("Kafka's default: a fleet that starts together then has one rebalance instead of one for each member"),
+        .explain(
+            "How long an empty group waits for more members before its first rebalance; use 0 for single consumers",
+        )
+        .why("Kafka's default: consumers that start together cause one rebalance instead of one each"),
     Setting::of_cluster("group.min.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "6000")
-        .explain("Shortest session timeout that a member of a classic group may ask for")
+        .explain("Minimum session timeout that a member of a classic group can request")
         .why("Kafka's default: a shorter pause does not indicate that a consumer died"),
     Setting::of_cluster("group.max.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "1800000")
-        .explain("Longest session timeout that a member of a classic group may ask for; not below the shortest")
-        .why("Kafka's default, half an hour: the partitions of a dead consumer stay unread for that long"),
+        .explain(
+            "Maximum session timeout that a member of a classic group can request; cannot be less than the minimum",
+        )
+        .why("Kafka's default, half an hour: a dead consumer's partitions can go unread for that long"),
     Setting::of_cluster("group.max.size", number("members", 1, MEMBER_COUNT_MAX as u64), "1000")
-        .explain("Maximum number of members in one group; more are refused")
+        .explain("Maximum number of members in one group")
         .why(
             "more than a typical topic can keep busy; Kafka has no limit, so a client that joins in a loop fills its \
              memory",
         ),
     Setting::of_cluster("group.consumer.session.timeout.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "45000")
         .explain("Time without a heartbeat after which a member of a consumer-protocol group expires")
-        .why("Kafka's default: nine missed heartbeats, longer than a pause for garbage collection or a restart"),
+        .why("Kafka's default: nine missed heartbeats, which is longer than a GC pause or a restart"),
     Setting::of_cluster("group.consumer.heartbeat.interval.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "5000")
         .explain(
-            "Longest heartbeat interval in a consumer-protocol group; one second while there are few members; must be \
-             less than the session timeout",
+            "Maximum heartbeat interval in a consumer-protocol group (one second is used while there are few members); \
+             must be less than the session timeout",
         )
         .why("Kafka's default: however many members there are, each learns of its new partitions within five seconds"),
     Setting::of_cluster("offsets.retention.minutes", number("minutes", 1, KAFKA_INT_MAX), "10080")
-        .explain("How long committed offsets outlive the last member of their group")
+        .explain("How long committed offsets are kept after the last member leaves the group")
         .why("Kafka's default, seven days: a consumer that was stopped over a weekend resumes where it stopped"),
     Setting::of_cluster("transaction.max.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "900000")
-        .explain("Longest transaction timeout that a producer may ask for; an open transaction holds readers back")
+        .explain(
+            "Maximum transaction timeout that a producer can request; an open transaction blocks read_committed \
+             consumers",
+        )
         .why("Kafka's default, 15 minutes; Flink asks for one hour unless its job sets transaction.timeout.ms"),
     Setting::of_cluster("transactional.id.expiration.ms", number("ms", 1, KAFKA_INT_MAX), "604800000")
-        .explain("How long a transactional id stays without a transaction; its producer must then start again")
-        .why("Kafka's default, seven days: a job that was stopped over a weekend can still repeat its last commit"),
+        .explain("How long an idle transactional id is kept; after that, its producer must initialize again")
+        .why("Kafka's default, seven days: a job that was stopped over a weekend can still retry its last commit"),
     Setting::of_node("data_dir", Kind::Path, "./ouzel-data")
-        .explain("Directory of journals, segments and metadata; one broker at a time")
-        .why("in the working directory, so that a first try needs no privileges; the package sets /var/lib/ouzel"),
+        .explain("Directory for journals, segments and metadata; only one broker can use it at a time")
+        .why("in the working directory, so you can try ouzel without root; the package sets /var/lib/ouzel"),
     Setting::of_node("topics", Kind::Topics, "none")
-        .explain("Topics that each start creates if they are missing, like orders:6 or prices:3:1:compact")
-        .why("only the operator knows the topics; one that exists is never changed"),
+        .explain("Topics to create at startup if they do not exist, like orders:6 or prices:3:1:compact")
+        .why("the topics depend on your application; existing topics are never changed"),
     Setting::of_node("kafka", Kind::Listeners, "127.0.0.1:9092")
-        .explain("Address of the Kafka listener; more listeners follow with names, like external=0.0.0.0:9094")
+        .explain("Address of the Kafka listener; additional listeners need names, like external=0.0.0.0:9094")
         .why(
-            "Kafka's port; this host only, so that a first try needs no token. If `advertise` names another host, the \
-             default is every address of this host",
+            "Kafka's port, on loopback so you can try ouzel without a token. If `advertise` is set to a non-loopback \
+             host, the default is all interfaces",
         ),
     Setting::of_node("native", Kind::Listeners, "127.0.0.1:9192")
         .explain(
-            "Address of the native listener; more listeners need names; shards listen on the following ports, or on \
-             free ports if the port is 0",
+            "Address of the native listener; additional listeners need names. Shards listen on the following ports, or \
+             on free ports if the port is 0",
         )
-        .why("a hundred above Kafka's port, with room for shards above it; this host only, as for kafka"),
+        .why("Kafka's port plus 100, which leaves room for the shard ports; on loopback, like the Kafka listener"),
     Setting::of_node("admin", Kind::Address, "127.0.0.1:9191")
-        .explain("Address of the web console, metrics, health and the JSON API")
+        .explain("Address for the web console, metrics, health checks and the JSON API")
         .why(
-            "below the native port, out of the way of the shards' ports; this host only, unless the node has a token \
-             and `advertise` names another host",
+            "just below the native port, to avoid the shard ports; on loopback unless the node has a token and \
+             advertises a non-loopback host",
         ),
     Setting::of_node("admin.hosts", text("names, separated by commas", "host names, or none"), "none")
-        .explain("Further names under which the console and the JSON API respond, such as that of an ingress")
-        .why("another site can point its own name at this node, so unknown names are refused"),
+        .explain("Additional host names that the console and the JSON API accept, such as an ingress's")
+        .why("unknown host names are rejected to prevent DNS rebinding attacks"),
     Setting::of_node("schema.registry.url", Kind::Url, "none")
-        .explain("Schema registry with Confluent's API, with which the console decodes Avro, Protobuf and JSON records")
-        .why("the broker contacts no other server unless the operator names one"),
+        .explain("Confluent-compatible schema registry that the console uses to decode Avro, Protobuf and JSON records")
+        .why("the broker does not contact other servers unless you configure them"),
     Setting::of_node("advertise", Kind::AdvertisedAddress, "auto")
         .explain(
             "Host advertised to clients, for use behind a published port, NAT or a load balancer; an optional port \
@@ -254,46 +264,49 @@ const OF_BROKERS: &[Setting] = &[
         )
         .why("auto is the address that the client connected to, which is correct if clients reach this host directly"),
     Setting::of_node("node.id", number("id", 0, KAFKA_INT_MAX), "0")
-        .explain("Number of this node, unique in its cluster; a data directory keeps the number of its first start")
-        .why("suits a single node. `join` needs an explicit id: 0 could replace a node that is down"),
+        .explain("Id of this node, unique within the cluster; it cannot change after the data directory is first used")
+        .why(
+            "fine for a single node. `join` requires an explicit id, because the default could replace a node that is \
+             down",
+        ),
     Setting::of_node("peer", Kind::Address, "auto")
-        .explain("Address for the other nodes; each further shard takes the next port that no listener has")
-        .why("auto is none, so a single node opens no such port; with `join` it is port 9492 on the native address"),
+        .explain("Address to listen on for other nodes; each additional shard uses the next port that no listener uses")
+        .why("auto opens no peer port on a single node; with `join` it is port 9492 on the native address"),
     Setting::of_node("join", Kind::Peers, "none")
         .explain(
             "Peer addresses of all nodes, the same list on each; the first one bootstraps the cluster if all are empty",
         )
-        .why("a single node has no other node to ask"),
+        .why("a single node has no cluster to join"),
     Setting::of_node("rack", Kind::Name, "none")
-        .explain("Rack or zone of this node; new replica sets take their nodes from different racks if possible")
+        .explain("Rack or zone of this node; new replica sets are spread across racks where possible")
         .why("only the operator knows which hosts fail together"),
     Setting::of_node("shards", number("shards", 1, SHARD_COUNT_MAX as u64), "auto")
-        .explain("Number of shards, one thread and one core each; may change between starts")
+        .explain("Number of shards, each with one thread and one core; can be changed at any restart")
         .why(
-            "auto is the number of cores that this process may use, but at most one for each 16MiB of memory: fewer \
-             leave cores idle, more must share cores",
+            "auto is the number of cores available to the process, up to one per 16MiB of memory: fewer shards would \
+             leave cores idle, and more would share cores",
         ),
     Setting::of_node("cpus", Kind::Cores, "any")
-        .explain("Core of each shard, in the order of shards; any leaves it to the kernel")
+        .explain("CPU cores to pin the shards to, in shard order; `any` leaves scheduling to the kernel")
         .why("the kernel schedules well on a shared host; pin the shards on a dedicated host"),
     Setting::of_node("memory.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::MEMORY_BYTES_MIN }, "auto")
-        .explain("Memory of all shards together, for records, requests, responses, groups and topics")
+        .explain("Total memory budget across all shards for records, requests, responses, groups and topics")
         .why(
-            "auto is 256MiB for each shard and at least 512MiB, within half of the memory of the host or its cgroup; \
-             it is taken only as needed, and recent records are served from it",
+            "auto is 256MiB per shard and at least 512MiB, capped at half of the host's or cgroup's memory; it is \
+             allocated only as needed, and also caches recent records",
         ),
     Setting::of_node("journal.bytes.max", Kind::Bytes { least_a_shard: BrokerConfig::JOURNAL_BYTES_MIN }, "auto")
         .explain("Total size of all journals on disk; a larger size absorbs longer bursts but lengthens recovery")
         .why(
-            "auto is 64MiB for each shard and at least 512MiB, within a quarter of the disk; a start reads it, and \
-             more lets bursts run longer before producers are slowed",
+            "auto is 64MiB per shard and at least 512MiB, capped at a quarter of the disk; a larger journal absorbs \
+             longer bursts before producers are throttled, but takes longer to read at startup",
         ),
     Setting::of_node("background.bytes.per.second.max", BACKGROUND_BYTES, "auto")
-        .explain("Disk bytes per second for segment writes, compaction, scrubbing and reads of old records, in all")
+        .explain("Combined disk throughput limit for segment writes, compaction, scrubbing and reads of old records")
         .why("auto is no limit: this work yields to producers anyway. Set it if the disk has a throughput quota"),
     Setting::of_node("connections.max", number("connections", 1, CONNECTION_COUNT_MAX), "50000")
-        .explain("Maximum number of open connections; more are refused. The limit of open files can lower it")
-        .why("more than most clusters need, but still a limit: a client in a loop cannot use up all memory"),
+        .explain("Maximum number of open connections; the open file limit may allow fewer")
+        .why("more than most clusters need, but it stops a client that leaks connections from using up all memory"),
     Setting::of_node("connections.per.source.max", number("connections", 1, CONNECTION_COUNT_MAX), "auto")
         .explain("Maximum number of connections from one address to each shard")
         .why("auto is no limit: behind a proxy or a NAT all clients have one address"),
@@ -301,11 +314,12 @@ const OF_BROKERS: &[Setting] = &[
         .explain("Time after which an idle connection is closed")
         .why("Kafka's default, ten minutes: its clients close their idle connections after nine"),
     Setting::of_node("spin.us", number("us", 0, SPIN_US_MAX), "0")
-        .explain("Time that a shard polls before it sleeps; never while a disk operation is in flight")
+        .explain("How long a shard busy-polls before it sleeps; it never polls while disk I/O is in flight")
         .why("an idle broker uses no CPU; on a dedicated core, 50 avoids the wake-up between consecutive requests"),
     Setting::of_node("executor", Kind::Executor, ExecutorKind::COMPILED[0].name())
         .explain(
-            "Executor of a shard: own uses io_uring if the host allows it, else epoll; either name forces that one",
+            "Executor that runs each shard: `own` uses io_uring if available and epoll otherwise; `io_uring` or \
+             `epoll` forces that choice",
         )
         .why("the fastest one that the host allows, see docs/decisions/0007 and 0016"),
 ];
@@ -313,84 +327,86 @@ const OF_BROKERS: &[Setting] = &[
 const OF_BUCKET: &[Setting] = &[
     Setting::of_node("remote.storage.url", text("URL", "s3://BUCKET/PREFIX, file:///PATH, or none"), "none")
         .explain("Bucket for backups and tiered topics; all nodes need the same one")
-        .why("the broker contacts no other server unless the operator names one"),
+        .why("the broker does not contact other servers unless you configure them"),
     Setting::of_node("remote.storage.endpoint", text("URL", "https://HOST:PORT, http://HOST:PORT, or none"), "none")
-        .explain("Server of the bucket, for a store with the API of S3 other than Amazon's")
-        .why("the variable AWS_ENDPOINT_URL applies then, or else Amazon's server for the region"),
+        .explain("Endpoint of an S3-compatible object store other than Amazon S3")
+        .why("falls back to AWS_ENDPOINT_URL, then to the AWS endpoint for the region"),
     Setting::of_node("remote.storage.region", Kind::Name, "none")
         .explain("Region of the bucket")
-        .why("the variable AWS_REGION applies then, or else us-east-1"),
+        .why("falls back to AWS_REGION, then to us-east-1"),
     Setting::of_node("remote.storage.credentials.file", Kind::File, "none")
-        .explain("File with aws_access_key_id and aws_secret_access_key for the bucket; a change applies at once")
-        .why("the AWS_* variables apply then, or else the role of the pod or of the host"),
+        .explain(
+            "File with aws_access_key_id and aws_secret_access_key for the bucket; changes take effect immediately",
+        )
+        .why("falls back to the AWS_* variables, then to the pod's or host's IAM role"),
     Setting::of_node("remote.storage.read.only", Kind::Switch, "false")
-        .explain("Whether the node changes nothing in the bucket, as in the drill of a restore")
-        .why("a node that only reads makes no backups, uploads no records and applies no retention"),
+        .explain("Whether to treat the bucket as read-only, for example in a restore drill")
+        .why("a read-only node does not take backups, upload records or apply retention"),
     Setting::of_cluster("backup.interval.ms", number("ms", 0, KAFKA_INT_MAX), "300000")
-        .explain("Time between two backups to the bucket; 0 makes them only on request")
+        .explain("Interval between backups to the bucket; 0 means on demand only")
         .why("a restore loses about five minutes at most, and a quiet cluster makes few requests"),
     Setting::of_cluster("backup.retention.ms", number("ms", 1, TEN_YEARS_MS), "86400000")
-        .explain("How long a backup stays, with all its records; the newest one always stays")
-        .why("one day is time to notice a mistake, and deleted records leave the bucket soon after"),
+        .explain("How long a backup and its records are kept; the newest backup is always kept")
+        .why("a day is long enough to notice a mistake, without keeping deleted records in the bucket for long"),
     Setting::of_cluster("remote.storage.chunk.bytes", number("bytes", 1_024, 16 << 20), "4194304")
-        .explain("New bytes of a partition at which its leader uploads a chunk")
-        .why("stores charge for each request, and an upload holds its chunk in memory"),
+        .explain("How much new data a partition accumulates before its leader uploads a chunk")
+        .why("object stores charge per request, but each chunk is held in memory while it is uploaded"),
     Setting::of_cluster("remote.storage.upload.interval.ms", number("ms", 50, KAFKA_INT_MAX), "10000")
-        .explain("Time after which a node enters its uploaded chunks into the metadata")
-        .why("each change of the metadata takes time on every node"),
+        .explain("How long a node waits before recording its uploaded chunks in the metadata")
+        .why("updates are batched because every node has to apply each metadata change"),
     Setting::of_cluster("remote.storage.delete.interval.ms", number("ms", 100, KAFKA_INT_MAX), "3600000")
-        .explain("Time between two searches for objects that no tier and no backup needs")
-        .why("each search lists all objects of the cluster"),
+        .explain("Interval between scans for objects that tiered storage and backups no longer need")
+        .why("each scan lists all of the cluster's objects"),
 ];
 
 const OF_SECURITY: &[Setting] = &[
-    Setting::of_node("token.file", text("path", "a file of `ouzel token create`, generated, or none"), "none")
+    Setting::of_node("token.file", text("path", "a file from `ouzel token create`, generated, or none"), "none")
         .explain(
-            "File of the cluster token, which turns on TLS, authentication and ACLs; with generated, a single node \
-             creates one in its data directory",
+            "File containing the cluster token, which turns on TLS, authentication and ACLs; `generated` makes a \
+             single node create one in its data directory",
         )
-        .why("a first try on this host needs no secret"),
+        .why("you can try ouzel locally without a token"),
     Setting::of_node("security.mode", Kind::Choice(&["permissive", "insecure"]), "auto")
         .explain(
-            "With permissive, a node with a token still lets all clients in, until the cluster enforces security; with \
-             insecure, a node without a token may listen to other hosts",
+            "`permissive` lets a node with a token accept all clients until the cluster enforces security; `insecure` \
+             lets a node without a token accept connections from other hosts",
         )
         .why("auto enforces security with a token, and keeps a node without one on the loopback interface"),
     Setting::of_node("tls.cert.file", Kind::File, "none")
-        .explain("Certificate chain in PEM that clients see; a changed file is in use within a second")
-        .why("the node issues its own certificate, with the CA that follows from the token"),
+        .explain("PEM certificate chain presented to clients; reloaded within a second when the file changes")
+        .why("the node issues its own certificate, using a CA derived from the token"),
     Setting::of_node("tls.key.file", Kind::File, "auto")
-        .explain("Private key of `tls.cert.file` in PEM, without a password")
-        .why("auto is the file of the certificate, which then holds both"),
+        .explain("Unencrypted PEM private key for `tls.cert.file`")
+        .why("auto reads the key from the certificate file"),
     Setting::of_node("tls.names", text("names, separated by commas", "host names and IP addresses, or none"), "none")
-        .explain("Further names in the certificate that the node issues, such as that of a load balancer")
-        .why("the certificate has the advertised hosts, the name and address of this host, and localhost anyway"),
+        .explain("Additional names for the certificate that the node issues, such as a load balancer's")
+        .why("the certificate already includes the advertised hosts, this host's name and address, and localhost"),
     Setting::of_node("tls.client.ca.file", Kind::File, "none")
-        .explain("CAs in PEM whose certificates authenticate clients (mTLS)")
+        .explain("PEM file of the CAs to trust for client certificates (mTLS)")
         .why("only the operator knows whose certificates to trust"),
     Setting::of_node(
         "ssl.principal.mapping.rules",
         text("rules, separated by commas", "RULE:pattern/replacement/ with an optional L or U, or DEFAULT"),
         "DEFAULT",
     )
-    .explain("Rules that turn the subject of a client's certificate into a user; the first that matches applies")
+    .explain("Rules that map a client certificate's subject to a user name; the first match wins")
     .why("Kafka's default: the user is the whole subject"),
     Setting::of_node("super.users", text("principals, separated by semicolons", "User:NAME, or none"), "none")
-        .explain("Principals that need no ACLs; give all nodes the same list")
-        .why("the built-in user admin needs none anyway"),
+        .explain("Principals that bypass ACLs; use the same list on all nodes")
+        .why("the built-in admin user already bypasses ACLs"),
     Setting::of_node(
         "sasl.oauthbearer.jwks.endpoint.url",
         text("URL", "https://..., http://... on the loopback interface, or none"),
         "none",
     )
-    .explain("Public keys of the identity provider whose tokens authenticate clients")
-    .why("the broker contacts no other server unless the operator names one"),
-    Setting::of_node("sasl.oauthbearer.expected.issuer", text("text", "the issuer of the provider, or none"), "none")
-        .explain("Claim `iss` that the provider's tokens must have")
-        .why("only the operator knows the provider; required with its URL"),
+    .explain("JWKS URL of the identity provider whose tokens authenticate clients")
+    .why("the broker does not contact other servers unless you configure them"),
+    Setting::of_node("sasl.oauthbearer.expected.issuer", text("text", "the provider's issuer, or none"), "none")
+        .explain("Expected `iss` claim in the provider's tokens")
+        .why("depends on your provider; required if the JWKS URL is set"),
     Setting::of_node("sasl.oauthbearer.expected.audience", text("names, separated by commas", "any, or none"), "none")
-        .explain("Audiences of which the provider's tokens must name one")
-        .why("required with the provider's URL: otherwise its tokens for other services would authenticate clients"),
+        .explain("Accepted audiences; a token's `aud` claim must include one of them")
+        .why("required if the JWKS URL is set, because tokens issued for other services would otherwise be accepted"),
     Setting::of_node("connections.max.reauth.ms", number("ms", 0, KAFKA_INT_MAX), "0")
         .explain("Time after which a client must re-authenticate; 0 for never")
         .why("Kafka's default; a changed or deleted password closes the user's connections anyway"),
