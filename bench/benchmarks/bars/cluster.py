@@ -142,7 +142,7 @@ def last_copy(cluster, follower, begun):
     """Returns the last time at which the follower was behind or ended a round of copies. Gives up after a while."""
     def copies():
         with open(follower.log) as log:
-            return log.read().count("a replica has copied the state of its leader")
+            return log.read().count("a replica finished copying its leader's state")
 
     first = seen = copies()
     last = time.monotonic()

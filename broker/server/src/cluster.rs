@@ -94,7 +94,11 @@ async fn tick(member: Rc<ShardPeers>) {
         state.shard.sleep(Duration::from_millis(TICK_MS)).await;
         let ms = (state.shard.now() - begun).as_millis();
         if ms >= u128::from(LATE_TICK_MS) {
-            tracing::info!(shard = state.index.0, ms, "heartbeats are late: the shard has stalled, or lacks CPU time");
+            tracing::info!(
+                shard = state.index.0,
+                ms,
+                "heartbeats are late: the shard stalled or is not getting enough CPU time"
+            );
         }
 
         let is_informed = state.topics.leaders().is_informed;
@@ -105,7 +109,7 @@ async fn tick(member: Rc<ShardPeers>) {
             state.memory_changed();
         }
     }
-    member.leave("its replica of the metadata has failed; mend the cause in the log above, and start the node again");
+    member.leave("its metadata replica failed; fix the error logged above and start the node again");
 }
 
 /// Hands all leaderships of this shard over, as far as there are successors.
@@ -122,7 +126,7 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
         replicas.iter().filter(leads).for_each(|replica| replica.event(Replica::retire));
     }
     let kept = replicas.iter().filter(leads).count();
-    tracing::info!(kept, shard = state.index.0, "the leadership transfer has ended");
+    tracing::info!(still_leading = kept, shard = state.index.0, "leadership transfer finished");
 }
 
 async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Machine>>) {

@@ -361,7 +361,7 @@ impl Connection {
             if matches!(error, ConnectionError::NoTls | ConnectionError::NoLogin) {
                 self.state.security.login_failed(self.peer, &self.gate.authorizer().client_id, "none", None, error);
             } else if is_lost || !self.state.lines.closed.admits(self.state.shard.now()) {
-                tracing::debug!(shard, peer = %self.peer, fault = %error, "connection closed");
+                tracing::debug!(shard, peer = %self.peer, reason = %error, "connection closed");
             } else if matches!(
                 error,
                 ConnectionError::Idle
@@ -371,9 +371,9 @@ impl Connection {
                     | ConnectionError::Revoked
                     | ConnectionError::CaChanged
             ) {
-                tracing::info!(shard, peer = %self.peer, fault = %error, "connection closed");
+                tracing::info!(shard, peer = %self.peer, reason = %error, "connection closed");
             } else {
-                tracing::warn!(shard, peer = %self.peer, fault = %error, "connection closed");
+                tracing::warn!(shard, peer = %self.peer, reason = %error, "connection closed");
             }
         }
         if matches!(error, ConnectionError::Slow(_)) {

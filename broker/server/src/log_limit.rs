@@ -63,11 +63,11 @@ impl ConnectionLines {
     pub(crate) fn report_left_out(&self, shard: u16, now: Instant) {
         for (limit, what) in [
             (&self.closed, "more connections were closed; log level debug shows each one"),
-            (&self.refused, "more connections were refused: there are too many"),
+            (&self.refused, "more connections were refused: too many connections"),
             (&self.not_accepted, "more connections were not accepted"),
             (&self.over_budget, "more requests were refused: they need too much memory"),
             (&self.timeout_refused, "more producers were refused because of their transaction timeout"),
-            (&self.timed_out, "more transactions were aborted at their timeout"),
+            (&self.timed_out, "more transactions timed out and were aborted"),
         ] {
             if let Some(count) = limit.take_left_out(now) {
                 tracing::warn!(shard, count, "{what}");

@@ -94,7 +94,9 @@ pub(crate) async fn read_requests(
     let shard = &connection.state.shard;
     let deadline = shard.now() + Duration::from_millis(connection.state.limits.hello_ms);
     let greeted = timeout_at(shard, deadline, read_hello(connection, frames)).await;
-    let Some(request) = greeted.map_err(|_| ConnectionError::Slow("no hello"))?? else { return Ok(()) };
+    let Some(request) = greeted.map_err(|_| ConnectionError::Slow("the client did not send a hello"))?? else {
+        return Ok(());
+    };
 
     if request.header.api != Api::Hello {
         return Err(ConnectionError::Protocol("the first request must be a hello"));
@@ -107,7 +109,8 @@ pub(crate) async fn read_requests(
         let header = request.header;
         match header.api {
             _ if header.version != PROTOCOL_VERSION => {
-                let message = format!("this connection speaks version {PROTOCOL_VERSION}, not {}", header.version);
+                let message =
+                    format!("this connection uses protocol version {PROTOCOL_VERSION}, not {}", header.version);
                 connection.refuse(&header, ErrorCode::UnsupportedVersion, &message, request.resources);
             }
             Api::Hello => return Err(ConnectionError::Protocol("a second hello")),

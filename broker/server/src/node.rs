@@ -175,7 +175,11 @@ fn descriptor_budget(config: &BrokerConfig, open_files_max: u64) -> Result<Descr
     let budget = config.descriptor_needs().budget(open_files_max)?;
     let connections = budget.client_connections;
     if connections < config.clients.count_max {
-        tracing::warn!(open_files_max, connections, "the limit of open files admits fewer than connections.max");
+        tracing::warn!(
+            open_files_max,
+            connections,
+            "the open file limit allows fewer connections than connections.max"
+        );
     }
     Ok(budget)
 }
@@ -216,7 +220,7 @@ fn spawn_shards(
                 }
             });
             result.map_err(|source| {
-                tracing::error!(shard = index, error = %source, "the shard's ring failed");
+                tracing::error!(shard = index, error = %source, "the shard's I/O ring failed");
                 StartError::Shard { shard: index, source }
             })
         });
@@ -341,7 +345,7 @@ pub fn serve<A: Any + Send>(
             Ok(broker.stop_on(signals, stopping)?)
         }
         StartOutcome::Signalled(signal) => {
-            tracing::info!(?signal, "signal received during startup: aborting the start");
+            tracing::info!(?signal, "signal received during startup: aborting");
             stopping();
             Ok(())
         }

@@ -95,7 +95,7 @@ pub(crate) fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response
     match response {
         Response::MarkersDue(id, ending) => _ = state.shard.spawn(markers::write(coordinator.clone(), id, ending)),
         Response::TimedOut(id, timeout_ms) if state.lines.timed_out.admits(state.shard.now()) => {
-            tracing::warn!(transactional_id = %id.escape_debug(), timeout_ms, "aborted a transaction at its timeout");
+            tracing::warn!(transactional_id = %id.escape_debug(), timeout_ms, "aborted a transaction that timed out");
         }
         _ => {}
     }

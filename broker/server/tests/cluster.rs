@@ -326,7 +326,7 @@ fn a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory() {
         nodes.start(node);
         nodes.make_leader(node, topic, partition);
         assert_eq!(nodes.native(node).read_all(topic, partition, 0), numbered(0, &changes[..=round]), "{change}");
-        let copies = support::log::lines_with("is a copy and gets a new id").len();
+        let copies = support::log::lines_with("is a copy; assigning it a new id").len();
         assert_eq!(copies, usize::from(round >= 2), "{change}");
     }
 }
@@ -346,7 +346,7 @@ async fn an_empty_directory_replaces_the_only_replica_of_a_partition_only_if_the
     support::log::keep();
     nodes.configs[node].accept_loss = true;
     nodes.start(node);
-    assert_eq!(support::log::lines_with(r#"so reset the groups topic="single""#).len(), 1);
+    assert_eq!(support::log::lines_with(r#"so reset the consumer groups' offsets topic="single""#).len(), 1);
     assert_eq!(nodes.leader(topic, 0), node);
 }
 
@@ -480,7 +480,7 @@ fn all_nodes_have_one_largest_batch_and_a_node_without_the_memory_for_it_cannot_
     std::fs::remove_dir_all(&nodes.configs[2].data_dir).expect("the directory exists");
     nodes.configs[2].memory_bytes_max = 16 * MIB;
     let refusal = nodes.try_start(2).expect_err("the node cannot hold 8 MiB").to_string();
-    assert!(refusal.contains("set memory.bytes.max of that node to "), "{refusal}");
+    assert!(refusal.contains("set memory.bytes.max on that node to "), "{refusal}");
 }
 
 /// A response has two seconds.

@@ -117,7 +117,7 @@ fn loaded() -> (u64, u64) {
 }
 
 fn passed_over() -> usize {
-    let lines = log::lines_with("removing a snapshot of groups");
+    let lines = log::lines_with("discarding a snapshot of groups");
     // Other tests write to the same log, but about other partitions.
     let partition = format!("partition={} ", partition_for("readers", 50).0);
     lines.iter().filter(|line| line.contains(&partition)).count()

@@ -93,7 +93,8 @@ mod timed {
         // The time that the broker would need if it closed the clients in pairs, one pair after the other.
         let in_turn = Duration::from_millis(SOON_MS) * u32::try_from(STALLED_COUNT / 2).expect("a few");
         assert!(began.elapsed() < in_turn, "{:?}", began.elapsed());
-        let warned = log::lines_with("a frame arrives too slowly").iter().filter(|line| line.contains("WARN")).count();
+        let warned =
+            log::lines_with("sending a request too slowly").iter().filter(|line| line.contains("WARN")).count();
         assert!((1..=20).contains(&warned), "{warned} warnings about {STALLED_COUNT} connections");
         drop(stalled);
         fixture.serves();

@@ -46,7 +46,7 @@ class Site:
             return self.backups.create(self.broker, *flags)
         except RuntimeError as error:
             # A node that has restarted takes the lead of the metadata back.
-            if "the leader of the metadata has changed" not in str(error):
+            if "the metadata leader changed" not in str(error):
                 raise
             return self.backups.create(self.broker, *flags)
 

@@ -20,7 +20,7 @@ from .copies import SETTINGS, SHARDS, SHARDS_MAX, broker_on_copy
 BLOCK = 4096
 GROUP = "group"
 TOPICS = ["small", "half", "direct"]
-DISCARDED = re.compile(r'records are discarded.* topic="?([^" ]+)"? partition=(\d+) from=(\d+) end=(\d+)')
+DISCARDED = re.compile(r'records are being discarded.* topic="?([^" ]+)"? partition=(\d+) from=(\d+) end=(\d+)')
 MAY_BE_LOST = re.compile(r'records may be lost.* topic="?([^" ]+)"? partition=(\d+) from=(\d+)')
 DAMAGES = ["zeroed", "garbled"]
 

@@ -54,7 +54,7 @@ def test_a_transactional_id_works_after_its_damaged_records_are_given_up(testbed
 
     broker.start()
     broker.run("topic", "alter", STATE_TOPIC, "--config", "ouzel.accept.loss=true")
-    assert until(True, lambda: "records are given up" in pathlib.Path(broker.log).read_text(errors="replace"))
+    assert until(True, lambda: "giving up on records" in pathlib.Path(broker.log).read_text(errors="replace"))
     restart(broker, client)
     assert commit(producer, topic, "after").id != producer.id
     assert client.settled(topic)[-1] == "after"

@@ -10,7 +10,7 @@ from harness.tiered_topic import TieredTopic, quick_settings
 
 from .findings import doctor, expect_status, run
 
-ANOTHER_COPY = "names another copy of this cluster"
+ANOTHER_COPY = "belongs to another copy of this cluster"
 
 
 def settings_of(testbed):
@@ -72,7 +72,7 @@ def test_a_node_with_another_bucket_and_a_cluster_on_copies_write_nothing(testbe
     other = testbed.mkdir("other")
     usual, first.settings = first.settings, {**first.settings, "remote.storage.url": f"file://{other}"}
     restart(first)
-    expect_status(first, "this is not the bucket that the cluster has used")
+    expect_status(first, "this is not the bucket that the cluster was using")
     first.settings = usual
     cluster.stop()
     assert not os.listdir(other)

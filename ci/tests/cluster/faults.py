@@ -17,7 +17,7 @@ SUCCESSOR_WITHIN_S = 30
 # Longest wait of a power cut for the next write or flush.
 CUT_WITHIN_MS = 200
 # The log line of a shard that stops, with the number of replica sets that it still leads.
-HANDOVER_END = re.compile(rb"the leadership transfer has ended kept=(\d+) ")
+HANDOVER_END = re.compile(rb"leadership transfer finished still_leading=(\d+) ")
 
 # The responses of a woken node for one partition, and the offset of a record that its successor took before.
 WokenResponses = collections.namedtuple("WokenResponses", "successor_offset produce_error offset fetch_error high_watermark")

@@ -59,7 +59,7 @@ def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     assert "salaries" not in browser.find("main").text, "the other topic is hidden"
     assert browser.find("#nav").text.split() == ["Topics", "Groups", "Transactions"], "the pages of the cluster are hidden"
     page(console, "topics/salaries")
-    browser.see(f"User:{USER} lacks describe on topic salaries")
+    browser.see(f"User:{USER} is not authorized for describe on topic salaries")
 
 
 def test_a_producer_is_offered_only_its_own_actions(console, browser):

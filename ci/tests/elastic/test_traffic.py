@@ -96,7 +96,7 @@ def rests(cluster, seconds=2 * WINDOW_S):
         logged = 0
         for node in cluster.nodes:
             with open(node.log, errors="replace") as log:
-                logged += log.read().count("balancing moves a partition")
+                logged += log.read().count("moving a partition to balance the cluster")
         assert logged > 0
         return logged, {one["id"]: one["partitions"] for one in cluster.nodes[0].replica_sets() if one["partitions"]}
 

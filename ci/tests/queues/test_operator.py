@@ -98,7 +98,7 @@ def test_the_status_warns_of_deleted_jobs_and_of_a_missing_topic_for_dead_letter
     node = nodes_of(broker)[0]
     assert queue.group not in ask(node, "status")
 
-    loss = f"retention has deleted 2 unfinished jobs of group {queue.group}"
+    loss = f"retention deleted 2 unfinished jobs of group {queue.group}"
     client.delete_records(queue.topic, 2)
     expect_jobs(broker, queue, waiting=1, expired=2)
     assert eventually(True, lambda: loss in ask(node, "status")), "the warning needs no worker"
@@ -112,7 +112,7 @@ def test_the_status_warns_of_deleted_jobs_and_of_a_missing_topic_for_dead_letter
     assert queue.group not in ask(node, "status")
 
     client.delete(letters)
-    assert eventually(True, lambda: f"no topic takes the dead letters of group {queue.group}" in ask(node, "status"))
+    assert eventually(True, lambda: f"no topic accepts the dead letters of group {queue.group}" in ask(node, "status"))
 
 
 @pytest.mark.slow
@@ -125,7 +125,7 @@ def test_the_status_and_the_log_warn_while_a_topic_refuses_dead_letters(broker, 
     session.settle(session.take(), REJECT)
 
     assert eventually(True, lambda: f"group {queue.group} is stalled" in ask(broker, "status"))
-    assert pathlib.Path(broker.log).read_text().count("the dead-letter topic refuses them") == 1
+    assert pathlib.Path(broker.log).read_text().count("the dead-letter topic rejected them") == 1
 
     client.configure(letters, "cleanup.policy", "delete")
     queue.expect_finished()
@@ -138,7 +138,7 @@ def test_the_status_warns_of_added_partitions_without_room_and_workers_still_joi
     client.must(client.any_node, "CreatePartitions", 3, Topics=[{"Name": queue.topic, "Count": 10, "Assignments": None}], TimeoutMs=30_000)
 
     assert queue.join().partitions() == [0]
-    assert eventually(True, lambda: f"group {queue.group} has no room for further partitions" in ask(broker, "status"))
+    assert eventually(True, lambda: f"group {queue.group} cannot track any more partitions" in ask(broker, "status"))
 
 
 @own_broker()
@@ -150,8 +150,8 @@ def test_the_status_warns_of_settings_that_do_not_suit_the_topic(broker, client,
     sound = [new_queue({DEAD_LETTERS: letters}, ahead), new_queue({DELAY_MS: 1000}, brief)]
 
     for settings, topic, words in [({DEAD_LETTERS: letters}, letters, "reads its own dead letters"),
-                                   ({DELAY_MS: 60_000}, brief, "delays jobs for as long as their topic keeps them"),
-                                   ({DELAY_MS: 1000}, ahead, "has a delay, and a job with a timestamp in the future")]:
+                                   ({DELAY_MS: 60_000}, brief, "delays jobs for at least their topic's retention time"),
+                                   ({DELAY_MS: 1000}, ahead, "has a delivery delay and a job with a timestamp in the future")]:
         warning = f"group {new_queue(settings, topic).group} {words}"
         assert eventually(True, lambda warning=warning: warning in ask(broker, "status")), warning
     assert not any(f"{queue.group} " in ask(broker, "status") for queue in sound)

@@ -154,8 +154,8 @@ def test_partitions_that_have_lost_their_majority_are_rescued(cluster):
     asked = cluster.nodes[0]
     until(True, lambda: sum(leader < 0 for leader in asked.leaders("orders").values()) == len(stranded))
 
-    for words, refusal in [("--accept-loss", "not listed as lost: 4,5"), ("3 4 5", "node 3 runs"),
-                           (f"4 5 --accept-loss --plan {PLAN}", "no longer the one that was shown")]:
+    for words, refusal in [("--accept-loss", "not listed as lost: 4,5"), ("3 4 5", "node 3 is still running"),
+                           (f"4 5 --accept-loss --plan {PLAN}", "has changed since it was shown")]:
         status, output = asked.ask("rescue", *words.split(), within_s=30)
         assert status == 1 and refusal in output, f"`rescue {words}` is refused: {refusal}"
 

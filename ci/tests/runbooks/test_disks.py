@@ -228,7 +228,7 @@ def test_a_majority_of_copies_waits_until_the_operator_restores_it(cluster):
         node.spawn()
 
     with Section(STUCK, "A start on a copy or an old snapshot") as steps:
-        for words in "this data directory is a copy or an old image", "outdated":
+        for words in "this data directory is a copy or an old snapshot", "outdated":
             expect_text(steps.quote(words), lambda: logins.text_of(copies[0].log))
 
     with Section(SNAPSHOTS, "Most nodes are outdated") as steps, flagged(steps.quote("--restored"), *cluster.nodes):

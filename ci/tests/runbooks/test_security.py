@@ -153,4 +153,4 @@ def spread_token(testbed, cluster):
         logged = node.runs() and len(logins.text_of(node.log))
         node.settings["token.file"] = logins.write_secret(os.path.join(node.directory, "token"), logins.text_of(testbed.path("token")))
         if node.runs():
-            expect_text("loaded the token", lambda: logins.text_of(node.log)[logged:])
+            expect_text("reloaded the token", lambda: logins.text_of(node.log)[logged:])

@@ -185,7 +185,7 @@ def check_strangers(members, stranger):
         "a node with neither a token nor --insecure refuses to start, and names both"
 
     stranger.run(CREATE_TOKEN)
-    for name, flags, remedy in (("without a token", "--insecure", "give this node --token-file"),
+    for name, flags, remedy in (("without a token", "--insecure", "token, start this node with --token-file"),
                                 ("with another token", WITH_TOKEN, "the same token")):
         stranger.serve(flags)
         assert stranger.says(remedy), f"a node {name} says why it cannot join"

@@ -85,7 +85,7 @@ def test_the_peer_ports_of_a_permissive_cluster_never_open_again(cluster, deploy
     deployment.create_user(first, USER)
     while leader_of(cluster) is third:
         restart(cluster, third, {})
-    assert b"only over a link with the cluster token" in plant_password(cluster, logins.ADMIN)
+    assert b"from peers that use the cluster token" in plant_password(cluster, logins.ADMIN)
     restart(cluster, third, permissive)
     assert until([], lambda: open_peer_ports(cluster), WITHIN_S) == []
 

@@ -92,7 +92,7 @@ def test_lost_secrets_are_replaced(cluster, deployment):
         assert load.goes_on()
 
         os.remove(first.settings["token.file"])
-        assert until(True, lambda: "stay in use" in first.run("security", "status"), WITHIN_S)
+        assert until(True, lambda: "still using the old" in first.run("security", "status"), WITHIN_S)
         copy_token(deployment, first)
 
         for _ in range(2):
@@ -123,7 +123,7 @@ def spread_token(cluster, deployment, load):
     for node in cluster.nodes:
         logged = len(node.logged())
         copy_token(deployment, node)
-        assert until(True, lambda: "loaded the token" in node.logged()[logged:], WITHIN_S)
+        assert until(True, lambda: "reloaded the token" in node.logged()[logged:], WITHIN_S)
         assert load.goes_on(), f"after node {node.id} has got the file"
 
 

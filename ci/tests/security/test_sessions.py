@@ -215,7 +215,7 @@ def test_a_certificate_is_replaced_without_a_restart(deployment):
 
     deployment.write("current.pem", contents(second)[:200])
     producer.produce_for(1.5)
-    assert lines_with(node.log, ["stay in use"]) and all_show(first), "a half-written file is reported, and the old certificate stays"
+    assert lines_with(node.log, ["still using the old"]) and all_show(first), "a half-written file is reported, and the old certificate stays"
 
     deployment.write("current.pem", contents(second))
     assert until(True, lambda: producer.produce_for(0.2) or all_show(second), 10, 0), "all listeners show a replaced certificate without a restart"

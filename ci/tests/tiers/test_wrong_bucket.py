@@ -65,9 +65,9 @@ def test_a_tier_without_its_oldest_chunk_is_uploaded_anew_after_a_start(testbed,
 def test_a_backup_reports_a_lost_chunk_and_the_remedy_keeps_the_records_on_disk(backups, node):
     topic = uploaded(node, {"remote.storage.enable": "true"})
     min(backups.objects("chunks")).unlink()
-    with pytest.raises(RuntimeError, match="lacks a chunk of partition 0 of t"):
+    with pytest.raises(RuntimeError, match="a chunk of partition 0 of t is missing from the bucket"):
         backups.create(node)
-    assert "delete-records" not in status_with(node, "upload the records anew")
+    assert "delete-records" not in status_with(node, "re-upload the records")
 
     node.run("topic", "alter", "t", "--config", "remote.storage.enable=false", "--config", "remote.log.delete.on.disable=true")
     check_uploaded_anew(backups, topic)
@@ -89,7 +89,7 @@ def test_a_restored_node_claims_no_other_bucket_and_keeps_a_tier_that_its_disk_l
     wrong = node.settings | {"remote.storage.url": f"file://{testbed.mkdir('typo')}"}
     restored = brokers.Ouzel(testbed.binary, testbed.mkdir("restored"), settings=wrong)
     backups.run("cluster", "recover", "--from", backups.url, *backups.create(node), "--data-dir", restored.data)
-    assert "delete-records" not in status_with(testbed.start(restored), "`owner` is missing")
+    assert "delete-records" not in status_with(testbed.start(restored), "`owner` object is missing")
 
     restored.extra = [*restored.extra, "--moved"]
     restored.restart()

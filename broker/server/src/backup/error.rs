@@ -9,35 +9,40 @@ use crate::shard::calls::ShardGone;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
-    #[error("the node has no bucket; set remote.storage.url on every node")]
+    #[error("no bucket is configured; set remote.storage.url on every node")]
     NoBucket,
     #[error("backups need feature level {}; run `ouzel cluster upgrade`", FeatureLevel::TIERS)]
     OldLevel,
-    #[error("the node may not write to the bucket; `ouzel cluster status` has the reason")]
+    #[error("the node is not allowed to write to the bucket; run `ouzel cluster status` to see why")]
     ReadOnly,
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    #[error("the leader of the metadata has changed; try again")]
+    #[error("the metadata leader changed; try again")]
     Deposed,
-    #[error("the leader of the metadata has not applied its changes in time; look for a slow disk")]
+    #[error("the metadata leader timed out applying its changes; check for a slow disk")]
     NotApplied,
     #[error("the node is stopping")]
     Stopping,
-    #[error("{partition} cannot be cut: {code}; see `ouzel cluster status`")]
+    #[error("cannot determine the backup's end offset for {partition}: {code}; see `ouzel cluster status`")]
     Unavailable { partition: String, code: ErrorCode },
-    #[error("{partition} has not held its commits for the whole cut: {code}; look for a slow node or a full disk")]
+    #[error(
+        "{partition} could not pause transaction commits long enough for a consistent backup: {code}; check for a slow \
+         node or a full disk"
+    )]
     NotHeld { partition: String, code: ErrorCode },
-    #[error("{0} has changed during the backup; try again")]
+    #[error("{0} changed during the backup; try again")]
     Changed(String),
     #[error("{partition} cannot be read: {source}")]
     Read { partition: String, source: StorageError },
-    #[error("the backup object would have {0} bytes, and may have {BACKUP_BYTES_MAX}; raise backup.interval.ms")]
+    #[error("the backup object would be {0} bytes, but the limit is {BACKUP_BYTES_MAX}; raise backup.interval.ms")]
     TooLarge(usize),
-    #[error("the nodes have reported another cut than the metadata has")]
+    #[error("the partitions that the nodes reported for the backup do not match the metadata")]
     Inconsistent(#[from] BackupError),
-    #[error("the records were not uploaded within half a day; the bucket is too slow")]
+    #[error("the upload did not finish within 12 hours; the bucket is too slow")]
     TooSlow,
-    #[error("the backup was written, but the bucket lacks a chunk of {partition}; see `ouzel cluster status`")]
+    #[error(
+        "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
+    )]
     LacksChunk { partition: String, time_ms: i64 },
     #[error("node {node}: {text}")]
     Node { node: NodeId, code: ErrorCode, text: String },

@@ -102,7 +102,10 @@ impl Round<'_> {
         plans.values().flat_map(|plan| &plan.backup().pieces).for_each_paced(|piece| packs.add(*piece)).await;
 
         if let Some(pack) = packs.find_unusable(bucket, state.cluster_id(), state.shard.random()).await? {
-            tracing::warn!(%pack, "a pack of earlier backups is missing or damaged; the next backup is a full one");
+            tracing::warn!(
+                %pack,
+                "an object from an earlier backup is missing or damaged; the next backup will be a full one"
+            );
             plans.clear();
         }
         Ok(())
@@ -122,7 +125,10 @@ impl Round<'_> {
             if self.overtaken_count <= OVERTAKEN_COUNT_MAX {
                 return Err(RoundError::Changed(first));
             }
-            tracing::warn!(%first, count = overtaken.len(), "a backup lacks records that were deleted during it");
+            tracing::warn!(
+                %first, count = overtaken.len(),
+                "the backup is missing records that were deleted while it was running"
+            );
         }
 
         let gap = match trigger {
@@ -241,13 +247,13 @@ async fn announce(state: &ShardState, made: &Result<MadeBackup, RoundError>) {
     match made {
         Ok((time_ms, _)) => {
             if before.failure.is_some() || before.newest_ms.is_none() {
-                tracing::info!(time_ms, "the cluster has a backup");
+                tracing::info!(time_ms, "backup completed");
             }
             status.newest_ms = Some(*time_ms);
         }
         Err(error) => {
             if before.failure.is_none() {
-                tracing::warn!(%error, "a backup has failed");
+                tracing::warn!(%error, "backup failed");
             }
             if let RoundError::LacksChunk { time_ms, .. } = error {
                 status.newest_ms = Some(*time_ms);

@@ -36,7 +36,11 @@ pub(crate) async fn take_over_chunks(state: Rc<ShardState>) {
             None => None,
         };
         let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { LOOK_PAUSE_MAX };
-        note(&state.backups.takeover_failure, failure, "the chunks of an earlier cluster were not all copied");
+        note(
+            &state.backups.takeover_failure,
+            failure,
+            "could not copy some chunks from the cluster that this one was recovered from",
+        );
         if state.stops_within(interval(&state).min(pause_max)).await {
             return;
         }
@@ -94,7 +98,7 @@ async fn sweep_while_leading(state: &ShardState, bucket: &dyn Bucket) {
         // The status has the reasons why a mark can fail: a fault of the bucket, or an election.
         if let Ok(mark) = marked {
             let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
-            note(&state.backups.deletion_failure, failure, "unused objects were not deleted from the bucket");
+            note(&state.backups.deletion_failure, failure, "could not delete unused objects from the bucket");
         }
     }
 }
@@ -127,7 +131,7 @@ async fn sweep(
 
     let SweepCounts { backups, packs, chunks } = sweeper.sweep(mark, kept_since_ms, read).await?;
     if backups + packs + chunks > 0 {
-        tracing::info!(backups, packs, chunks, "unused objects were deleted from the bucket");
+        tracing::info!(backups, packs, chunks, "deleted unused objects from the bucket");
     }
     Ok(())
 }

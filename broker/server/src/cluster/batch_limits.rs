@@ -21,8 +21,8 @@ pub(super) fn flaw(image: &MetadataImage, node: NodeId, limits: BatchLimits) -> 
     let held = limits.of_memory;
     ((held as usize) < needed).then(|| {
         format!(
-            "node {node} has the memory for batches of {held} bytes, but topic {} takes {needed}; set memory.bytes.max \
-             of that node to {}MiB or more, or lower max.message.bytes of the topics",
+            "node {node} only has enough memory for batches of {held} bytes, but topic {} allows {needed}; set \
+             memory.bytes.max on that node to {}MiB or more, or lower the topics' max.message.bytes",
             topic.name,
             memory_mib_for(needed)
         )

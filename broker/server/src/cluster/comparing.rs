@@ -33,15 +33,15 @@ const KEY_MEMORY_DIVISOR: usize = 2;
 pub(crate) enum StopReason {
     #[error("node {0} is down, or cannot be reached")]
     Unreachable(NodeId),
-    #[error("node {0} does not respond")]
+    #[error("node {0} is not responding")]
     Silent(NodeId),
-    #[error("node {0} lacks committed records and does not get them in time")]
+    #[error("node {0} is missing committed records and did not catch up in time")]
     Behind(NodeId),
     #[error("node {0} cannot read its replica: {1}")]
     Unreadable(NodeId, String),
     #[error("the replica on node {0} differs from another one; run `ouzel cluster verify --repair`")]
     Differs(NodeId),
-    #[error("keys are replaced faster than they can be compared")]
+    #[error("keys are being overwritten faster than they can be compared")]
     Outrun,
 }
 

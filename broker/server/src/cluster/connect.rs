@@ -160,7 +160,7 @@ fn refusal(member: &ShardPeers, theirs: &Hello) -> Option<Refusal> {
     let dismiss = |reason: &str| Some(Refusal { is_final: true, reason: reason.to_owned() });
     if theirs.level < image.level() {
         return dismiss(&format!(
-            "the cluster has feature level {}, and this binary supports {} at most: install a newer ouzel",
+            "the cluster is at feature level {}, but this binary only supports up to {}: install a newer ouzel",
             image.level(),
             theirs.level
         ));
@@ -292,7 +292,7 @@ async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io
         Message::Request(Request { id, call: Call::GetMetadata, body }) => {
             wire.send(response(id, metadata_copy::handle(&image, body.bytes()))).await.map(|()| None)
         }
-        _ => Err(io::Error::other(format!("another node listens on {host}:{port}"))),
+        _ => Err(io::Error::other(format!("a different node is listening on {host}:{port}"))),
     }
 }
 
@@ -409,6 +409,6 @@ async fn handle_call(
         Call::CreateBackup | Call::CutPartitions | Call::WritePack | Call::EndBackup => {
             Box::pin(backup::handle(state, call, body)).await?
         }
-        Call::JoinCluster => Err((ErrorCode::InvalidRequest, "a member cannot join".to_owned())),
+        Call::JoinCluster => Err((ErrorCode::InvalidRequest, "the node is already a member".to_owned())),
     })
 }

@@ -25,8 +25,8 @@ const IDLE_STEP_PAUSE: Duration = Duration::from_secs(60);
 const _: () = assert!(History::BYTES_MAX <= CONTENT_BYTES_MAX);
 
 /// The reason why a node ends when a peer has refuted its history.
-pub(crate) const OLD_IMAGE: &str = "another node knows a later state of this one, so the data directory is an old \
-    image of the disk, or a clone; put the right directory back, or start the node again to join as a new member";
+pub(crate) const OLD_IMAGE: &str = "another node has seen a newer state of this one, so the data directory is an old \
+    disk snapshot or a clone; put the correct directory back, or start the node again to join as a new member";
 
 /// Returns this node's testimony for a peer.
 pub(super) fn testify(member: &ShardPeers, to: ReplicaId) -> Message {
@@ -52,7 +52,9 @@ pub(super) fn check(member: &ShardPeers, theirs: &HistoryReport) -> io::Result<(
     let reason = match history.judge(theirs) {
         _ if history.is_refuted() => OLD_IMAGE,
         // The link to a process that has ended breaks soon.
-        HistoryComparison::Agreed if is_linked && history.knows_other_start(theirs) => "two processes run as that node",
+        HistoryComparison::Agreed if is_linked && history.knows_other_start(theirs) => {
+            "two processes are running with that node id"
+        }
         HistoryComparison::Agreed => {
             history.hear(theirs);
             return Ok(());
@@ -64,9 +66,10 @@ pub(super) fn check(member: &ShardPeers, theirs: &HistoryReport) -> io::Result<(
             withdraw(member, state.topics.leaders().is_started);
             OLD_IMAGE
         }
-        HistoryComparison::PeerIsOld => "that node runs on an old image of its disk, or on a clone",
+        HistoryComparison::PeerIsOld => "that node was started from an old disk snapshot or a clone",
         HistoryComparison::Parted => {
-            "only one of both nodes was restored from a backup; give the wrong one an empty data directory"
+            "only one of the two nodes was restored from a backup; restart whichever is wrong with an empty data \
+             directory"
         }
     };
     Err(io::Error::other(reason))
@@ -111,7 +114,11 @@ pub(super) async fn keep(member: Rc<ShardPeers>, mut file: HistoryFile) {
                     mark.into_iter().for_each(|mark| publish(&member, mark));
                 }
                 Err(error) if !std::mem::replace(&mut is_logged, true) => {
-                    tracing::warn!(%error, "the history is not stored, so an old snapshot may pass; check the disk");
+                    tracing::warn!(
+                        %error,
+                        "could not save the node's start history, so a start from an old snapshot may go undetected; \
+                         check the disk"
+                    );
                 }
                 Err(_) => {}
             }

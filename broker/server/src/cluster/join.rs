@@ -106,7 +106,7 @@ impl JoiningNode<'_> {
             };
             empty_in_a_row = if is_empty { empty_in_a_row + 1 } else { 0 };
             if may_bootstrap && empty_in_a_row == seeds.len() {
-                tracing::info!("all other nodes of --join are empty: bootstrapping a cluster");
+                tracing::info!("all other nodes in --join are empty: bootstrapping a cluster");
                 return Ok(None);
             }
             let reason = match response {
@@ -114,10 +114,10 @@ impl JoiningNode<'_> {
                     return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?));
                 }
                 Ok(Ok(JoinOutcome::Decided(Err((code, reason))))) if is_final(code) => {
-                    return Err(JoinError::Refused(format!("{host}:{port} refuses: {reason}")));
+                    return Err(JoinError::Refused(format!("{host}:{port} rejected the request: {reason}")));
                 }
                 Ok(Ok(JoinOutcome::Decided(Err((_, reason))))) => refusal.insert((host, port, reason)).2.clone(),
-                Ok(Ok(JoinOutcome::Empty { .. })) => "that node waits to join too".to_owned(),
+                Ok(Ok(JoinOutcome::Empty { .. })) => "that node is also waiting to join".to_owned(),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
                     refusal.insert((host, port, error.to_string())).2.clone()
                 }
@@ -133,21 +133,24 @@ impl JoiningNode<'_> {
             }
             shard.sleep(RETRY).await;
         }
-        Err(JoinError::Refused("--join names no other node; give every node the same list of all nodes".to_owned()))
+        Err(JoinError::Refused(
+            "--join does not list any other node; pass the same list of all nodes to every node".to_owned(),
+        ))
     }
 
     /// Returns the advice for a node that has waited in vain for `asked`.
     fn hint(&self, asked: &str) -> String {
         let (host, port) = self.registration.first_peer_address();
         if loopback::is_loopback(host) && !loopback::is_loopback(asked) {
-            return format!("no other host can reach this node at {host}:{port}; give it --advertise");
+            return format!("no other host can reach this node at {host}:{port}; start it with --advertise");
         }
         if self.known.members().len() > 1 {
-            return "a new member needs a majority of the other nodes in sync, so start them".to_owned();
+            return "a new member can only join while a majority of the other nodes are in sync, so start them"
+                .to_owned();
         }
         format!(
-            "the first node of --join bootstraps it once all others run empty, so a node with data must be first; give \
-             every node the same --join, in which this node is spelt {host}:{port}"
+            "the first node in --join bootstraps the cluster once all the others are running and empty, so a node that \
+             has data must be listed first; use the same --join on every node, and list this node as {host}:{port}"
         )
     }
 
@@ -171,7 +174,8 @@ impl JoiningNode<'_> {
         .await?;
         let received = wire.receive(HELLO_BYTES_MAX).await.map_err(|error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if security.keys().is_none() => {
-                let reason = "that node closes the connection; if it has a cluster token, give this node --token-file";
+                let reason =
+                    "that node closed the connection; if it has a cluster token, start this node with --token-file";
                 io::Error::new(io::ErrorKind::PermissionDenied, reason)
             }
             _ => error,
@@ -186,8 +190,8 @@ impl JoiningNode<'_> {
             }
             Message::Hello(Hello { level, .. }) if level < FeatureLevel::OLDEST => {
                 let reason = format!(
-                    "its binary supports feature level {level} at most, and this one needs {}: found a new cluster in \
-                     which every node has a newer ouzel",
+                    "its binary only supports up to feature level {level}, but this one needs {}: create a new cluster \
+                     with a newer ouzel on every node",
                     FeatureLevel::OLDEST
                 );
                 return refused(ErrorCode::PolicyViolation, reason);
@@ -267,7 +271,8 @@ pub(super) async fn announce_start(member: Rc<ShardPeers>) {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(
                     reason,
-                    "the cluster does not know this start yet: partitions without replicas wait for that"
+                    "this node's startup is not registered with the cluster yet; its unreplicated partitions are \
+                     unavailable until it is"
                 );
             }
             state.shard.sleep(RETRY).await;

@@ -40,8 +40,8 @@ pub(crate) async fn receive(port: PeerPort<'_>, cluster_id: ClusterId, version_m
             tracing::warn!(
                 version_min = version_min.0,
                 reason,
-                "waiting for the metadata of another node: start the other nodes; if none has an intact metadata log, \
-                 restore the directory `metadata`"
+                "waiting to copy the metadata from another node: start the other nodes; if none has an intact metadata \
+                 log, restore the `metadata` directory"
             );
         }
     }
@@ -57,7 +57,7 @@ pub(super) async fn ask(
     Ok(response.map_err(|(_, reason)| reason).and_then(|snapshot| {
         let image = MetadataImage::decode_snapshot(&snapshot).map_err(|error| error.to_string())?;
         let fits = image.cluster_id() == Some(cluster_id) && image.version() >= version_min;
-        if fits { Ok(image) } else { Err("a node has sent other metadata than it was asked for".to_owned()) }
+        if fits { Ok(image) } else { Err("a node sent metadata that does not match the request".to_owned()) }
     }))
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn ask(
 pub(super) fn handle(image: &MetadataImage, request: &[u8]) -> PeerResponse {
     let read = Reader::new("request for the metadata", request).read::<MetadataVersion>("version");
     if image.version() < read.map_err(malformed)? {
-        return Err((ErrorCode::NotController, format!("another node has only version {}", image.version())));
+        return Err((ErrorCode::NotController, format!("the other node only has version {}", image.version())));
     }
     Ok(image.encode_snapshot().into())
 }

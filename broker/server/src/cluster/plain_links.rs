@@ -80,7 +80,8 @@ fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode
 /// Returns the response to a call that needs a link with the token.
 fn refusal(state: &ShardState) -> (ErrorCode, String) {
     let reason = format!(
-        "node {} takes this request only over a link with the cluster token: give the token to all nodes first",
+        "node {} only accepts this request from peers that use the cluster token: configure the token on all nodes \
+         first",
         state.node
     );
     (ErrorCode::ClusterAuthorizationFailed, reason)

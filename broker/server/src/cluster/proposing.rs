@@ -56,7 +56,7 @@ async fn propose(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Outcomes {
 fn unknown() -> (ErrorCode, String) {
     (
         ErrorCode::RequestTimedOut,
-        "the change was not confirmed by a majority of the nodes; it may still be made".to_owned(),
+        "the change was not confirmed by a majority of the nodes; it may still take effect".to_owned(),
     )
 }
 
@@ -85,7 +85,7 @@ async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Result<Outc
         }
     };
     let (version, outcomes) = read_outcomes(&response, commands.len())
-        .inspect_err(|error| tracing::error!(%error, "the leader of the metadata has sent an unreadable response"))
+        .inspect_err(|error| tracing::error!(%error, "cannot decode the metadata leader's response"))
         .map_err(|_| unknown())?;
     state.topics.until(|| state.published.get() >= version).await;
     if commands.iter().any(Command::adds_partitions) {
@@ -177,7 +177,7 @@ fn check(member: &ShardPeers, command: &Command) -> Result<(), (ErrorCode, Strin
     match command {
         Command::RaiseLevel { level } => check_level(member, *level),
         Command::UncleanElection { from, .. } if member.state.topics.leaders().has_leader(*from) => {
-            Err((ErrorCode::PolicyViolation, "some partitions have a leader again: look at the new plan".to_owned()))
+            Err((ErrorCode::PolicyViolation, "some partitions have a leader again: review the new plan".to_owned()))
         }
         _ => Ok(()),
     }
@@ -193,7 +193,7 @@ fn check_level(member: &ShardPeers, level: FeatureLevel) -> Result<(), (ErrorCod
             None if image.traits(*node).departure == Some(Decommission::Removal) => continue,
             None => format!("node {node} is down, so its version is unknown: start it, or remove it"),
             Some(theirs) if *theirs < level => {
-                format!("node {node} supports only level {theirs}: give it the new binary")
+                format!("node {node} supports only level {theirs}: upgrade its binary")
             }
             Some(_) => continue,
         };

@@ -93,7 +93,9 @@ impl Records {
             && image.begun_moves().any(|(_, moving)| moving.phase == Phase::Frozen && moving.set == Some(self.set));
         // An older list omits partitions (rule V4).
         if (manifest.version < image.set_changed(self.set) && !Mutation::OldManifest.is_active()) || is_unsure {
-            return Err(ApplyError::Leader("partitions have moved since its list of them".to_owned()));
+            return Err(ApplyError::Leader(
+                "its partition list is out of date because partitions have moved".to_owned(),
+            ));
         }
         Ok(manifest)
     }

@@ -64,7 +64,11 @@ fn note_reached(member: &ShardPeers, relay_routes: &BTreeMap<NodeId, NodeId>, no
     let reached: BTreeSet<_> = relay_routes.keys().filter(is_heard).copied().collect();
     let known = topics.leaders();
     for node in reached.difference(&known.relayed) {
-        tracing::info!(node = node.0, via = relay_routes[node].0, "a node is reached only through a third one");
+        tracing::info!(
+            node = node.0,
+            via = relay_routes[node].0,
+            "cannot reach a node directly; relaying through another node"
+        );
     }
     if reached != known.relayed {
         topics.hear(|leaders| leaders.relayed = reached);
@@ -97,7 +101,7 @@ pub(super) async fn handle(member: &ShardPeers, request: &[u8], is_plain: bool) 
     let call: Call = reader.read("call")?;
     let body = request.get(NodeId::BYTES_MIN + Call::BYTES_MIN..).unwrap_or_default();
     if call == Call::RelayCall {
-        return Ok(Err((ErrorCode::InvalidRequest, "a call is relayed only once".to_owned())));
+        return Ok(Err((ErrorCode::InvalidRequest, "a call cannot be relayed twice".to_owned())));
     }
     // The leader sees only the link from this node.
     if call == Call::ProposeCommands
@@ -106,7 +110,10 @@ pub(super) async fn handle(member: &ShardPeers, request: &[u8], is_plain: bool) 
         return Ok(Err(refusal));
     }
     if !member.state.topics.leaders().linked.contains(&node) {
-        return Ok(Err((ErrorCode::RequestTimedOut, format!("node {} has no link to node {node}", member.state.node))));
+        return Ok(Err((
+            ErrorCode::RequestTimedOut,
+            format!("node {} is not connected to node {node}", member.state.node),
+        )));
     }
     Ok(member.link((node, ShardIndex(0))).call_encoded(call, body.to_vec()).await)
 }

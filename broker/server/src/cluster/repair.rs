@@ -127,7 +127,7 @@ async fn repair(
                 let image = state.topics.image();
                 let removed =
                     remove_group_snapshots(&state.shard.fs(), &state.store, &image, std::iter::once(id)).await;
-                removed.inspect_err(|error| tracing::warn!(%error, "a snapshot was not removed")).ok().map(|()| proven)
+                removed.inspect_err(|error| tracing::warn!(%error, "could not remove a snapshot")).ok().map(|()| proven)
             }
             Found::Nowhere { end } => {
                 lost.borrow_mut().insert(from, end);
@@ -150,7 +150,7 @@ async fn repair(
             let topic = &topic.name;
             let partition = index.0;
             for (Offset(from), Offset(end)) in lost {
-                tracing::error!(shard, %topic, partition, from, end, "records are given up: no intact replica exists");
+                tracing::error!(shard, %topic, partition, from, end, "giving up on records: no intact replica exists");
             }
             let from = damage.offsets.start.0;
             let end = damage.offsets.end.0;
@@ -211,14 +211,15 @@ impl StopReason {
         let partition = damaged.index.0;
         match self {
             Self::NoResponse(Range { start: Offset(from), end: Offset(end) }) => {
-                tracing::warn!(shard, %topic, partition, from, end, "a repair waits for an intact replica");
+                tracing::warn!(shard, %topic, partition, from, end, "repair is waiting for an intact replica");
             }
             Self::NoCopy(Range { start: Offset(from), end: Offset(end) }) => {
                 tracing::error!(shard, %topic, partition, from, end, remedy = %remedy(topic),
-                    "no node has an intact replica of these records: the repair keeps trying until they are given up");
+                    "no node has an intact replica of these records: the repair will keep retrying until you accept \
+                     the loss");
             }
             Self::Disk(error) => {
-                tracing::error!(shard, %topic, partition, %error, "a repair has failed, and will be tried again");
+                tracing::error!(shard, %topic, partition, %error, "repair failed; will retry");
             }
             // The store has logged these.
             Self::OnlyReplica(_) | Self::DiskFull => {}
@@ -229,15 +230,17 @@ impl StopReason {
     fn finding(&self, node: NodeId, DamagedPartition { topic, index }: DamagedPartition<'_>) -> Finding {
         let (reason, advice) = match self {
             Self::NoResponse(offsets) => (
-                format!("a node that may have offset {} does not send it", offsets.start),
+                format!("a node that may have offset {} is not sending it", offsets.start),
                 "start the nodes that are down, or run `ouzel cluster remove` for those that are lost".to_owned(),
             ),
             Self::NoCopy(offsets) | Self::OnlyReplica(offsets) => (
                 format!("no node has an intact replica of offset {}", offsets.start),
-                format!("to give the damaged batches up, run `{}`", remedy(&topic.name)),
+                format!("to discard the damaged batches, run `{}`", remedy(&topic.name)),
             ),
-            Self::DiskFull => ("its disk is full".to_owned(), "a repair needs the space of one segment".to_owned()),
-            Self::Disk(error) => (error.to_string(), "check the disk; the repair is tried again".to_owned()),
+            Self::DiskFull => {
+                ("its disk is full".to_owned(), "a repair needs enough free space for one segment".to_owned())
+            }
+            Self::Disk(error) => (error.to_string(), "check the disk; the repair will be retried".to_owned()),
         };
         Finding { what: format!("node {node} cannot repair partition {index} of {}: {reason}", topic.name), advice }
     }

@@ -79,7 +79,7 @@ impl StartupCheck<'_> {
                 let mut history = self.history.lock();
                 if let HistoryComparison::OwnIsOld(lacked) = history.judge(theirs) {
                     let peer = theirs.replica.node().0;
-                    tracing::warn!(peer, "the data directory is an old image of the disk: a peer knows a later state");
+                    tracing::warn!(peer, "the data directory is an old disk snapshot: a peer has seen a newer state");
                     history.refute(lacked, announced);
                     return Ok(());
                 }
@@ -146,10 +146,10 @@ impl StartupCheck<'_> {
         tracing::warn!(
             ?outdated,
             ?silent,
-            "this data directory is a copy or an old image, and waits: start all other nodes. If it was only moved, \
-             give --moved. If most nodes are outdated, put their newest directories back, or stop all nodes and start \
-             each one with --restored, which gives up the records that no directory has. If a directory is missing, \
-             or that does not help, use `ouzel cluster recover`"
+            "this data directory is a copy or an old snapshot, so the node is waiting: start all other nodes. If you \
+             only moved the directory, pass --moved. If most nodes are outdated, put their newest directories back, or \
+             stop all nodes and start each one with --restored, which loses any records that are in none of the \
+             directories. If a directory is missing or that does not help, use `ouzel cluster recover`"
         );
     }
 
@@ -225,7 +225,7 @@ impl StartupCheck<'_> {
                 wire.send(response(id, metadata_copy::handle(self.known, body.bytes()))).await
             }
             Message::Request(Request { id, .. }) => {
-                let reason = format!("node {} does not serve yet: see its log", self.id.node());
+                let reason = format!("node {} is not ready yet: see its log", self.id.node());
                 wire.send(response(id, Err((ErrorCode::NotEnoughReplicas, reason)))).await
             }
             _ => Err(io::ErrorKind::InvalidData.into()),

@@ -140,7 +140,7 @@ impl BrokerConfig {
             if self.advertised[..index].iter().any(|before| before.listener == advertised.listener) {
                 let twice =
                     advertised.listener.as_ref().map_or("every listener".to_owned(), |name| format!("`{name}`"));
-                return impossible("advertise", format!("{twice} has two addresses; leave one out"));
+                return impossible("advertise", format!("{twice} has two addresses; remove one"));
             }
             self.check_advertised(advertised, &planned)?;
         }
@@ -168,24 +168,26 @@ impl BrokerConfig {
             );
         }
         if host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_unspecified()) {
-            let reason =
-                format!("no client can connect to {host}; give the name or address by which clients reach this host");
+            let reason = format!(
+                "no client can connect to {host}; specify the name or address that clients use to reach this host"
+            );
             return impossible("advertise", reason);
         }
         let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if host.is_empty() || host.len() > HOST_BYTES_MAX || !(is_name(host) || host.parse::<IpAddr>().is_ok()) {
-            return impossible("advertise", format!("`{host}` is neither the name of a host nor an address"));
+            return impossible("advertise", format!("`{host}` is not a valid host name or IP address"));
         }
         if *port == Some(0) {
             return impossible(
                 "advertise",
-                format!("no client can connect to port 0 of {host}; leave it out, or name the real one"),
+                format!("no client can connect to port 0 on {host}; omit the port or specify the real one"),
             );
         }
         let of_kafka = planned.iter().filter(|planned| planned.protocol == ListenerProtocol::Kafka).count();
         if let (None, Some(port), true) = (listener, port, of_kafka != 1) {
-            let reason =
-                format!("port {port} is ambiguous with {of_kafka} Kafka listeners; name one: NAME={host}:{port}");
+            let reason = format!(
+                "port {port} is ambiguous with {of_kafka} Kafka listeners; specify which one: NAME={host}:{port}"
+            );
             return impossible("advertise", reason);
         }
         Ok(())
@@ -249,8 +251,8 @@ mod tests {
             (none(), vec![advertised(None, "0.0.0.0", None)], "no client can connect to 0.0.0.0"),
             (none(), vec![advertised(None, "::", None)], "no client can connect to ::"),
             (none(), vec![advertised(None, "h", Some(0))], "port 0"),
-            (none(), vec![advertised(None, "", None)], "neither the name of a host"),
-            (none(), vec![advertised(None, "http://h", None)], "neither the name of a host"),
+            (none(), vec![advertised(None, "", None)], "not a valid host name"),
+            (none(), vec![advertised(None, "http://h", None)], "not a valid host name"),
             (
                 none(),
                 vec![advertised(Some("extern"), "h", None)],
@@ -258,7 +260,7 @@ mod tests {
             ),
             (none(), vec![advertised(None, "h", None), advertised(None, "i", None)], "every listener has two"),
             (none(), vec![advertised(Some("native"), "h", Some(65_534))], "no room for 2 shard ports"),
-            (vec![external("e", kafka)], vec![advertised(None, "h", Some(1))], "name one: NAME=h:1"),
+            (vec![external("e", kafka)], vec![advertised(None, "h", Some(1))], "specify which one: NAME=h:1"),
             (vec![external("kafka", kafka)], none(), "the name `kafka` is taken"),
             (vec![external("e", kafka), external("e", kafka)], none(), "the name `e` is taken"),
             (vec![external("E E", kafka)], none(), "is not a valid name"),

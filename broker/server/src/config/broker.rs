@@ -211,7 +211,10 @@ impl BrokerConfig {
         let replicated = self.topics.iter().find(|topic| topic.replication_factor > 1);
         let Some(topic) = replicated.filter(|_| self.cluster.peer.is_none()) else { return Ok(()) };
         let (name, factor) = (&topic.name, topic.replication_factor);
-        impossible("topics", format!("{name} asks for {factor} replicas, but this node is alone; leave the number out"))
+        impossible(
+            "topics",
+            format!("{name} asks for {factor} replicas, but this is a single node; omit the replication factor"),
+        )
     }
 
     fn check_schema_registry(&self) -> Result<(), ImpossibleSetting> {
@@ -232,11 +235,14 @@ impl BrokerConfig {
         }
         match self.planned_listeners().iter().find(|listener| listener.protocol == ListenerProtocol::Peer) {
             None if !self.cluster.join.is_empty() => {
-                impossible("join", "a node of a cluster needs a `peer` address".to_owned())
+                impossible("join", "a node in a cluster needs a `peer` address".to_owned())
             }
             Some(peer) if peer.host.is_none() && peer.bind.ip().is_unspecified() => impossible(
                 "peer",
-                format!("no node can connect to {}: give an address of this host, or `advertise` one", peer.bind),
+                format!(
+                    "no node can connect to {}: specify one of this host's addresses, or set `advertise`",
+                    peer.bind
+                ),
             ),
             _ => Ok(()),
         }
@@ -264,24 +270,24 @@ impl BrokerConfig {
             let bytes = self.memory_bytes_max;
             let needed = shards * Self::MEMORY_BYTES_MIN;
             let reason =
-                format!("{bytes} bytes of memory are too little for {}: {needed} are needed", counted(shards, "shard"));
+                format!("{bytes} bytes of memory is not enough for {}: {needed} are needed", counted(shards, "shard"));
             return impossible("memory.bytes.max", reason);
         }
         let needed = shards * Self::BACKGROUND_BYTES_PER_SECOND_MIN;
         if let Some(bytes) = self.background_bytes_per_second_max.filter(|bytes| *bytes < needed) {
             let reason =
-                format!("{bytes} bytes per second are too few for {}: {needed} are needed", counted(shards, "shard"));
+                format!("{bytes} bytes per second is not enough for {}: {needed} are needed", counted(shards, "shard"));
             return impossible("background.bytes.per.second.max", reason);
         }
         if !self.cpus.is_empty() && self.cpus.len() != usize::from(self.shards) {
             return impossible(
                 "cpus",
-                format!("it names {} for {}", counted(self.cpus.len(), "core"), counted(shards, "shard")),
+                format!("it lists {} for {}", counted(self.cpus.len(), "core"), counted(shards, "shard")),
             );
         }
         let mut named = BTreeSet::new();
         if let Some(twice) = self.cpus.iter().find(|cpu| !named.insert(**cpu)) {
-            return impossible("cpus", format!("core {twice} is named twice: two shards would share it"));
+            return impossible("cpus", format!("core {twice} is listed twice: two shards would share it"));
         }
         Ok(())
     }
@@ -293,7 +299,7 @@ impl BrokerConfig {
             ("connections.max.idle.ms", self.clients.idle_ms == 0),
         ];
         if let Some((key, _)) = clients.into_iter().find(|(_, is_zero)| *is_zero) {
-            return impossible(key, "0 is invalid: at least 1 is needed".to_owned());
+            return impossible(key, "0 is invalid: the minimum is 1".to_owned());
         }
         let shortest_ms = self.groups.session_timeout_ms_min;
         let longest_ms = self.groups.session_timeout_ms_max;
@@ -500,8 +506,8 @@ mod tests {
             (BrokerConfig { shards: 0, ..good.clone() }, "expected 1 to"),
             (BrokerConfig { journal_bytes_max: 1, ..good.clone() }, "16777216 are needed"),
             (BrokerConfig { memory_bytes_max: 1, ..good.clone() }, "33554432 are needed"),
-            (BrokerConfig { cpus: vec![0], ..good.clone() }, "it names 1 core for 2 shards"),
-            (BrokerConfig { cpus: vec![3, 3], ..good.clone() }, "core 3 is named twice"),
+            (BrokerConfig { cpus: vec![0], ..good.clone() }, "it lists 1 core for 2 shards"),
+            (BrokerConfig { cpus: vec![3, 3], ..good.clone() }, "core 3 is listed twice"),
             (BrokerConfig { native: SocketAddr::from(([127, 0, 0, 1], 65_534)), ..good.clone() }, "leaves no room"),
             (
                 BrokerConfig { kafka: Some(SocketAddr::from(([127, 0, 0, 1], 9194))), ..good.clone() },

@@ -22,10 +22,11 @@ impl DeclaredTopic {
     pub fn parse_list(list: &str) -> Result<Vec<Self>, String> {
         let mut topics: Vec<Self> = Vec::new();
         for item in list.split(',').map(str::trim).filter(|item| !item.is_empty() && list != "none") {
-            let topic = Self::parse(item)
-                .map_err(|why| format!("`{item}`: {why}; write a topic like orders:6 or orders:6:3:retention.ms=1d"))?;
+            let topic = Self::parse(item).map_err(|why| {
+                format!("`{item}`: {why}; expected a topic like orders:6 or orders:6:3:retention.ms=1d")
+            })?;
             if topics.iter().any(|other| other.name == topic.name) {
-                return Err(format!("the topic {} is declared twice; leave one out", topic.name));
+                return Err(format!("the topic {} is declared twice; remove one", topic.name));
             }
             topics.push(topic);
         }

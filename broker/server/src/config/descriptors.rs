@@ -52,8 +52,8 @@ pub struct DescriptorBudget {
 /// Error: the limit of open files is too low for the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the limit of open files is {limit}, but at least {needed} are needed with --shards {shards}: raise it \
-     (`ulimit -n`; systemd: `LimitNOFILE=1048576`), or start fewer shards"
+    "the open file limit is {limit}, but at least {needed} are needed with --shards {shards}: raise it (`ulimit -n`; \
+     systemd: `LimitNOFILE=1048576`), or use fewer shards"
 )]
 pub struct TooFewDescriptors {
     limit: u64,

@@ -55,8 +55,8 @@ pub(super) fn note_refusal(state: &ShardState, source: IpAddr, holder: &Holder, 
         let of_node = state.connection_table().holdings().total();
         let descriptors = state.descriptors.get().client_connections;
         tracing::warn!(
-            shard = state.index.0, %source, %holder, of_node, descriptors,
-            "a connection was refused: there are too many; {limit}"
+            shard = state.index.0, %source, %holder, node_connections = of_node, fd_budget = descriptors,
+            "a connection was refused: too many connections; {limit}"
         );
     }
 }

@@ -133,7 +133,7 @@ fn certificate_of(security: &Security, stream: &TlsStream) -> Option<ClientCerti
     let subject = certificate::subject(own)?;
     let identity = match security.config.mapping_rules.user(&subject) {
         Some(user) => Identity::external(user, None).map_err(|error| error.to_string()),
-        None => Err("no rule of ssl.principal.mapping.rules matches the subject".to_owned()),
+        None => Err("no rule in ssl.principal.mapping.rules matches the subject".to_owned()),
     };
     let identity = identity
         .inspect_err(|reason| {

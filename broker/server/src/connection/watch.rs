@@ -196,14 +196,14 @@ fn judge(
     };
     if received == Pace::Stalled && shortage.requests {
         return Verdict::Close(ConnectionError::Slow(
-            "a frame arrives too slowly while other connections wait for memory",
+            "the client is sending a request too slowly while other connections wait for memory",
         ));
     }
     let is_taking = seen.sending.is_some() || (seen.is_asking && progress.unsent > 0);
     let acked = if is_taking { measure(now, seen.acked, progress.acked, limits) } else { Pace::Open };
     if acked == Pace::Stalled && shortage.responses {
         return Verdict::Close(ConnectionError::Slow(
-            "the client reads responses too slowly while other connections wait for memory",
+            "the client is reading responses too slowly while other connections wait for memory",
         ));
     }
     let marked = |pace, before, count| if pace == Pace::Open { before } else { Some((now, count)) };
@@ -218,11 +218,11 @@ fn overdue(now: Instant, seen: &Observation, limits: &ClientLimits) -> Option<Co
     if let Some((since, bytes)) = seen.sending
         && now > since + limits.wait(bytes)
     {
-        return Some(ConnectionError::Slow("the client does not read its responses"));
+        return Some(ConnectionError::Slow("the client is not reading its responses"));
     }
     match seen.receiving {
         ReceiveState::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
-            Some(ConnectionError::Slow("a frame did not arrive completely"))
+            Some(ConnectionError::Slow("the client sent only part of a request"))
         }
         ReceiveState::Next { since }
             if seen.sending.is_none() && !seen.is_asking && now > since + Duration::from_millis(limits.idle_ms) =>

@@ -196,7 +196,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
             Err(error) => {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
-                tracing::error!(shard, partition, %error, "the {} of a partition could not be loaded", M::SUBJECT);
+                tracing::error!(shard, partition, %error, "failed to load a partition's {}", M::SUBJECT);
                 self.coordinator.give_up();
             }
         }
@@ -451,7 +451,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
             if let Err(error) = written.map(|bytes| snapshot::grown(self, bytes)) {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
-                tracing::warn!(shard, partition, ?error, "records could not be stored: reloading the {}", M::SUBJECT);
+                tracing::warn!(shard, partition, ?error, "could not write records: reloading the {}", M::SUBJECT);
                 self.coordinator.give_up();
                 return;
             }

@@ -28,7 +28,7 @@ impl CoordinatorError {
     pub fn sentence(self) -> &'static str {
         match self {
             Self::NotHere => "its coordinator has moved or is moving to another shard",
-            Self::Loading => "its coordinator is reading its log",
+            Self::Loading => "its coordinator is still loading",
             Self::Failed => "its coordinator cannot read or write its log",
         }
     }

@@ -29,7 +29,7 @@ pub(super) enum LoadError {
     Storage(#[from] StorageError),
     #[error("batch at offset {offset}: {error}")]
     Batch { offset: Offset, error: BatchError },
-    #[error("nothing could be read at offset {offset}, and the log ends at {end}")]
+    #[error("nothing could be read at offset {offset}, although the log ends at {end}")]
     Short { offset: Offset, end: Offset },
 }
 
@@ -81,7 +81,10 @@ pub(super) async fn from_disk<M: StateMachine>(
         Err(error) => {
             let shard = state.index.0;
             let partition = at.partition.0;
-            tracing::warn!(shard, partition, %error, "removing a snapshot of {}: reading the whole log", M::SUBJECT);
+            tracing::warn!(
+                shard, partition, %error,
+                "discarding a snapshot of {} and replaying the whole log instead", M::SUBJECT
+            );
             // Otherwise a later start might accept the snapshot, after the log has grown beyond its offset.
             snapshot::remove(state, vec![partition_id]).await;
             (empty(), start)

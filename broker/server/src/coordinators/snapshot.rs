@@ -185,7 +185,7 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
     for partition_id in partitions {
         for path in [file::path(data_dir, partition_id), file::unfinished_path(data_dir, partition_id)] {
             if let Err(error) = file::remove(&fs, &path).await {
-                tracing::warn!(shard = state.index.0, path = %path.display(), %error, "a snapshot was not removed");
+                tracing::warn!(shard = state.index.0, path = %path.display(), %error, "could not remove a snapshot");
             }
         }
     }

@@ -144,5 +144,5 @@ fn decode(key: &[u8], value: Option<&[u8]>) -> Option<GroupRecord> {
 }
 
 fn warn(error: &dyn std::error::Error) {
-    tracing::warn!(%error, "a record of a group was skipped");
+    tracing::warn!(%error, "skipped an invalid group record");
 }

@@ -253,7 +253,7 @@ impl Verification {
             return note(&"not read, because this node has no remote.storage.url");
         };
         if self.bucket_failure_count.get() >= OBSTACLE_COUNT_MAX {
-            return note(&"not read, because the bucket fails");
+            return note(&"not read, because requests to the bucket are failing");
         }
 
         let is_kept = |end| tier().is_some_and(|now| now.generation == begun.generation && now.start < end);

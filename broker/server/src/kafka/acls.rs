@@ -107,7 +107,7 @@ pub(super) async fn delete(
         if broad_count > BROAD_FILTER_COUNT_MAX {
             return Err(ApiError::new(
                 KafkaError::POLICY_VIOLATION,
-                "Too many filters with wildcards: send the rest again.",
+                "Too many wildcard filters. Send the remaining ones in another request.",
             ));
         }
         Ok(access.acls().filter_paced(|acl| filter.matches(acl)).await)
@@ -160,10 +160,7 @@ pub(super) fn command(change: AccessChange) -> Result<((), Command), ApiError> {
 }
 
 fn unknown_number() -> ApiError {
-    ApiError::new(
-        KafkaError::INVALID_REQUEST,
-        "A resource type, pattern type, operation or permission is not legal here.",
-    )
+    ApiError::new(KafkaError::INVALID_REQUEST, "Invalid resource type, pattern type, operation or permission type.")
 }
 
 fn text_bytes(acl: &AclBinding) -> usize {

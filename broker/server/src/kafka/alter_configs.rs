@@ -157,7 +157,7 @@ fn to_alter(
             let this_node = metadata::node(state.node);
             invalid(format!("Unexpected broker id, expected {this_node} or empty string, but received {name}"))
         }
-        resource_type::BROKER_LOGGER => invalid("The log levels of this broker are read at its start.".to_owned()),
+        resource_type::BROKER_LOGGER => invalid("This broker's log levels can only be set at startup.".to_owned()),
         other => invalid(format!("Unsupported resource type: {other}")),
     }
 }
@@ -200,7 +200,7 @@ fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiEr
         return Ok(Command::AlterCluster { configs });
     }
     if !configs.is_empty() {
-        let message = "A request that sets or removes a throttle of a broker cannot change other settings.";
+        let message = "A request that sets or removes a broker throttle cannot change other settings.";
         return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
     }
     Ok(Command::SetThrottle { node: state.node, sending, receiving })
@@ -209,7 +209,7 @@ fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiEr
 fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, ApiError> {
     let number = text.trim().parse().ok().filter(|number| *number > 0).and_then(|number: u64| number.try_into().ok());
     number.ok_or_else(|| {
-        ApiError::new(KafkaError::INVALID_CONFIG, format!("{key} needs a positive number, not {text:?}."))
+        ApiError::new(KafkaError::INVALID_CONFIG, format!("{key} must be a positive number, not {text:?}."))
     })
 }
 

@@ -208,8 +208,16 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
     entries.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
     let traits = state.topics.image().traits(state.node);
     let throttles = [
-        ("leader.replication.throttled.rate", traits.sending_rate, "Limit for the moves from this node, in bytes/s."),
-        ("follower.replication.throttled.rate", traits.receiving_rate, "Limit for the moves to this node, in bytes/s."),
+        (
+            "leader.replication.throttled.rate",
+            traits.sending_rate,
+            "Throttle for reassignment traffic from this node, in bytes/s.",
+        ),
+        (
+            "follower.replication.throttled.rate",
+            traits.receiving_rate,
+            "Throttle for reassignment traffic to this node, in bytes/s.",
+        ),
     ];
     entries.extend(throttles.into_iter().filter_map(|(name, rate, about)| Some(throttle(name, rate?, about))));
     entries.extend(with_differences(cluster_entries(state), &state.topics.image()));

@@ -80,8 +80,10 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
         let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids, &[]));
         let replicas: Vec<_> = replicas.collect::<Result<_, _>>()?;
         if replicas.iter().any(|nodes| nodes.len() != usize::from(topic.replication_factor)) {
-            let message =
-                format!("Each new partition needs {} replica(s), as the others have.", topic.replication_factor);
+            let message = format!(
+                "Each new partition needs {} replica(s), to match the existing partitions.",
+                topic.replication_factor
+            );
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
         if !state.topics.image().members().is_empty() {

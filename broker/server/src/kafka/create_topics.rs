@@ -106,13 +106,13 @@ async fn warn_of_surprises(
         match outcome {
             Ok(created) if (1..created.replication_factor.cast_signed()).contains(&requested) => {
                 let replicas = created.replication_factor;
-                tracing::warn!(topic = %topic.name, requested, replicas, "an even replication factor is rounded up");
+                tracing::warn!(topic = %topic.name, requested, replicas, "rounded an even replication factor up");
             }
             Err(refusal) if creates_on_first_use(state) && !has_warned && leaves_name_free(refusal) => {
                 has_warned = true;
                 tracing::warn!(topic = ?topic.name, reason = ?refusal.message,
-                    "a topic was refused; a client that uses it all the same creates it with the default settings, \
-                     unless auto.create.topics.enable is false");
+                    "topic creation was rejected; if a client uses the topic anyway, it will be auto-created with \
+                     default settings unless auto.create.topics.enable is false");
             }
             _ => {}
         }

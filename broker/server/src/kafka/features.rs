@@ -57,9 +57,9 @@ pub(super) fn check_share_groups(connection: &KafkaConnection) -> Result<(), Api
 /// Returns the reason why a feature cannot have this version, or `None` if the feature has it already.
 fn refusal(level: FeatureLevel, name: &str, version: i16) -> Option<String> {
     match features(level).find(|(known, _)| *known == name) {
-        None => Some(format!("This broker does not have the feature {name}.")),
+        None => Some(format!("This broker does not support the feature {name}.")),
         Some((_, only)) if only == version => None,
-        Some((_, only)) => Some(format!("This broker has version {only} of {name} only, not {version}.")),
+        Some((_, only)) => Some(format!("This broker only supports version {only} of {name}, not {version}.")),
     }
 }
 

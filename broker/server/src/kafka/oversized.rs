@@ -161,7 +161,7 @@ impl StrippedFrame<'_> {
 
     /// Counts the next bytes of the frame as read. Returns those of them that are in `head`.
     fn advance(&mut self, bytes: usize) -> Result<Bytes, ConnectionError> {
-        let beyond = ConnectionError::Protocol("a field of a request ends behind its frame");
+        let beyond = ConnectionError::Protocol("a request field extends past the end of the frame");
         self.left_bytes = self.left_bytes.checked_sub(bytes).ok_or(beyond)?;
         Ok(self.head.copy_to_bytes(bytes.min(self.head.len())))
     }

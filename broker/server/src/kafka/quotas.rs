@@ -65,7 +65,7 @@ fn check_filter(filter: &DescribeClientQuotasRequest<'_>) -> Result<(), ApiError
     for component in &filter.components {
         let kind = component.entity_type;
         if kind.is_empty() || kinds.contains(&kind) {
-            return Err(invalid("A filter must name each entity type once."));
+            return Err(invalid("An entity type must appear at most once in a filter."));
         }
         if !["user", "client-id", "ip"].contains(&kind) {
             return Err(ApiError::new(KafkaError::UNSUPPORTED_VERSION, "The entity types are user, client-id and ip."));
@@ -76,7 +76,7 @@ fn check_filter(filter: &DescribeClientQuotasRequest<'_>) -> Result<(), ApiError
         }
     }
     if kinds.len() > 1 && kinds.contains(&"ip") {
-        return Err(invalid("A filter for ip cannot name a user or a client-id."));
+        return Err(invalid("An ip filter cannot be combined with a user or client-id filter."));
     }
     Ok(())
 }
@@ -137,8 +137,9 @@ fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, ApiError> {
 fn rate(
     QuotaChange { key, value: Float64(value), remove }: QuotaChange<'_>,
 ) -> Result<(QuotaKey, Option<u64>), ApiError> {
-    let key =
-        key.parse().map_err(|_| invalid("This broker has the quotas producer_byte_rate and consumer_byte_rate."))?;
+    let key = key
+        .parse()
+        .map_err(|_| invalid("This broker only supports the producer_byte_rate and consumer_byte_rate quotas."))?;
     if remove || ((1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0) {
         return Ok((key, (!remove).then_some(value as u64)));
     }

@@ -100,7 +100,7 @@ pub(super) async fn change_all<T>(
         values.push(change.and_then(|(value, command)| {
             partition_count += command.partition_count(&state.topics.image());
             if partition_count > PARTITION_COUNT_MAX {
-                let message = format!("The topics of a request may have {PARTITION_COUNT_MAX} partitions in all.");
+                let message = format!("A request can create at most {PARTITION_COUNT_MAX} partitions in total.");
                 return Err(ApiError::new(KafkaError::POLICY_VIOLATION, message));
             }
             commands.push(command);
@@ -142,7 +142,7 @@ pub(super) async fn change_all<T>(
 /// Checks the length of a list within one row of a request. Such a row is handled in one turn.
 pub(super) fn check_count(what: &str, count: usize, max: usize, error: KafkaError) -> Result<(), ApiError> {
     if count > max {
-        Err(ApiError::new(error, format!("Too many {what}: {count}, and the limit is {max}.")))
+        Err(ApiError::new(error, format!("Too many {what}: {count} (the limit is {max}).")))
     } else {
         Ok(())
     }

@@ -37,7 +37,7 @@ pub(super) fn handshake(connection: &KafkaConnection, request: &KafkaRequest, pe
         // As in Kafka, a listener without authentication goes on.
         _ if offered.is_empty() => (KafkaError::ILLEGAL_SASL_STATE, AuthenticationStage::Idle),
         (None, _) => {
-            record_failure(connection, "unknown", None, &"the client has chosen a mechanism that is not offered");
+            record_failure(connection, "unknown", None, &"the client requested an unsupported SASL mechanism");
             (KafkaError::UNSUPPORTED_SASL_MECHANISM, AuthenticationStage::Failed)
         }
         (Some(mechanism), AuthenticationStage::Idle) if !is_renewal_with_another => (
@@ -117,7 +117,7 @@ async fn step(
     };
     let was_refused = exchange.refusal().is_some();
     let stepped = connection.unless_closed(state.security.step(peer.ip(), *exchange, message)).await?;
-    let (exchange, progress) = stepped.ok_or(ConnectionError::Slow("too many clients wait for authentication"))?;
+    let (exchange, progress) = stepped.ok_or(ConnectionError::Slow("too many clients are waiting to authenticate"))?;
     let is_barred = |identity: &Identity| rules_of(connection).barred_users.contains(&identity.user);
     let progress = match progress {
         Ok(Progress::Success(identity, _)) if is_barred(&identity) => Err(AuthenticationError::UnknownUser),
@@ -139,7 +139,9 @@ async fn step(
             login.stage.replace(AuthenticationStage::Running { exchange: Box::new(exchange), is_bare });
             return Ok(Ok((challenge, 0)));
         }
-        Ok(Progress::Success(identity, _)) if is_renewal_as_another(&identity) => fail(&"a renewal names another user"),
+        Ok(Progress::Success(identity, _)) if is_renewal_as_another(&identity) => {
+            fail(&"the client tried to re-authenticate as another user")
+        }
         Ok(Progress::Success(identity, last)) => {
             record_success(connection, exchange.mechanism, &identity);
             if !pause.is_zero() {

@@ -78,14 +78,16 @@ async fn try_fetch(
     let state = &connection.state;
     let (group, member) = check_names(connection, fetch.group_id, fetch.member_id)?;
     if fetch.is_renew_ack && [fetch.max_wait_ms, fetch.min_bytes, fetch.max_bytes, fetch.max_records] != [0; 4] {
-        return Err(invalid("a fetch that renews locks acquires nothing; set its wait and its sizes to 0"));
+        return Err(invalid(
+            "a fetch that renews locks cannot acquire records; set its wait time and size limits to 0",
+        ));
     }
 
     let mut turn = connection.share_slot().turn().await;
     let mut rows = Rows::read(&fetch.topics, fetch.is_renew_ack).await.map_err(Failure::Refused)?;
     let open = match fetch.share_session_epoch {
         ShareSession::OPENING_EPOCH if rows.has_acknowledgements() => {
-            return Err(invalid("the fetch that opens a share session cannot acknowledge; send it without"));
+            return Err(invalid("the fetch that opens a share session cannot include acknowledgements"));
         }
         // The end of the connection may have released its locks already.
         ShareSession::OPENING_EPOCH if connection.ended.is_set() => {
@@ -104,7 +106,7 @@ async fn try_fetch(
     change_partitions(&mut open.session, &rows, fetch).await;
     if !open.fit_memory(state) {
         turn.close(state, SessionEnd::Closed).await;
-        let message = "the share session does not fit; fetch fewer partitions, or see `ouzel cluster usage`";
+        let message = "not enough memory for the share session; fetch fewer partitions, or see `ouzel cluster usage`";
         return Err(Failure::Refused(ApiError::new(KafkaError::SHARE_SESSION_LIMIT_REACHED, message)));
     }
     rows.acknowledge(connection, &open.worker).await;
@@ -153,7 +155,8 @@ fn check_names<'a>(
 
     let legal = |name: Option<&'a str>| name.filter(|name| (1..=GROUP_ID_BYTES_MAX).contains(&name.len()));
     let names = legal(group).zip(legal(member));
-    names.ok_or_else(|| invalid(&format!("the group id and the member id must have 1 to {GROUP_ID_BYTES_MAX} bytes")))
+    names
+        .ok_or_else(|| invalid(&format!("the group id and the member id must be 1 to {GROUP_ID_BYTES_MAX} bytes long")))
 }
 
 /// Counts a request in the session that it names.

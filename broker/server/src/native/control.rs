@@ -24,7 +24,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     let parsed = match Header::in_frame(header.correlation, &body) {
         Ok(parsed) if !matches!(parsed.api, ApiKey::Produce | ApiKey::Fetch) => parsed,
         Ok(parsed) => {
-            let message = format!("{:?} has a native request of its own", parsed.api);
+            let message = format!("{:?} must be sent as its native request", parsed.api);
             connection.refuse(&header, ErrorCode::InvalidRequest, &message, resources);
             return Ok(());
         }

@@ -21,7 +21,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
     let state = &connection.state;
     if !(hello.version_min..=hello.version_max).contains(&PROTOCOL_VERSION) {
         let message = format!(
-            "this broker speaks version {PROTOCOL_VERSION}, the client {} to {}",
+            "this broker supports protocol version {PROTOCOL_VERSION}, but the client supports {} to {}",
             hello.version_min, hello.version_max
         );
         connection.refuse(&request.header, ErrorCode::UnsupportedVersion, &message, request.resources);

@@ -19,7 +19,7 @@ pub(crate) struct ConnectionId {
 /// The limit at which a connection is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooManyConnections {
-    #[error("see `ouzel cluster usage`, and raise connections.max or the limit of open files")]
+    #[error("see `ouzel cluster usage`, and raise connections.max or the open file limit")]
     OfNode,
     #[error("raise connections.per.source.max")]
     OfSource,

@@ -79,8 +79,8 @@ fn refusal(node: NodeId, Endpoint { listener, host, port, .. }: &Endpoint) -> St
 
 fn remedy(node: NodeId) -> String {
     format!(
-        ", but the cluster has several hosts; start node {node} with --advertise and a name or address of its host \
-         that the other hosts reach"
+        ", but the cluster spans several hosts; start node {node} with --advertise set to a name or address that the \
+         other hosts can reach"
     )
 }
 

@@ -93,7 +93,7 @@ async fn accept(
             },
             Err(error) => {
                 if state.lines.not_accepted.admits(state.shard.now()) {
-                    tracing::warn!(shard = state.index.0, %error, "a connection was not accepted");
+                    tracing::warn!(shard = state.index.0, %error, "could not accept a connection");
                 }
                 state.shard.sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
             }

@@ -95,7 +95,9 @@ impl OwnerWatch {
                 }
                 OwnerStep::TakeOver => {
                     bucket.put(name, vec![content.clone()]).await?;
-                    tracing::warn!("this node has replaced the object `owner` in the bucket, because of --moved");
+                    tracing::warn!(
+                        "this node took over the bucket by replacing its `owner` object, because --moved was specified"
+                    );
                     stored = StoredOwner::Intact(self.claimant.id);
                 }
                 OwnerStep::Refrain => return Ok(refusal(stored)),

@@ -64,7 +64,7 @@ pub(super) fn give_up_lost_records(
                 partition,
                 from,
                 end,
-                "acknowledged records are discarded: no new record gets their offsets"
+                "acknowledged records are being discarded: their offsets will not be reused"
             );
         }
         if !lost.is_end_known {
@@ -72,7 +72,8 @@ pub(super) fn give_up_lost_records(
                 topic,
                 partition,
                 from = end,
-                "records may be lost: if the damaged commits had any from this offset on, their offsets are used again"
+                "records may be lost: if the damaged commits contained any from this offset on, their offsets will be \
+                 reused"
             );
         }
     }

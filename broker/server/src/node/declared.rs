@@ -41,7 +41,12 @@ async fn create(state: &ShardState, declared: &DeclaredTopic) -> bool {
     if let Some(found) = state.topics.image().topic_named(topic).map(|topic| topic.partitions.len()) {
         if declared.partitions != 0 && found != declared.partitions as usize {
             let declared = declared.partitions;
-            tracing::warn!(topic, found, declared, "a declared topic exists with other partitions, and stays as it is");
+            tracing::warn!(
+                topic,
+                found,
+                declared,
+                "a declared topic already exists with a different partition count; leaving it unchanged"
+            );
         }
         return true;
     }

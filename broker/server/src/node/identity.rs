@@ -135,7 +135,7 @@ pub(crate) async fn establish(
                 return Ok(Some(identity(member.registration.directory_id, origin)));
             }
             Resumption::AsNewMember(image) => {
-                tracing::info!(directory_id = %drawn, "the data directory is a copy and gets a new id");
+                tracing::info!(directory_id = %drawn, "the data directory is a copy; assigning it a new id");
                 image
             }
             Resumption::AfterInstall(image) => {
@@ -174,8 +174,8 @@ async fn install(setup: &ShardSetup, controller: &mut Controller, image: Metadat
     for topic in image.topics_only_on(setup.node).into_iter().filter(|_| setup.accept_loss) {
         tracing::error!(
             topic,
-            "this node had the only replica: the offsets that its data directory lacks are used again, so reset the \
-             groups"
+            "this node had the only replica: offsets that are missing from its data directory will be reused, so reset \
+             the consumer groups' offsets"
         );
     }
     controller.install(image, &[]).await.map_err(StartError::MetadataLog)
@@ -219,7 +219,8 @@ async fn resume(
         HistoryStatus::Member | HistoryStatus::Restored => return Ok(Resumption::AsBefore),
         HistoryStatus::Forked if !setup.accept_loss => return Err(StartError::Forked { path: setup.data_dir.clone() }),
         _ if known.members().len() == 1 && list.others.is_empty() => {
-            let reason = "the data directory is an old image from before the other nodes joined; name them with --join";
+            let reason =
+                "the data directory is an old disk snapshot from before the other nodes joined; list them with --join";
             return Err(StartError::Join(reason.to_owned()));
         }
         HistoryStatus::Forked | HistoryStatus::Outdated => {}
@@ -235,7 +236,10 @@ async fn resume(
     let resumption = startup_check.responding(join_or_restore).await?;
     if matches!(resumption, Resumption::AsBefore) {
         store_history(setup, file).await?;
-        tracing::warn!("all members run on copies: restoring the cluster; records from after the copies are gone");
+        tracing::warn!(
+            "all members are running on copied data directories: restoring the cluster; records written after the \
+             copies were taken are lost"
+        );
     }
     Ok(resumption)
 }

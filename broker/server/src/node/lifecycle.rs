@@ -201,7 +201,7 @@ impl Lifecycle {
         self.tasks.push(self.shard.spawn(async move {
             task.await;
             if !state.stopping.is_set() {
-                tracing::error!(shard = state.index.0, task = name, "an essential task ended: stopping the shard");
+                tracing::error!(shard = state.index.0, task = name, "an essential task exited: stopping the shard");
                 failed.set();
             }
         }));
@@ -284,8 +284,8 @@ impl Lifecycle {
         };
         if identity.origin == Origin::Restored && controller.image().members().len() <= 1 {
             tracing::warn!(
-                "the data directory is a copy, so this start restores it as a backup and aborts open transactions; \
-                 use --moved when you have only moved a directory"
+                "the data directory is a copy, so it is being restored as a backup and open transactions will be \
+                 aborted; use --moved when you have only moved a directory"
             );
         }
         old_files.make_way(shard, setup).await?;

@@ -21,7 +21,7 @@ pub enum LivenessError {
     #[error("no response from shard(s) {shards:?}")]
     Silent { shards: Vec<u16> },
     /// A shard has ended, and the broker ends with it.
-    #[error("shard {shard} has ended")]
+    #[error("shard {shard} has stopped")]
     Ended { shard: u16 },
 }
 

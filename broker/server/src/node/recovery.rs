@@ -187,7 +187,7 @@ pub(crate) async fn recover(
         Some(_) => PreviousShutdown::Crash,
     };
     if after == PreviousShutdown::CleanStop && report.torn_tails() > 0 {
-        tracing::warn!("the broker had stopped cleanly, but its journals do not end as expected");
+        tracing::warn!("the broker shut down cleanly, but its journals do not end as expected");
     }
     let summary = RecoverySummary {
         after,
@@ -273,7 +273,10 @@ fn check_metadata_end(setup: &ShardSetup, image: &MetadataImage, recovered: &Rec
     if !setup.accept_loss {
         return Err(StartError::MetadataEndLost { path: setup.data_dir.clone(), expected, got });
     }
-    tracing::error!(%expected, %got, "the last changes of the metadata log are given up: check topics, settings, users and ACLs");
+    tracing::error!(
+        %expected, %got,
+        "discarding the latest changes in the metadata log: check topics, settings, users and ACLs"
+    );
     Ok(())
 }
 
@@ -405,12 +408,12 @@ pub(crate) async fn retire(
     OldFiles { journals, set_aside, unused_replicas, .. }: OldFiles,
 ) {
     if let Err(error) = set_aside.take(&shard.fs(), &journals).await {
-        tracing::warn!(%error, "damaged journals were not set aside; the next start removes them");
+        tracing::warn!(%error, "could not set damaged journals aside; they will be removed at the next startup");
     } else if let Err(error) = ouzel_storage::retire_old(shard, store.data_dir(), incarnation).await {
-        tracing::warn!(%error, "files of earlier starts were not removed; the next start tries again");
+        tracing::warn!(%error, "could not remove files from earlier runs; will retry at the next startup");
     }
     if let Err(error) = unused_replicas.clear(shard, store, incarnation).await {
-        tracing::warn!(%error, "unused replicas of partitions were not set aside; the next start tries again");
+        tracing::warn!(%error, "could not set unused replicas aside; will retry at the next startup");
     }
 }
 

@@ -59,15 +59,15 @@ pub struct RestoredCluster {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum RestoreError {
-    #[error("{path} has the data of a node; a restore needs an empty data directory")]
+    #[error("{path} already contains a node's data; a restore needs an empty data directory")]
     NotEmpty { path: PathBuf },
-    #[error("{path} has {free} free bytes, and the records that are not tiered need {needed}; choose a larger disk")]
+    #[error("{path} has {free} bytes free, but the non-tiered records need {needed}; use a larger disk")]
     NoSpace { path: PathBuf, free: u64, needed: u64 },
-    #[error("{}; {}; then repeat the command", .0, .0.fault.remedy())]
+    #[error("{}; {}; then run the command again", .0, .0.fault.remedy())]
     Bucket(BucketError),
     #[error(
-        "{0}; put the object back, choose another backup with --backup, or give up the rest of each such partition \
-         with --accept-loss"
+        "{0}; put the object back, choose another backup with --backup, or use --accept-loss to discard the rest of \
+         each affected partition"
     )]
     Pack(PartitionFault),
     #[error(transparent)]

@@ -28,8 +28,8 @@ pub(super) fn start(config: &BrokerConfig, addresses: &Addresses) -> Result<Arc<
         if !exposed.is_empty() {
             tracing::warn!(
                 listeners = %exposed.join(","),
-                "insecure: everybody who reaches these listeners can read, change and delete everything; give the node \
-                 a token with --token-file"
+                "insecure: anyone who can reach these listeners can read, change and delete all data; secure the node \
+                 with --token-file"
             );
         }
         return Ok(Arc::default());

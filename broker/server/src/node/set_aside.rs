@@ -69,7 +69,7 @@ pub(super) async fn watch(state: Rc<ShardState>) {
             state.shard.sleep(PAUSE + PAUSE_PER_DIRECTORY * count).await;
         }
         if let Err(error) = settle(&state, &mut verifications).await {
-            tracing::warn!(%error, "files that are set aside stay; the node tries again");
+            tracing::warn!(%error, "could not remove set-aside files; will retry");
         }
     }
 }
@@ -151,7 +151,7 @@ async fn settle(state: &ShardState, verifications: &mut Verifications) -> io::Re
         }
     }
     if count > 0 {
-        tracing::info!(count, "the directories that were set aside are removed");
+        tracing::info!(count, "removed the directories that were set aside");
     }
 
     let kept = SetAside::kept(state.topics.incarnation).take(&fs, &lasting).await?;

@@ -39,7 +39,10 @@ impl Drop for ReleasedInodes {
     fn drop(&mut self) {
         let take = |index: usize| private::create_dir_all(&self.directory.join(format!("{index:04x}")));
         if let Err(error) = (0..self.count).try_for_each(take) {
-            tracing::warn!(path = %self.directory.display(), %error, "the next start has too few spare inodes");
+            tracing::warn!(
+                path = %self.directory.display(), %error,
+                "could not reserve spare inodes for the next startup"
+            );
         }
     }
 }

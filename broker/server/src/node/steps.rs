@@ -69,7 +69,7 @@ pub(crate) async fn shut_down(shards: &[ShardSenders]) -> Result<(), StopError> 
     for up in shards {
         outcome = outcome.and(match ask(up, |response| Control::Close { response }).await {
             Ok(closed) => closed.map_err(|source| StopError::Storage { shard: up.index, source }),
-            Err(_) => Err(StopError::ShardEnded { shard: up.index, detail: "its thread does not respond".to_owned() }),
+            Err(_) => Err(StopError::ShardEnded { shard: up.index, detail: "its thread is not responding".to_owned() }),
         });
     }
     outcome

@@ -102,7 +102,7 @@ pub(crate) async fn supervise(
     });
     let failed = match next(&shard, &mut signals, &mut inbox, None).await {
         Event::Exit(Exit::ShardEnded(index)) => {
-            tracing::error!(shard = index, "a shard has ended: stopping the broker");
+            tracing::error!(shard = index, "a shard exited: stopping the broker");
             Some(StopError::ShardEnded { shard: index, detail: "the broker could not continue without it".to_owned() })
         }
         _ => {
@@ -117,7 +117,7 @@ pub(crate) async fn supervise(
         match next(&shard, &mut signals, &mut inbox, Some(deadline)).await {
             Event::Stopped(outcome) => return failed.map_or(outcome, Err),
             Event::Signal => return Err(StopError::Forced { why: "a second signal was received" }),
-            Event::TimeIsUp => return Err(StopError::Forced { why: "the stop took too long" }),
+            Event::TimeIsUp => return Err(StopError::Forced { why: "shutdown timed out" }),
             // During a stop, the shards end one after another.
             Event::Exit(_) | Event::SignalsFailed => {}
         }

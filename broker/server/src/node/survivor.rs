@@ -33,22 +33,24 @@ pub struct Survivors {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum RecoverError {
-    #[error("{path} is no directory; name the data directory of a surviving node, or a backup of one")]
+    #[error("{path} is not a directory; specify the data directory of a surviving node, or a backup of one")]
     NoDirectory { path: PathBuf },
-    #[error("{path} is no data directory of a cluster's member; a single or recovered node needs only `ouzel serve`")]
+    #[error(
+        "{path} is not a cluster member's data directory; to start a single or recovered node, just run `ouzel serve`"
+    )]
     NoMember { path: PathBuf },
-    #[error("{path}: {error}; each host needs the files that --save-inventory has written on all hosts")]
+    #[error("{path}: {error}; each host needs the --save-inventory files from all hosts")]
     InventoryFile { path: PathBuf, error: io::Error },
     #[error(
-        "{path} has no inventory of node {node}, or the node has run since; repeat --save-inventory on all hosts, and \
-         give each host all files"
+        "{path} has no inventory of node {node}, or the node has run since it was saved; rerun --save-inventory on all \
+         hosts, and copy all the files to each host"
     )]
     InventoryMissing { path: PathBuf, node: NodeId },
     #[error(transparent)]
     Mismatch(#[from] SurvivorMismatch),
     #[error(transparent)]
     Start(#[from] StartError),
-    #[error("{path} cannot be recovered: {error}; mend the cause, and repeat the command")]
+    #[error("{path} cannot be recovered: {error}; fix the cause and run the command again")]
     Directory { path: PathBuf, error: Box<StartError> },
 }
 

@@ -62,7 +62,7 @@ impl Erasures {
         } else {
             tracing::warn!(
                 shard = state.index.0,
-                "compacted records stay in the journal: it is busy, or the disk is full"
+                "cannot erase compacted records from the journal yet: the journal is busy or the disk is full"
             );
         }
         Ok(())
@@ -119,7 +119,12 @@ pub(crate) async fn compactor(state: Rc<ShardState>, internal_end: impl Fn(&str,
         };
         match removed.await {
             Ok(()) | Err(StorageError::Closing) => {}
-            Err(error) => tracing::error!(shard = state.index.0, %error, "compacted records stay in the files for now"),
+            Err(error) => {
+                tracing::error!(
+                    shard = state.index.0, %error,
+                    "failed to erase compacted records from disk; will retry"
+                )
+            }
         }
     }
 }
@@ -213,7 +218,7 @@ async fn release_tombstones(
     if end() == Offset::MAX {
         let ids = std::iter::once(due.id);
         if let Err(error) = remove_group_snapshots(&state.shard.fs(), &state.store, &state.topics.image(), ids).await {
-            tracing::warn!(shard = state.index.0, %topic, partition, %error, "a snapshot was not removed");
+            tracing::warn!(shard = state.index.0, %topic, partition, %error, "could not remove a snapshot");
             return Offset::ZERO;
         }
     }

@@ -66,7 +66,7 @@ pub(crate) async fn end(
                         shard = state.index.0,
                         partition = id.0,
                         offset = offset.0,
-                        "no batch holds an offset of the log"
+                        "no batch found for an offset within the log"
                     );
                     return Err(ErrorCode::StorageError);
                 }
@@ -74,7 +74,7 @@ pub(crate) async fn end(
                 Err(error @ StorageError::AwaitsRepair { .. }) => return Err(code(error)),
                 Err(error) => {
                     tracing::error!(shard = state.index.0, partition = id.0, offset = offset.0, %error,
-                        "the end of an epoch was not found");
+                        "failed to find the end offset of a leader epoch");
                     return Err(code(error));
                 }
             }

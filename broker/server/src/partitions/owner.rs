@@ -189,7 +189,7 @@ pub(crate) async fn offset_in(
     };
     let found = found.map_err(|error| {
         if !matches!(error, StorageError::AwaitsRepair { .. }) {
-            tracing::error!(shard = state.index.0, partition = id.0, %error, "a lookup by time failed");
+            tracing::error!(shard = state.index.0, partition = id.0, %error, "offset lookup by timestamp failed");
         }
         code(error)
     })?;

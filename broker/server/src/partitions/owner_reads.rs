@@ -390,7 +390,7 @@ fn with_records(
                     | StorageError::UnknownPartition { .. }
             ) {
                 let offset = offset.0;
-                tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "a read failed");
+                tracing::error!(shard = state.index.0, partition = id.0, offset, %error, "failed to read records");
             }
 
             // The consumer continues at the log start, which has moved since the read began.

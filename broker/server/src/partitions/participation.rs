@@ -185,7 +185,12 @@ impl<L: MarkerLog> Leader<'_, L> {
             state.participants.orphan_count.update(|count| count + 1);
             participant.closed.notify_all();
             let (shard, partition, producer) = (state.index.0, participant.id.0, producer.id.0);
-            tracing::info!(shard, partition, producer, "aborted batches that no transaction claims");
+            tracing::info!(
+                shard,
+                partition,
+                producer,
+                "aborted orphaned batches that do not belong to any transaction"
+            );
         }
         Ok(())
     }

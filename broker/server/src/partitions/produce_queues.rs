@@ -85,26 +85,26 @@ impl PartitionAppend {
         let limit = topic.config.rules().message_bytes_max as usize;
         match error {
             ErrorCode::MessageTooLarge if bytes > limit && bytes <= state.batch_bytes_max() => format!(
-                "the batch has {bytes} bytes, and max.message.bytes of topic {name} is {limit}; send smaller batches, \
+                "the batch is {bytes} bytes, but max.message.bytes of topic {name} is {limit}; send smaller batches, \
                  or raise that setting"
             ),
             // The batches of a request above the limit are discarded as they arrive.
             ErrorCode::MessageTooLarge if bytes == 0 => format!(
-                "the request exceeds {} bytes, the limit that follows from memory.bytes.max of the broker; send \
-                 smaller requests, or raise that setting",
+                "the request exceeds {} bytes, a limit derived from the broker's memory.bytes.max; send smaller \
+                 requests, or raise that setting",
                 sizes.request_bytes_max
             ),
             ErrorCode::MessageTooLarge if bytes > state.batch_bytes_max() => match image.largest_batch() {
                 Some(LargestBatch { bytes: largest, node, setting }) if largest < BATCH_BYTES_MAX => format!(
-                    "the batch has {bytes} bytes, and this cluster takes {largest}; send smaller batches, or raise \
-                     {setting} of node {node}"
+                    "the batch is {bytes} bytes, but this cluster accepts at most {largest}; send smaller batches, or \
+                     raise {setting} on node {node}"
                 ),
-                _ => format!("the batch has {bytes} bytes, and on this broker {sizes}; send smaller batches"),
+                _ => format!("the batch is {bytes} bytes, but on this broker {sizes}; send smaller batches"),
             },
             ErrorCode::MessageTooLarge => format!(
-                "the batch has {bytes} bytes, and is too large for topic {name} after unpacking or recompression: this \
-                 broker holds up to {} bytes of a batch unpacked, which follows from memory.bytes.max, and stores up \
-                 to {}; send smaller batches",
+                "the batch of {bytes} bytes is too large for topic {name} after decompression or recompression: this \
+                 broker allows up to {} bytes decompressed (derived from memory.bytes.max) and up to {} stored; send \
+                 smaller batches",
                 state.work.unpacked_bytes_max().min(DECOMPRESSED_BYTES_MAX),
                 limit.min(state.batch_bytes_max())
             ),

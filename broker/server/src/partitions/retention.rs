@@ -94,7 +94,7 @@ async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
         match outcome {
             Err(StorageError::UnknownPartition { .. } | StorageError::Closing) | Ok(_) => {}
             Err(error) => {
-                tracing::error!(shard = state.index.0, partition = id.0, %error, "old segments were not deleted");
+                tracing::error!(shard = state.index.0, partition = id.0, %error, "failed to delete old segments");
             }
         }
     }

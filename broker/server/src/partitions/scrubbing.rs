@@ -57,7 +57,7 @@ fn round(
 /// Scrubs offsets of one partition. Returns true if the broker stops.
 async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end }: Range<Offset>) -> bool {
     if let Err(error @ StorageError::Io { .. }) = state.store.check_files(id).await {
-        tracing::warn!(shard = state.index.0, partition = id.0, %error, "the files of a partition could not be listed");
+        tracing::warn!(shard = state.index.0, partition = id.0, %error, "scrubbing could not list a partition's files");
     }
     while from < end {
         match state.store.scrub(id, from, limits::SCRUB_BYTES).await {
@@ -65,7 +65,10 @@ async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end
             // The end of the partition, or it was dropped meanwhile.
             Ok(None) | Err(StorageError::UnknownPartition { .. }) => return false,
             Err(error) => {
-                tracing::warn!(shard = state.index.0, partition = id.0, offset = from.0, %error, "stored records could not be checked");
+                tracing::warn!(
+                    shard = state.index.0, partition = id.0, offset = from.0, %error,
+                    "scrubbing could not check stored records"
+                );
                 return false;
             }
         }

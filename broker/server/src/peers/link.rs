@@ -121,7 +121,7 @@ impl Link {
             }
             None => drop(sender),
         }
-        let lost = |_| (ErrorCode::RequestTimedOut, "the connection to another node ended".to_owned());
+        let lost = |_| (ErrorCode::RequestTimedOut, "the connection to another node was closed".to_owned());
         opened(receiver.await.map_err(lost)?)
     }
 
@@ -172,7 +172,7 @@ impl Link {
         let is_heard = Rc::clone(&wire.is_heard);
         let token = wire.token.take();
         let is_admitted = || security.admits_link(token.as_ref());
-        let unproven = || io::Error::other("the link must prove the present cluster token");
+        let unproven = || io::Error::other("the connection must authenticate with the current cluster token");
         let receive_all = async {
             loop {
                 match wire.receive(FRAME_BYTES_MAX).await {

@@ -91,7 +91,7 @@ pub(crate) async fn as_listener(security: &Security, socket: Socket) -> io::Resu
             security.peer_logged_in(peer, None);
             Ok(Proven::plain(socket, &received))
         } else {
-            Err(failed(refused("the peer has no cluster token; give it --token-file")))
+            Err(failed(refused("the peer has no cluster token; start it with --token-file")))
         };
     }
     let session = ServerConnection::new(keys.links.listener.clone()).map_err(io::Error::other)?;
@@ -114,7 +114,9 @@ async fn send(transport: &Transport, proof: Vec<u8>) -> io::Result<()> {
 
 fn other_token(keys: &Keys) -> io::Error {
     let own = keys.keyring.newest().fingerprint();
-    refused(&format!("the peer does not prove this node's cluster token {own}; give all nodes the same token file"))
+    refused(&format!(
+        "the peer did not authenticate with this node's cluster token {own}; use the same token file on all nodes"
+    ))
 }
 
 fn refused(reason: &str) -> io::Error {

@@ -75,7 +75,7 @@ impl ShardBucket {
             return;
         }
         if let Some((reason, remedy)) = access.problem() {
-            tracing::warn!(url = self.url, "this node does not write to the bucket: {reason}; {remedy}");
+            tracing::warn!(url = self.url, "this node is not writing to the bucket: {reason}; {remedy}");
         } else if access == WriteAccess::Granted {
             tracing::info!(url = self.url, "this node writes to the bucket");
         }
@@ -110,8 +110,13 @@ impl ShardBucket {
         };
         if is_news && self.lines.admits(self.shard.now()) {
             match failure {
-                Some(error) => tracing::warn!(url = self.url, %error, "the bucket fails: {}", error.fault.remedy()),
-                None => tracing::info!(url = self.url, "the bucket works again"),
+                Some(error) => {
+                    tracing::warn!(
+                        url = self.url, %error,
+                        "requests to the bucket are failing: {}", error.fault.remedy()
+                    )
+                }
+                None => tracing::info!(url = self.url, "the bucket is available again"),
             }
         }
         result

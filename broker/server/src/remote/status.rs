@@ -84,13 +84,13 @@ impl WriteAccess {
                 ("a bucket needs feature level 10", "upgrade all nodes, and run `ouzel cluster upgrade`")
             }
             Self::OwnerMissing => (
-                "the object `owner` is missing, so this is not the bucket that the cluster has used",
-                "correct remote.storage.url; to go on with this bucket, start one node once with --moved",
+                "the `owner` object is missing, so this is not the bucket that the cluster was using",
+                "fix remote.storage.url, or start one node once with --moved to use this bucket anyway",
             ),
-            Self::OwnerDamaged => ("the object `owner` is damaged", "start one node once with --moved"),
+            Self::OwnerDamaged => ("the `owner` object is damaged", "start one node once with --moved"),
             Self::OtherOwner => (
-                "the object `owner` names another copy of this cluster",
-                "if that copy never runs again, start one node once with --moved",
+                "the `owner` object says that the bucket belongs to another copy of this cluster",
+                "if that copy will never run again, start one node once with --moved",
             ),
         };
         Some((reason.to_owned(), remedy.to_owned()))

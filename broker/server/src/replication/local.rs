@@ -180,7 +180,7 @@ impl LocalReplica {
         }
         let is_throttling = self.state().is_throttling();
         if !self.is_throttling.replace(is_throttling) && is_throttling {
-            tracing::info!(set = self.config.set.0, "slowing producers until a replica has caught up");
+            tracing::info!(set = self.config.set.0, "throttling producers until a replica catches up");
         }
     }
 
@@ -190,16 +190,20 @@ impl LocalReplica {
         let is_of_majority = self.state().has_found_recovering_majority();
         let (was_recovering, was_of_majority) = self.recovery.replace((is_recovering, is_of_majority));
         if is_of_majority && !was_of_majority {
-            tracing::error!(set, "most replicas of a set may have lost writes: records that only they had are gone");
+            tracing::error!(
+                set,
+                "a majority of the replica set may have lost writes: any records that only those replicas had are lost"
+            );
         }
         match (was_recovering, is_recovering) {
             (false, true) => {
                 tracing::warn!(
                     set,
-                    "a replica may have lost writes: it catches up once it has a leader, or all others respond"
+                    "a replica may have lost writes: it will catch up once it has a leader or all other replicas \
+                     respond"
                 );
             }
-            (true, false) => tracing::info!(set, "a replica has caught up after lost writes"),
+            (true, false) => tracing::info!(set, "a replica caught up after losing writes"),
             _ => {}
         }
     }
@@ -207,7 +211,7 @@ impl LocalReplica {
     /// Takes this replica out of its set until the next start.
     pub(crate) fn fail(&self, error: &dyn std::fmt::Display) {
         if self.role() != Role::Damaged {
-            tracing::error!(set = self.config.set.0, %error, "a replica has failed");
+            tracing::error!(set = self.config.set.0, %error, "a replica failed");
             self.event(Replica::damage);
         }
     }
@@ -273,11 +277,11 @@ impl LocalReplica {
         let was_leading = self.role.replace(role) == Role::Leading;
         if was_leading {
             let reason = match role {
-                Role::Damaged if self.is_ended.get() => "the set is retired",
-                Role::Damaged => "the replica has failed",
-                Role::Following if term > self.leading_term.get() => "another replica has begun an election",
-                Role::Following => "no majority has responded",
-                Role::Elected | Role::Leading => "a leadership transfer has begun",
+                Role::Damaged if self.is_ended.get() => "the replica set was retired",
+                Role::Damaged => "the replica failed",
+                Role::Following if term > self.leading_term.get() => "another replica started an election",
+                Role::Following => "lost contact with the majority",
+                Role::Elected | Role::Leading => "a leadership transfer started",
             };
             tracing::info!(set, term, reason, "no longer the leader of a replica set");
             self.proposals.borrow_mut().abandon();

@@ -63,7 +63,7 @@ pub(crate) enum ApplyError {
     Malformed(#[from] DecodeError),
     #[error("{0}")]
     Metadata(#[from] ouzel_broker_core::MetadataError),
-    #[error("the next change of the metadata is for version {expected}, but this node has version {got}")]
+    #[error("the next metadata change is for version {expected}, but this node has version {got}")]
     MetadataBehind { expected: MetadataVersion, got: MetadataVersion },
     #[error("the source did not send its records: {0}")]
     Leader(String),

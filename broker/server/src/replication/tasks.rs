@@ -119,7 +119,10 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
                 Ok(()) => local.event(|replica| replica.note_applied(index)),
                 Err(ApplyError::Storage(StorageError::DiskFull { .. })) => local.shard.sleep(RETRY).await,
                 Err(error) if error.is_state_behind() => {
-                    tracing::error!(set = local.config.set.0, %error, "a replica lacks applied entries, and starts over");
+                    tracing::error!(
+                        set = local.config.set.0, %error,
+                        "a replica is missing applied entries; resyncing it"
+                    );
                     local.event(Replica::start_over);
                 }
                 Err(error) => local.fail(&error),
@@ -147,13 +150,13 @@ async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage
     local.failure.replace(restored.as_ref().err().map(|error| (error.to_string(), local.now_ms())));
     if let Err(error) = restored {
         if !local.store.refuses_appends() {
-            tracing::warn!(set, %leader, %error, "a replica has not caught up, and tries again");
+            tracing::warn!(set, %leader, %error, "a replica could not catch up; retrying");
         }
         local.shard.sleep(RETRY).await;
         return false;
     }
     let ms = (local.shard.now() - begun).as_millis();
-    tracing::info!(set, %leader, index = snapshot.index, ms, "a replica has copied the state of its leader");
+    tracing::info!(set, %leader, index = snapshot.index, ms, "a replica finished copying its leader's state");
     true
 }
 

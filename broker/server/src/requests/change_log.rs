@@ -115,21 +115,21 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         }
         Command::CreateAssigned { name, replicas, configs, .. } => {
             let settings = settings(configs.iter().map(|(key, value)| (key, Some(value))));
-            format!("create topic {name}, {} on named nodes{settings}", counted(replicas.len(), "partition"))
+            format!("create topic {name}, {} with a manual assignment{settings}", counted(replicas.len(), "partition"))
         }
         Command::AddAssigned { name, replicas, .. } => {
-            format!("alter topic {name}, add {} on named nodes", counted(replicas.len(), "partition"))
+            format!("alter topic {name}, add {} with a manual assignment", counted(replicas.len(), "partition"))
         }
         Command::SetFactor { name, factor } => format!("alter topic {name}, replication factor {factor}"),
         Command::RaiseLevel { level } => format!("raise the feature level to {level}"),
         Command::SetDecommission { node, departure: Some(Decommission::Drain) } => format!("drain node {node}"),
         Command::SetDecommission { node, departure: Some(Decommission::Removal) } => format!("remove node {node}"),
         Command::SetDecommission { node, departure: None } => format!("keep node {node}"),
-        Command::SetMaintenance { node, is_on: true } => format!("begin the maintenance of node {node}"),
-        Command::SetMaintenance { node, is_on: false } => format!("end the maintenance of node {node}"),
+        Command::SetMaintenance { node, is_on: true } => format!("start maintenance on node {node}"),
+        Command::SetMaintenance { node, is_on: false } => format!("end maintenance on node {node}"),
         Command::SetThrottle { node, sending, receiving } => {
             let rate = |rate: &Option<u64>| rate.map_or("no limit".to_owned(), |rate| format!("{rate} B/s"));
-            format!("throttle moves from node {node} to {}, and to it to {}", rate(sending), rate(receiving))
+            format!("throttle moves on node {node} to {} outbound and {} inbound", rate(sending), rate(receiving))
         }
         Command::QueueMoves { cause, targets } => {
             format!("move {}; cause: {cause}", partitions_in_words(image, targets.iter().map(|(id, _)| *id)))

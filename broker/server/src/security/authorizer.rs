@@ -257,8 +257,11 @@ impl Authorizer {
             _ => ErrorCode::ClusterAuthorizationFailed,
         };
         let remedy =
-            if self.identity.is_some() { "see `ouzel acl add --help`" } else { "authenticate, or give --token-file" };
-        Denial { code, message: format!("{} lacks {operation} on {resource}; {remedy}", self.principal) }
+            if self.identity.is_some() { "see `ouzel acl add --help`" } else { "authenticate, or pass --token-file" };
+        Denial {
+            code,
+            message: format!("{} is not authorized for {operation} on {resource}; {remedy}", self.principal),
+        }
     }
 
     fn audit_denial(&self, result: &'static str, operation: Operation, resource: Resource<'_>) {

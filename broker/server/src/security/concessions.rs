@@ -55,8 +55,8 @@ impl Concessions {
     pub fn warning(&self) -> Option<String> {
         let of_listeners = self.listeners.iter().filter_map(|(name, rules)| match rules.without_tls {
             WithoutTls::Refused => None,
-            WithoutTls::Sasl(_) => Some(format!("listener `{name}` needs no TLS")),
-            WithoutTls::Anonymous => Some(format!("listener `{name}` needs neither TLS nor authentication")),
+            WithoutTls::Sasl(_) => Some(format!("listener `{name}` does not require TLS")),
+            WithoutTls::Anonymous => Some(format!("listener `{name}` does not require TLS or authentication")),
         });
         let mut all: Vec<_> = of_listeners.collect();
         all.extend((!self.users.is_empty()).then(|| "the settings contain passwords".to_owned()));

@@ -85,7 +85,8 @@ impl KeySources {
             |host: &&String| own.as_ref().is_some_and(|own| !certificate::is_valid_for(&own.cert[0], host));
         let warning = self.advertised.iter().find(is_missing).map(|host| {
             format!(
-                "clients refuse the certificate in tls.cert.file: add the advertised host {host} to its subjectAltName"
+                "clients will reject the certificate in tls.cert.file: add the advertised host {host} to its \
+                 subjectAltName"
             )
         });
         let of_token = Certificates { issued: Arc::clone(&issued), own: None };

@@ -17,7 +17,7 @@ use crate::security::authentication_throttle::UserHash;
 use crate::security::node_security::{Security, SecurityMode};
 
 /// The reason why a client learns no verdict on its password.
-pub const TOO_MANY_FAILURES: &str = "too many authentications from this address have failed";
+pub const TOO_MANY_FAILURES: &str = "too many failed authentication attempts from this address";
 
 /// The place and the way of an authentication.
 #[derive(Clone, Copy, Debug)]

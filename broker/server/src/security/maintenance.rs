@@ -90,7 +90,10 @@ impl SecurityMaintenance {
         if let Some(link) = self.missing_link.take_if(|_| security.mode() == SecurityMode::Enforcing)
             && let Err(error) = std::path::absolute(&self.sources.token_file).and_then(|file| symlink(file, &link))
         {
-            tracing::warn!(path = %link.display(), %error, "no link to the token file: give commands --token-file");
+            tracing::warn!(
+                path = %link.display(), %error,
+                "could not create a symlink to the token file: pass --token-file to ouzel commands"
+            );
         }
     }
 
@@ -104,14 +107,14 @@ impl SecurityMaintenance {
         self.contents = contents;
         // A broken certificate must not keep a revoked token valid.
         let files = self.sources.read_certificates();
-        let fault = files.as_ref().err().map(|error| format!("the old certificates stay in use: {error}"));
+        let fault = files.as_ref().err().map(|error| format!("still using the old certificates: {error}"));
         note(security, "certificates", fault.map_or(Ok(()), Err));
         let loaded = self.sources.load(files.unwrap_or_else(|_| old.files.clone())).map(|keys| {
-            tracing::info!(tokens = ?keys.keyring.tokens(), "loaded the token and the certificates again");
+            tracing::info!(tokens = ?keys.keyring.tokens(), "reloaded the token and certificates");
             keys.warning.iter().for_each(|warning| tracing::warn!("{warning}"));
             security.replace_keys(keys);
         });
-        note(security, "token", loaded.map_err(|error| format!("the old token and certificates stay in use: {error}")));
+        note(security, "token", loaded.map_err(|error| format!("still using the old token and certificates: {error}")));
     }
 
     fn fetch_key_set(&mut self, security: &Security) {
@@ -134,8 +137,9 @@ impl SecurityMaintenance {
 }
 
 fn note_expiry(security: &Security) {
-    let fault =
-        |expiry| Err(format!("a certificate in tls.cert.file {expiry}: replace the file, and the node loads it"));
+    let fault = |expiry| {
+        Err(format!("a certificate in tls.cert.file {expiry}: replace the file, which is reloaded automatically"))
+    };
     note(security, "expiry", security.certificate_expiry().map_or(Ok(()), fault));
 }
 

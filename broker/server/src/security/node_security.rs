@@ -185,7 +185,7 @@ impl Security {
             && self.mode() == SecurityMode::Permissive
             && !self.is_token_required.swap(true, Ordering::Relaxed)
         {
-            tracing::info!("all nodes have the token: the peer ports refuse plain links");
+            tracing::info!("all nodes have the token: the peer ports now reject plaintext connections");
         }
         *self.access.write() = Some(Arc::clone(access));
     }

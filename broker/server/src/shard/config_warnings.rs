@@ -16,7 +16,7 @@ pub(crate) fn log_at_start(image: &MetadataImage) {
     warned.by_ref().take(TOPIC_COUNT_MAX).for_each(|topic| log_topic(topic));
     let topics = warned.count();
     if topics > 0 {
-        tracing::warn!(topics, "more topics have settings that are not obeyed; `ouzel topic describe` shows them");
+        tracing::warn!(topics, "more topics have settings that are not honored; `ouzel topic describe` shows them");
     }
 }
 

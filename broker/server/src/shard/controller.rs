@@ -199,7 +199,7 @@ impl Controller {
         }
         if let Err(error) = self.log.compact(&self.image.encode_snapshot()).await {
             // The change stays committed. If the log is poisoned, the next proposal fails with that error.
-            tracing::error!(%error, "the metadata log was not compacted");
+            tracing::error!(%error, "failed to compact the metadata log");
         }
     }
 
@@ -282,7 +282,7 @@ impl Controller {
         }
         let stored = self.carry_out(draft, &state.links).await;
         if let Err(error) = &stored {
-            tracing::error!(%error, changes = decided.len(), "a metadata change was not committed");
+            tracing::error!(%error, changes = decided.len(), "failed to commit a metadata change");
         }
         let outcome = |decided: Result<Record, ProposeError>| {
             let record = decided?;

@@ -20,8 +20,8 @@ pub(crate) fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorC
         image.nodes_awaited(name, *replication_factor, due(state)).filter(|_| image.topic_named(name).is_none());
     let Some(awaited) = awaited else { return Ok(()) };
     let message = format!(
-        "the cluster is still forming, and the topic waits for {awaited} nodes, of which {} have started; start the \
-         others, or name the replication factor 1",
+        "the cluster is still forming: the topic needs {awaited} nodes and has {} so far; start the others, or specify \
+         a replication factor of 1",
         image.nodes().count()
     );
     Err((ErrorCode::NotController, message))

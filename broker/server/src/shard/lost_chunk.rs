@@ -17,11 +17,11 @@ pub(crate) fn remedy(state: &ShardState, id: PartitionId, error: &ChunkError) ->
 
     let end = error.offsets.end.min(state.store.log_start(id).unwrap_or(Offset::MAX));
     if end <= image.tier_or_default(id).start {
-        return format!("{FIRST}, or upload the records anew from the disks, as {GUIDE} shows");
+        return format!("{FIRST}, or re-upload the records from local disk, as described in {GUIDE}");
     }
     format!(
-        "{FIRST}, or give up its records and all earlier ones with \
-         `ouzel topic delete-records {} --partition {index} --before {end}`; {GUIDE} shows how to save the earlier ones",
+        "{FIRST}, or discard its records and all earlier ones with `ouzel topic delete-records {} --partition {index} \
+         --before {end}`; {GUIDE} shows how to save the earlier ones",
         topic.name
     )
 }

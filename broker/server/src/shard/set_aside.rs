@@ -75,7 +75,10 @@ impl SetAside {
         }
         for parent in parents {
             fs.sync_dir(parent).await?;
-            tracing::warn!(path = %parent.join(format!("{}*", self.0)).display(), "files that may have the last copy of a record are set aside");
+            tracing::warn!(
+                path = %parent.join(format!("{}*", self.0)).display(),
+                "set aside files that may contain the last copy of some records"
+            );
         }
         Ok(taken)
     }
@@ -91,7 +94,7 @@ impl SetAside {
         for some in ids.chunks(limits::DROP_COUNT_MAX) {
             // The reserve covers these writes (rule J13), unless another program has taken its space.
             while store.prepare_shard_transfer(some).await.is_err_and(|error| error.needs_space()) {
-                tracing::warn!("disk full: the node waits for space to set a replica aside; free some space");
+                tracing::warn!("disk full: waiting for space to set a replica aside; free some space");
                 shard.sleep(FULL_DISK_PAUSE).await;
             }
             let paths = store.close_whole(some).await.map_err(io::Error::other)?;

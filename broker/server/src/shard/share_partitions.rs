@@ -128,7 +128,7 @@ impl SharePartitions {
         {
             let partition = share.partition.partition_id.0;
             let group = share.group.as_str();
-            tracing::warn!(group, partition, obstacle, "a queue is stalled");
+            tracing::warn!(group, partition, reason = obstacle, "a queue is stalled");
         }
     }
 

@@ -375,10 +375,11 @@ impl ShardState {
             if is_tight {
                 tracing::info!(
                     state_bytes,
-                    "large state lowers the limits of requests and caches: raise memory.bytes.max"
+                    "long-lived state such as groups and topics is reducing the memory for requests and caches: raise \
+                     memory.bytes.max"
                 );
             } else {
-                tracing::info!(state_bytes, "requests and caches have their full limits again");
+                tracing::info!(state_bytes, "request and cache memory limits are back to normal");
             }
         }
     }

@@ -30,7 +30,7 @@ pub(crate) fn uptime_ms(state: &ShardState) -> u64 {
 pub(crate) fn log_state(stats: &StoreStats) -> (&'static str, String) {
     match &stats.poisoned {
         Some(reason) => ("poisoned", reason.clone()),
-        None if stats.disk_full => ("disk-full", "appends are refused until there is space".to_owned()),
+        None if stats.disk_full => ("disk-full", "writes are rejected until space is freed".to_owned()),
         None => ("online", String::new()),
     }
 }

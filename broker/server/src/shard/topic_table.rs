@@ -245,7 +245,10 @@ impl TopicTable {
             }
         }
         if let Some(error) = join_all(arrivals).await.into_iter().find_map(Result::err) {
-            tracing::warn!(shard = self.shard.0, %error, "new replicas take no records until the next start");
+            tracing::warn!(
+                shard = self.shard.0, %error,
+                "new replicas cannot accept records until the node is restarted"
+            );
         }
         for (partition_id, config) in plan.configured {
             store.set_config(partition_id, config).expect("a partition that this shard owns is open");
@@ -310,8 +313,11 @@ impl TopicTable {
             let outcomes = join_all(some.iter().map(|(_, id, proof)| store.drop_partition(*id, *proof))).await;
             for ((topic_id, partition_id, _), outcome) in some.iter().zip(outcomes) {
                 let Err(error) = outcome else { continue };
-                tracing::error!(shard = self.shard.0, partition = partition_id.0, %error, "a partition was not dropped");
-                let detail = format!("partition {partition_id} was not dropped: {error}");
+                tracing::error!(
+                    shard = self.shard.0, partition = partition_id.0, %error,
+                    "failed to delete a partition"
+                );
+                let detail = format!("failed to delete partition {partition_id}: {error}");
                 shortfalls.push(Shortfall { topic_id: Some(*topic_id), detail });
             }
         }
@@ -320,7 +326,7 @@ impl TopicTable {
         if !duplicates.is_empty() {
             let is_duplicate = |id| duplicates.binary_search(&id).is_ok();
             if let Err(error) = remains::apply_stored(store, &store.stored_sets(), old, is_duplicate).await {
-                tracing::warn!(shard = self.shard.0, %error, "replicas are set aside without their last records");
+                tracing::warn!(shard = self.shard.0, %error, "setting replicas aside without their latest records");
             }
         }
         for (prefix, ids) in
@@ -329,7 +335,7 @@ impl TopicTable {
             match prefix.take_open(shard, store, &ids).await {
                 Ok(paths) => paths.into_iter().for_each(|path| self.set_aside.add(path, Some(old))),
                 Err(error) => {
-                    tracing::error!(shard = self.shard.0, %error, "replicas were not set aside; restart the node")
+                    tracing::error!(shard = self.shard.0, %error, "failed to set replicas aside; restart the node")
                 }
             }
         }
@@ -352,13 +358,16 @@ impl TopicTable {
         (shard, store): (&Shard, &Store),
     ) {
         if let Err(error) = remains::apply_stored(store, &store.stored_sets(), old, |id| ids.contains(&id)).await {
-            tracing::error!(shard = self.shard.0, %error, "unclean election: partitions may lack their last records");
+            tracing::error!(
+                shard = self.shard.0, %error,
+                "unclean election: partitions may be missing their latest records"
+            );
         }
         let is_new =
             |id: &PartitionId| old.locate(*id).is_some_and(|(.., one)| !old.replicas(one).contains(&self.node));
         let new = ids.iter().copied().filter(is_new);
         if let Err(error) = remains::remove_group_snapshots(&shard.fs(), store, old, new).await {
-            tracing::error!(shard = self.shard.0, %error, "unclean election: partitions may show outdated groups");
+            tracing::error!(shard = self.shard.0, %error, "unclean election: group state may be out of date");
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::memory::work_budget::WorkBudget;
 /// Error: a request needs more work memory than one request may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the request needs at least {needed} bytes of memory, and the limit is {max}; split it, or raise memory.bytes.max"
+    "the request needs at least {needed} bytes of memory, but the limit is {max}; split it, or raise memory.bytes.max"
 )]
 pub(crate) struct OverBudget {
     pub(crate) needed: usize,

@@ -27,9 +27,9 @@ pub(crate) enum Unconfirmed {
     /// The acknowledgements had no effect.
     #[error(transparent)]
     Refused(#[from] AcknowledgeError),
-    #[error("an acknowledgement renews a lock, but the request does not say so; set is_renew_ack")]
+    #[error("the request renews a lock, so it must set is_renew_ack")]
     UndeclaredRenewal,
-    #[error("the group has no locks in this partition; unfinished records are delivered again")]
+    #[error("the group has no locks in this partition; unfinished records will be redelivered")]
     NoLocks,
     /// After an error that passes, the acknowledgements may be stored all the same.
     #[error("{}", .0.sentence())]

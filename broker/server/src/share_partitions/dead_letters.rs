@@ -37,15 +37,15 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The reason why an attempt has written no letter.
 #[derive(Debug, thiserror::Error)]
 enum Obstacle {
-    #[error("no topic takes them")]
+    #[error("no dead-letter topic accepts them")]
     NoTopic,
-    #[error("not even their headers fit; raise max.message.bytes of the dead-letter topic")]
+    #[error("even their headers are too large; raise max.message.bytes on the dead-letter topic")]
     NoRoom,
-    #[error("their records wait for the bucket or for memory")]
+    #[error("their records are waiting for the bucket or for memory")]
     NotLoaded,
     #[error("their records cannot be read: {}", .0.sentence())]
     Read(ErrorCode),
-    #[error("the dead-letter topic refuses them: {}", .0.sentence())]
+    #[error("the dead-letter topic rejected them: {}", .0.sentence())]
     Append(ErrorCode),
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn run(state: &Rc<ShardState>, share: &LedShare) {
             // The coordinator warns of this obstacle, even before a job dies.
             share.dead_letter_stall.end();
         } else {
-            let obstacle = format!("its dead letters wait: {obstacle}");
+            let obstacle = format!("its dead letters are blocked: {obstacle}");
             state.share_partitions.note_stall(share, &share.dead_letter_stall, &obstacle, state.shard.now());
         }
         state.shard.sleep(pause).await;
@@ -124,7 +124,7 @@ async fn quota_turn(state: &ShardState, share: &LedShare) -> Option<BucketUser> 
     let mut payer = BucketUser::new(share.produce_quota.borrow().clone()?);
     while !payer.try_pay(0, state.shard.now()) {
         let now = state.shard.now();
-        let obstacle = "its dead letters wait for the produce quota of its workers";
+        let obstacle = "its dead letters are throttled by its workers' produce quota";
         state.share_partitions.note_stall(share, &share.dead_letter_stall, obstacle, now);
         let (due, woken) = payer.join(0, now);
         let next_check = now + QUOTA_CHECK_PAUSE;

@@ -29,14 +29,15 @@ pub enum StartError {
     #[error("this host cannot run the broker: {0}")]
     Descriptors(#[from] TooFewDescriptors),
     /// The address of a listener is in use. `what` is the name of the listener.
-    #[error("{what} address {address} is in use: stop the process that listens there, or choose another port")]
+    #[error("{what} address {address} is in use: stop the process that is listening on it, or choose another port")]
     PortInUse { what: String, address: SocketAddr },
     #[error("cannot listen on {what} address {address}: {source}")]
     Bind { what: String, address: SocketAddr, source: io::Error },
     #[error("the admin server cannot start: {0}")]
     Admin(#[source] io::Error),
     #[error(
-        "too little space in {path} for the journal: {needed} bytes are needed, {missing} are missing; free them or lower the journal's size"
+        "not enough space in {path} for the journal: it needs {needed} bytes; free {missing} more bytes or lower \
+         journal.bytes.max"
     )]
     NoSpace { path: PathBuf, needed: u64, missing: u64 },
     /// The metadata log cannot be read or written.
@@ -49,39 +50,42 @@ pub enum StartError {
     #[error("metadata: {0}")]
     Metadata(#[from] MetadataError),
     #[error(
-        "data directory {path} belongs to node {got}, not to node {expected}: give --node-id {got}, or choose another --data-dir"
+        "data directory {path} belongs to node {got}, not to node {expected}: pass --node-id {got}, or choose another \
+         --data-dir"
     )]
     OtherNode { path: PathBuf, expected: NodeId, got: NodeId },
-    #[error("`ouzel cluster recover` was interrupted in {path}: repeat that command")]
+    #[error("`ouzel cluster recover` was interrupted in {path}: run it again")]
     InRecovery { path: PathBuf },
     #[error(
-        "the metadata log in {path} {mismatch}; no record was deleted: restore the directory `metadata`, or the whole data directory"
+        "the metadata log in {path} {mismatch}; no records were deleted: restore the `metadata` directory, or the \
+         whole data directory"
     )]
     MetadataMismatch { path: PathBuf, mismatch: MetadataMismatch },
     #[error(
-        "the metadata log in {path} has lost its end: it ends at version {got}, but this node had reached version \
-         {expected}; restore the directory `metadata`, or keep a copy of the data directory and start with `ouzel serve \
-         --accept-loss`, which gives up the last changes of topics, settings, users and ACLs"
+        "the metadata log in {path} is truncated: it ends at version {got}, but this node had reached version \
+         {expected}; restore the `metadata` directory, or back up the data directory and start with `ouzel serve \
+         --accept-loss`, which discards the latest changes to topics, settings, users and ACLs"
     )]
     MetadataEndLost { path: PathBuf, expected: MetadataVersion, got: MetadataVersion },
     #[error(
-        "a journal in {path} is damaged, and may have had the only copy of records of these topics: {topics}; the log \
-         names the damage; `ouzel serve --accept-loss` starts without those records, and copies all others from the cluster"
+        "a journal in {path} is damaged, and may have held the only copy of records in these topics: {topics}; see the \
+         log for details; `ouzel serve --accept-loss` starts without those records and copies the rest from the \
+         cluster"
     )]
     OnlyReplicaDamaged { path: PathBuf, topics: String },
     #[error(
-        "data directory {path} mixes old and new files, probably because a backup was copied over it: {journal} is newer \
-         than the file `node-state`. To restore the backup, move this directory aside and copy the backup to the empty \
-         path. The newer records that the copy has not overwritten are still in that journal and in `partitions`; \
+        "data directory {path} mixes old and new files, probably because a backup was copied over it: {journal} is \
+         newer than the `node-state` file. To restore the backup, move this directory aside and copy the backup to the \
+         empty path. Any newer records that were not overwritten are still in that journal and in `partitions`; \
          \"Files that are set aside\" in docs/guides/repair.md shows how to read them"
     )]
     MixedDirectory { path: PathBuf, journal: PathBuf },
     #[error("cannot join the cluster: {0}")]
     Join(String),
     #[error(
-        "data directory {path} is an old image of the disk or a clone, and has served before another node could tell, \
-         so acknowledged records may be lost; save the data directories of all nodes, and then start this node once \
-         with --accept-loss to join as a new member; if no majority is left without it, use `ouzel cluster recover`"
+        "data directory {path} is an old disk snapshot or a clone, and was in service before another node detected \
+         that, so acknowledged records may be lost; back up every node's data directory, then start this node once \
+         with --accept-loss to join as a new member; if there is no majority without it, use `ouzel cluster recover`"
     )]
     Forked { path: PathBuf },
     #[error("node {node} was removed from its cluster: to join again, start it with an empty data directory")]
@@ -90,7 +94,8 @@ pub enum StartError {
     #[error("{0}")]
     Claimed(String),
     #[error(
-        "data directory {path} belongs to a cluster: give --peer, the address at which its other nodes reach this one"
+        "data directory {path} belongs to a cluster: pass --peer with the address that the other nodes use to reach \
+         this one"
     )]
     PeerMissing { path: PathBuf },
     /// Recovery or the journal failed.
@@ -104,16 +109,16 @@ pub enum StartError {
     ShardEnded { shard: u16 },
     #[error("{0}")]
     Security(#[from] SecurityError),
-    #[error("cannot start the threads for authentication: {0}")]
+    #[error("cannot start the authentication threads: {0}")]
     SecurityThread(#[source] io::Error),
     #[error(
-        "this data directory belongs to a cluster that requires a token: give --token-file, or --secure if the first \
-         start had that"
+        "this data directory belongs to a cluster that requires a token: pass --token-file, or --secure if it was \
+         first started that way"
     )]
     TokenMissing,
     #[error(
-        "this node has run with a token: give --token-file, or --secure if that start had it. To open the node to \
-         everybody, delete {}",
+        "this node previously ran with a token: pass --token-file, or --secure if it was started that way. To turn \
+         security off, delete {}",
         link.display()
     )]
     TokenLeftOut { link: PathBuf },
@@ -126,7 +131,7 @@ pub enum StartError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum MetadataMismatch {
-    #[error("is missing or empty, but the data directory was in use")]
+    #[error("is missing or empty, but the data directory has been used before")]
     Missing,
     #[error("belongs to cluster {got}, but the records belong to cluster {expected}")]
     OtherCluster { expected: ClusterId, got: ClusterId },
@@ -140,14 +145,14 @@ pub enum MetadataMismatch {
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum StopError {
-    #[error("shard {shard} did not close its log: {source}")]
+    #[error("shard {shard} failed to close its log: {source}")]
     Storage { shard: u16, source: StorageError },
     /// The broker did not wait for the end of the stop, because of a second signal or because it took too long.
     #[error(
-        "the broker exited before its shutdown was complete: {why}; acknowledged records are durable, and the next \
-         start runs recovery"
+        "the broker exited before its shutdown was complete: {why}; acknowledged records are durable, and recovery \
+         will run at the next startup"
     )]
     Forced { why: &'static str },
-    #[error("shard {shard} ended before it was stopped: {detail}")]
+    #[error("shard {shard} exited unexpectedly: {detail}")]
     ShardEnded { shard: u16, detail: String },
 }

@@ -32,16 +32,16 @@ pub(crate) fn enforce(data_dir: &Path) {
         Ok(()) if shared.is_empty() => {}
         Ok(()) => tracing::warn!(
             %path,
-            "other users had access to the files of the data directory: the files are private now, and the directory \
-             itself keeps its mode"
+            "other users had access to the files in the data directory: the files are private now, but the directory's \
+             own permissions were not changed"
         ),
         Err(error) => tracing::warn!(
             %path, %error,
-            "other users have access to the files of the data directory: run `chmod -R go=` on it as their owner"
+            "other users have access to the files in the data directory: run `chmod -R go=` on it as their owner"
         ),
     }
     if is_writable_by_all(data_dir) {
-        tracing::warn!(%path, "every user can write to the data directory: run `chmod o-w` on it");
+        tracing::warn!(%path, "the data directory is world-writable: run `chmod o-w` on it");
     }
 }
 

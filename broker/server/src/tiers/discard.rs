@@ -94,9 +94,16 @@ async fn discard(state: &ShardState, id: PartitionId, cause: Cause) -> Option<()
             let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
             if change_tiers(state, &[change]).await.is_ok() && state.topics.tier(id)?.generation > version.generation {
                 match cause {
-                    Cause::Compaction => tracing::info!(partition = id.0, "a tier is discarded for compaction"),
+                    Cause::Compaction => tracing::info!(
+                        partition = id.0,
+                        "discarded a partition's tiered copy so that it can be compacted"
+                    ),
                     Cause::LostChunk(Offset(offset)) => {
-                        tracing::warn!(partition = id.0, offset, "a chunk is missing; its tier is uploaded anew");
+                        tracing::warn!(
+                            partition = id.0,
+                            offset,
+                            "a chunk is missing from the bucket; re-uploading the partition"
+                        );
                     }
                 }
                 return Some(());

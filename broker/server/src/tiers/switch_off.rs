@@ -50,8 +50,8 @@ pub(crate) async fn check(state: &ShardState, command: &Command, deadline: Insta
     match state.metadata_link().requests.call(image.version(), work).await {
         Ok(Ok(outcome)) => outcome.map_err(|reason| (ErrorCode::PolicyViolation, reason)),
         Ok(Err(_)) => {
-            let message = "tiered storage stays on until every replica has read its records from disk; that check is \
-                           still running, so repeat the request in a few minutes";
+            let message = "tiered storage stays on until every replica has verified its records on disk; that check is \
+                still running, so try again in a few minutes";
             Err((ErrorCode::RequestTimedOut, message.to_owned()))
         }
         Err(_) => Err((ErrorCode::ShardUnavailable, ErrorCode::ShardUnavailable.to_string())),
@@ -136,7 +136,7 @@ fn refusal(topic: &str, index: PartitionIndex, reason: &TierNeeded) -> String {
     let remedy = match reason {
         TierNeeded::Unverified(_) => "try again when `ouzel cluster status` shows a healthy cluster".to_owned(),
         TierNeeded::Missing { end, .. } => format!(
-            "to keep those records and only stop the uploads, set remote.log.copy.disable=true; to give them up, first \
+            "to keep those records and only stop the uploads, set remote.log.copy.disable=true; to discard them, first \
              run `ouzel topic delete-records {topic} --partition {index} --before {end}`"
         ),
     };

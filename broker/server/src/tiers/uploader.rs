@@ -246,7 +246,7 @@ impl Round<'_> {
             && let Some((topic, index, _)) = self.state.topics.image().locate(id)
             && topic.config.rules().tiering.is_enabled
         {
-            tracing::info!(topic = %topic.name, partition = index.0, "old records begin to move to the bucket");
+            tracing::info!(topic = %topic.name, partition = index.0, "started moving old records to the bucket");
         }
     }
 
@@ -257,7 +257,7 @@ impl Round<'_> {
             UploadError::Log(
                 StorageError::UnknownPartition { .. } | StorageError::OffsetOutOfRange { .. } | StorageError::Closing,
             ) => return,
-            UploadError::Log(_) => "uploads continue when these records are repaired or deleted".to_owned(),
+            UploadError::Log(_) => "uploads will resume once these records are repaired or deleted".to_owned(),
             UploadError::Manifest(error) if error.is_damage() => {
                 // If the chunk is still pending, another upload replaces it.
                 state.uploads.pending.borrow_mut().remove(&id);
@@ -269,7 +269,7 @@ impl Round<'_> {
 
         let obstacle = Obstacle { problem: format!("cannot upload: {error}"), remedy, noted_at: state.shard.now() };
         if state.uploads.upload_obstacles.borrow_mut().insert(id, obstacle).is_none() {
-            tracing::warn!(shard = state.index.0, partition = id.0, %error, "records were not uploaded");
+            tracing::warn!(shard = state.index.0, partition = id.0, %error, "could not upload records");
         }
     }
 }

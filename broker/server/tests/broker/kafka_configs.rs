@@ -171,7 +171,7 @@ fn settings_are_described_and_changed_in_both_ways() {
         response.decode::<ouzel_protocol::kafka::ProduceResponse<'_>>().responses.iter().next().expect("a topic");
     let result = topic.partition_responses.iter().next().expect("a partition");
     assert_eq!(result.error_code, KafkaError::MESSAGE_TOO_LARGE, "it holds at once");
-    let told = format!("the batch has {} bytes, and max.message.bytes of topic orders is 2000", large.len());
+    let told = format!("the batch is {} bytes, but max.message.bytes of topic orders is 2000", large.len());
     assert!(result.error_message.is_some_and(|message| message.starts_with(&told)), "{:?}", result.error_message);
     broker.stop().expect("a clean stop");
     broker = start(dir.path(), 1);

@@ -53,7 +53,7 @@ fn a_snapshot_from_before_the_growth_gives_way_to_the_nodes_that_it_does_not_kno
         let started = crate::support::try_start(nodes.configs[0].clone());
         // A node that has started gets the next call of a peer meanwhile.
         std::thread::sleep(std::time::Duration::from_millis(300));
-        started.err().filter(|refusal| refusal.to_string().contains("old image"))
+        started.err().filter(|refusal| refusal.to_string().contains("old disk snapshot"))
     });
 }
 

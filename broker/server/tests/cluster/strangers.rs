@@ -74,7 +74,7 @@ fn a_peer_below_the_oldest_level_is_neither_joined_nor_admitted() {
     let mut stream = support::raw(nodes.broker(0).addresses().peer().expect("a peer port"));
     send(&mut stream, [Message::Hello(older)]);
     let Some(Message::Refusal(refusal)) = receive(&mut stream) else { panic!("the node refuses") };
-    assert!(refusal.is_final && refusal.reason.contains("supports 4 at most"), "{refusal:?}");
+    assert!(refusal.is_final && refusal.reason.contains("only supports up to 4"), "{refusal:?}");
 }
 
 /// Returns a hello without an id, for the cluster of the node at `address`.

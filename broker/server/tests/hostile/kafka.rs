@@ -74,7 +74,7 @@ fn wrong_lengths_end_their_connection() {
         ("a length that is cut", &[0, 0], true, "expected 4 bytes, got 2"),
         ("a body that does not come", &[0, 0, 0, 99], true, "expected 99 bytes, got 0"),
         ("a body that is cut", &[0, 0, 0, 99, 0, 18], true, "expected 99 bytes, got 2"),
-        ("a large body that is cut", &[&[0, 16, 0, 0][..], &[0; 70_000]].concat(), true, "ended within a frame"),
+        ("a large body that is cut", &[&[0, 16, 0, 0][..], &[0; 70_000]].concat(), true, "in the middle of a frame"),
         ("a header that is cut", &framed(&[0, 18, 0]), false, "malformed request header"),
         ("a client id that is not there", &framed(&[0, 18, 0, 0, 0, 0, 0, 1, 0x7f, 0xff]), false, "client_id"),
         ("a client id of -2", &framed(&[0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xfe]), false, "cannot be -2"),
@@ -250,7 +250,7 @@ fn other_protocols_end_their_connection() {
     let mut fixture = Fixture::start(patient());
     let hello = [0x16, 0x03, 0x01, 0x02, 0x00, 0x01, 0x00, 0x01, 0xfc, 0x03, 0x03];
     is_refused(&fixture, "HTTP", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", false, "exceeds");
-    is_refused(&fixture, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "the client speaks TLS");
+    is_refused(&fixture, "TLS", &[&hello[..], &[0x5a; 600]].concat(), false, "the client is using TLS");
     is_refused(&fixture, "SSH", b"SSH-2.0-OpenSSH_9.6\r\n", false, "exceeds");
     is_refused(&fixture, "a native fetch", &[28, 0, 0, 0, 4, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0], false, "exceeds");
     let mut noise = Sampler::new(1);
@@ -301,7 +301,7 @@ fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
         stream.write_all(sent).expect("the broker reads this much");
         assert!(ends(&mut stream), "a peer that stops {what}");
         let line = log::lines_about(peer);
-        assert!(line.contains("a frame did not arrive completely"), "{what}: {line:?}");
+        assert!(line.contains("sent only part of a request"), "{what}: {line:?}");
     }
     fixture.serves();
     fixture.ends();
@@ -390,7 +390,7 @@ mod timed {
         let limit = Instant::now() + PATIENCE;
         // The broker closes the client when its own timeout ends. If memory is short, it may do so earlier, because
         // others wait for the memory.
-        while !["does not read its responses", "reads responses too slowly"]
+        while !["is not reading its responses", "reading responses too slowly"]
             .iter()
             .any(|why| log::lines_about(peer).contains(why))
         {

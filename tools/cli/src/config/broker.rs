@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn settings_that_contradict_each_other_are_refused_with_key_and_source() {
         for (pairs, words) in [
-            (&[("shards", "2"), ("cpus", "0")][..], "`cpus` from flag --set cpus: it names 1 core for 2 shards"),
+            (&[("shards", "2"), ("cpus", "0")][..], "`cpus` from flag --set cpus: it lists 1 core for 2 shards"),
             (
                 &[("shards", "128"), ("journal.bytes.max", "512MiB")],
                 "`journal.bytes.max` from flag --set journal.bytes.max",

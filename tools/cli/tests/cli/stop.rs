@@ -117,7 +117,7 @@ fn a_signal_before_the_broker_serves_ends_the_start_in_good_order() {
         child.stderr.take().expect("stderr").read_to_string(&mut log).expect("text");
         let status = child.wait().expect("it ends");
         assert_eq!(status.code(), Some(0), "{log}");
-        assert!(log.contains("aborting the start") && !log.contains("in use"), "{log}");
+        assert!(log.contains("during startup: aborting") && !log.contains("in use"), "{log}");
     }
     drop(other);
     let mut broker = LoggedBroker::start(directory.path());

@@ -36,7 +36,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const STEADY: Duration = Duration::from_secs(1);
 const FEW_PARTITIONS: u32 = 100;
 const FOLLOWER: usize = 2;
-const THROTTLING: &str = "slowing producers until a replica has caught up";
+const THROTTLING: &str = "throttling producers until a replica catches up";
 
 /// The set of each producer, and its acknowledged requests.
 type Progress = Rc<[(SetId, Cell<u64>)]>;

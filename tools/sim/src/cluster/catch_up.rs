@@ -22,7 +22,7 @@ const BATCH_EVERY: Duration = Duration::from_nanos(BATCH_BYTES as u64 * BYTE_NS 
 const OUTAGE: Duration = Duration::from_millis(500);
 /// Time without a copy after which a follower counts as back on the log.
 const STEADY: Duration = Duration::from_secs(1);
-pub(super) const COPIED: &str = "a replica has copied the state of its leader";
+pub(super) const COPIED: &str = "a replica finished copying its leader's state";
 
 /// Plays a seed, and returns the hash of its trace.
 pub(super) fn play(seed: u64) -> u64 {

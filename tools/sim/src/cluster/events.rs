@@ -18,7 +18,7 @@ const EXPLAINED: [&str; 5] = [
     "disk full",
     "No space left",
     "this node had the only replica",
-    "a backup has failed",
+    "backup failed",
 ];
 /// The event of damage to a segment, and parts of the errors that it causes.
 pub(super) const ROT: &str = "segment damaged";

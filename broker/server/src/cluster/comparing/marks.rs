@@ -53,7 +53,7 @@ pub(super) async fn remove(state: &ShardState, id: PartitionId) {
 
 fn warn_unless(harmless: ErrorKind, state: &ShardState, id: PartitionId, outcome: io::Result<()>) {
     if let Some(error) = outcome.err().filter(|error| error.kind() != harmless) {
-        tracing::warn!(path = %path(state, id).display(), %error, "the result of a comparison was not stored");
+        tracing::warn!(path = %path(state, id).display(), %error, "could not save the result of a replica comparison");
     }
 }
 

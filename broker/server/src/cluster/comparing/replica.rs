@@ -49,7 +49,7 @@ async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
         return work(Rc::clone(state), id).await;
     }
     let responded = state.link(owner).requests.call(image.version(), move |there| work(there, id)).await;
-    responded.map_err(|_| (ErrorCode::ShuttingDown, format!("its shard {owner} has ended")))?
+    responded.map_err(|_| (ErrorCode::ShuttingDown, format!("its shard {owner} has stopped")))?
 }
 
 /// Makes digests. In the background, all requests together read as slowly as the scrub does.
@@ -126,7 +126,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
             from = from.0,
             end = end.0,
             records = record_count,
-            "this node's replica differs from the others, and leaves the leadership to them: run `ouzel cluster verify`"
+            "this node's replica differs from the others, so it is giving up leadership: run `ouzel cluster verify`"
         );
     }
     marks::store(&state, id).await;

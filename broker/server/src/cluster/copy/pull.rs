@@ -168,7 +168,7 @@ impl Puller {
         }
         let imported = self.import(pull, response).await;
         if extents.iter().all(|extent| self.missing(*extent) == Some(*extent)) {
-            return imported.and(Err(source.failed("its response had nothing new")));
+            return imported.and(Err(source.failed("its response contained no new data")));
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Puller {
             let due = Vec::from_iter(extents.iter().filter(is_due).map(|extent| extent.partition));
             producers::copy(&self.state, source, pull.terms.version, &due).await?;
             if let Some(id) = producers::uncovered(store, body).first() {
-                return Err(source.failed(format!("the producers of partition {id} are missing")));
+                return Err(source.failed(format!("the producer state of partition {id} is missing")));
             }
         }
 

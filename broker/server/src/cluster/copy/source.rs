@@ -66,7 +66,7 @@ pub(crate) async fn handle(
 pub(crate) async fn await_metadata(state: &ShardState, version: MetadataVersion) -> Result<(), (ErrorCode, String)> {
     let reached = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
     reached.map_err(|_| {
-        (ErrorCode::RequestTimedOut, format!("node {} lacks version {version} of the metadata", state.node))
+        (ErrorCode::RequestTimedOut, format!("node {} does not have metadata version {version} yet", state.node))
     })
 }
 

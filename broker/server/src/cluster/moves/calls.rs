@@ -210,7 +210,7 @@ async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'sta
     let in_time = async move |there: Rc<ShardState>| {
         let shard = there.shard.clone();
         let outcome = timeout_at(&shard, shard.now() + FREEZE_TIME_MAX, work(there)).await;
-        outcome.unwrap_or_else(|_| Err((ErrorCode::RequestTimedOut, "the records have not come in time".to_owned())))
+        outcome.unwrap_or_else(|_| Err((ErrorCode::RequestTimedOut, "timed out waiting for the records".to_owned())))
     };
     state.link(shard).requests.call(freeze, in_time).await.map_err(|_| stopped())?
 }
@@ -289,7 +289,7 @@ async fn arrive(state: &ShardState, freeze: MetadataVersion, extents: &[Extent])
     };
     frozen(state, freeze, ids())?;
     match extents.iter().find(|extent| !is_whole(extent)) {
-        Some(extent) => Err(failed(format!("its replica of partition {} is damaged or short", extent.partition))),
+        Some(extent) => Err(failed(format!("its replica of partition {} is damaged or incomplete", extent.partition))),
         None => Ok(()),
     }
 }
@@ -316,7 +316,7 @@ fn stopped() -> (ErrorCode, String) {
 }
 
 fn unfrozen() -> (ErrorCode, String) {
-    (ErrorCode::NotLeader, "the freeze is lifted".to_owned())
+    (ErrorCode::NotLeader, "the partitions are no longer paused for the cutover".to_owned())
 }
 
 fn failed(error: impl std::fmt::Display) -> (ErrorCode, String) {

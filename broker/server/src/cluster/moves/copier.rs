@@ -213,6 +213,6 @@ async fn check_space(state: &ShardState, bytes: u64) -> Result<(), String> {
     };
     match space::missing_bytes(DiskSpace { free_bytes, total_bytes }, bytes) {
         0 => Ok(()),
-        missing => Err(format!("the disk of node {} lacks {missing} bytes for the replica", state.node)),
+        missing => Err(format!("node {} needs {missing} more bytes of disk space for the replica", state.node)),
     }
 }

@@ -199,7 +199,10 @@ impl Driver {
 
         for ExplainedMove { planned, reason, copy_bytes } in moves.iter().take(LOGGED_COUNT_MAX) {
             let Some((topic, index, _)) = image.locate(planned.partition) else { continue };
-            tracing::info!(topic = %topic.name, partition = index.0, copy_bytes, reason, "balancing moves a partition");
+            tracing::info!(
+                topic = %topic.name, partition = index.0, copy_bytes, reason,
+                "moving a partition to balance the cluster"
+            );
         }
         planner::commands(moves.into_iter().map(|one| one.planned).collect())
     }
@@ -256,7 +259,10 @@ impl Driver {
         let copies = calls::progress(state).await;
         for command in space::redirect(&image, &copies, &reports) {
             if let Command::CancelMoves { partitions, .. } = &command {
-                tracing::info!(partitions = partitions.len(), "moves get other nodes, because a disk has no room");
+                tracing::info!(
+                    partitions = partitions.len(),
+                    "choosing other target nodes for moves because a disk is too full"
+                );
             }
             carry_out(state, command).await;
         }
@@ -322,13 +328,17 @@ async fn cutover(
 ) -> Result<(), (Vec<PartitionId>, Rc<str>)> {
     let arrived =
         timeout_at(&state.shard, state.shard.now() + FREEZE_TIME_MAX, arrive(state, known, freeze, &ids)).await;
-    match arrived.unwrap_or_else(|_| Err("a node has not responded in time".to_owned())) {
+    match arrived.unwrap_or_else(|_| Err("a node did not respond in time".to_owned())) {
         Ok(epochs) => {
             carry_out(state, Command::EndMoves { freeze, epochs }).await;
             Ok(())
         }
         Err(reason) => {
-            tracing::warn!(partitions = ids.len(), reason, "moves cannot end yet: their partitions serve again");
+            tracing::warn!(
+                partitions = ids.len(),
+                reason,
+                "cannot complete the moves yet; their partitions are resuming on the current replicas"
+            );
             carry_out(state, Command::ReopenMoves { freeze, partitions: ids.clone() }).await;
             Err((ids, reason.into()))
         }
@@ -351,7 +361,7 @@ async fn arrive(
 
     let mut wanted = BTreeMap::<NodeId, Vec<_>>::new();
     for FrozenEnd { extent, .. } in &ends {
-        let moving = image.begun_move(extent.partition).ok_or("the leader has named another partition")?;
+        let moving = image.begun_move(extent.partition).ok_or("the leader responded for a different partition")?;
         moving.nodes.iter().for_each(|node| wanted.entry(*node).or_default().push(*extent));
     }
 

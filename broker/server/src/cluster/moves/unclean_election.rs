@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let Some((requester, id)) = accepted else { return Ok((unclean_election, scope)) };
     check_lost(state, lost)?;
     if id != unclean_election.id {
-        let why = "the plan is no longer the one that was shown, so nothing was changed: look at the new plan first";
+        let why = "the plan has changed since it was shown, so nothing was done: review the new plan first";
         return Err((ErrorCode::PolicyViolation, why.to_owned()));
     }
     let commands = unclean_election.commands(&image, state.topics.leaders().term_max());
@@ -52,9 +52,12 @@ pub(crate) async fn run(
 fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> PeerResponse<()> {
     let Some(node) = lost.difference(&state.topics.nodes_down()).next().copied() else { return Ok(()) };
     Err(if state.topics.leaders().is_live(node) {
-        (ErrorCode::PolicyViolation, format!("node {node} runs: name only the nodes that are lost for good"))
+        (
+            ErrorCode::PolicyViolation,
+            format!("node {node} is still running: specify only nodes that are permanently lost"),
+        )
     } else {
-        (ErrorCode::UnknownNode, format!("node {node} is no member: `ouzel cluster status` lists the nodes"))
+        (ErrorCode::UnknownNode, format!("node {node} is not a member: `ouzel cluster status` lists the nodes"))
     })
 }
 
@@ -66,8 +69,8 @@ fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<ReplicaAssignment>> {
         return Ok(BTreeSet::new());
     }
     if !leaders.is_started || !leaders.is_informed || leaders.leader(SetId::METADATA).is_none() {
-        let remedy = "start a majority of the nodes; if that is lost, or all journals are damaged, run \
-                      `ouzel cluster recover` on the survivors";
+        let remedy = "start a majority of the nodes; if the majority is permanently lost or all journals are damaged, \
+            run `ouzel cluster recover` on the survivors";
         return Err((ErrorCode::NotController, format!("the metadata has no leader: {remedy}")));
     }
     let of_partitions = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
@@ -91,9 +94,9 @@ async fn plan(
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest replica.
-        let remedy = "give it this node's binary if it has an older one, and try again";
+        let remedy = "upgrade it if it runs an older version than this node, then try again";
         let silent =
-            |(code, why)| (code, format!("node {node} runs, but has not listed its replicas: {why}; {remedy}"));
+            |(code, why)| (code, format!("node {node} is running but did not report its replicas: {why}; {remedy}"));
         let (extents, copies) = response.map_err(silent)?;
         surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
     }

@@ -26,7 +26,7 @@ pub(in crate::coordinators) enum SnapshotError {
     Batch { batch: u64, error: BatchError },
     #[error("a record cannot be written: {0}")]
     Record(RecordError),
-    #[error("this shard no longer has the coordinator")]
+    #[error("the coordinator is no longer on this shard")]
     Gone,
 }
 

@@ -103,15 +103,16 @@ pub(super) async fn warnings(groups: &Rc<Groups>) -> Vec<Finding> {
     let of_stuck = stuck.iter().filter_map(|group| {
         let remedy = dead_letter_remedy(&image, &group.group_id)?;
         Some(Finding {
-            what: format!("no topic takes the dead letters of group {}", group.group_id.escape_debug()),
+            what: format!("no topic accepts the dead letters of group {}", group.group_id.escape_debug()),
             advice: format!(
-                "dead jobs pile up until the queue stops; `ouzel group settings GROUP` names the topic; run {remedy}"
+                "failed jobs will pile up until the queue stalls; find the topic with `ouzel group settings GROUP`, \
+                 then run {remedy}"
             ),
         })
     });
     let of_losses = losses.iter().map(|(group, jobs)| Finding {
         what: format!(
-            "retention has deleted {} of group {}",
+            "retention deleted {} of group {}",
             counted(jobs.expired as usize, "unfinished job"),
             found[*group].group_id.escape_debug()
         ),
@@ -120,10 +121,11 @@ pub(super) async fn warnings(groups: &Rc<Groups>) -> Vec<Finding> {
             .to_owned(),
     });
     let of_limits = found.iter().filter(|group| group.lacks_partitions).take(WARNING_COUNT_MAX).map(|group| Finding {
-        what: format!("group {} has no room for further partitions", group.group_id.escape_debug()),
-        advice: "no worker gets their jobs; divide its topics among more groups, or free the memory of groups; see \
-                 docs/reference/limits.md"
-            .to_owned(),
+        what: format!("group {} cannot track any more partitions", group.group_id.escape_debug()),
+        advice:
+            "jobs in the remaining partitions are not delivered; split its topics across more groups, or free up group \
+             memory; see docs/reference/limits.md"
+                .to_owned(),
     });
     let of_hazards =
         hazards.iter().take(WARNING_COUNT_MAX).map(|(hazard, group)| hazard.finding(&found[*group].group_id));

@@ -166,7 +166,7 @@ pub(in crate::kafka) async fn describe(
         let blank = ConsumerGroup { group_id, authorized_operations, ..ConsumerGroup::default() };
         match found {
             Ok(Some(group)) if !sees_all_topics(connection, &image, group) => {
-                let error_message = Some("The group has topics that the client may not describe.");
+                let error_message = Some("The group uses topics that the client is not authorized to describe.");
                 ConsumerGroup {
                     error_code: KafkaError::TOPIC_AUTHORIZATION_FAILED,
                     error_message,

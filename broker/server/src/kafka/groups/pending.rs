@@ -61,7 +61,7 @@ pub(in crate::kafka) async fn commit(
     let work = async move |coordinator: CoordinatorRef, frame| {
         let state = Rc::clone(coordinator.state());
         let committed = state.to_the_end(commit_here(coordinator, frame, producer, checked)).await;
-        committed.unwrap_or(Err(crate::net::connection_error::ConnectionError::Protocol("the broker stops")))
+        committed.unwrap_or(Err(crate::net::connection_error::ConnectionError::Protocol("the broker is shutting down")))
     };
     let refused = |frame: &Frame, error| response(frame, std::iter::repeat(error));
     at_group(connection, request, permit, body.group_id, true, work, refused).await

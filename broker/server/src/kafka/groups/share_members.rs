@@ -91,9 +91,10 @@ pub(in crate::kafka) async fn describe(
                 let authorized_operations = metadata::operations(connection, Resource::group(group_id), is_requested);
                 return DescribedShareGroup { group_id, authorized_operations, ..described(&image, group) };
             }
-            Ok(Some(_)) => {
-                (KafkaError::TOPIC_AUTHORIZATION_FAILED, Some("The group has topics that the client may not describe."))
-            }
+            Ok(Some(_)) => (
+                KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                Some("The group uses topics that the client is not authorized to describe."),
+            ),
             Ok(None) => (KafkaError::GROUP_ID_NOT_FOUND, Some("The group is not a share group, or does not exist.")),
             Err(error) => (*error, None),
         };

@@ -57,7 +57,7 @@ impl Rows {
                     row.refuse(error);
                 }
                 if rows.len() > SHARE_ROW_COUNT_MAX {
-                    let message = format!("a request names more than {SHARE_ROW_COUNT_MAX} partitions; add workers");
+                    let message = format!("the request has more than {SHARE_ROW_COUNT_MAX} partitions; add workers");
                     return Err(ApiError::new(KafkaError::INVALID_REQUEST, message));
                 }
             }

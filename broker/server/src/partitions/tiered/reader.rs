@@ -75,7 +75,7 @@ impl<'a> TierReader<'a> {
     /// Returns the block with an offset of the tier. The caller [spends](Self::spend) it.
     pub(super) async fn block_at(&self, offset: Offset) -> Result<Rc<Block>, ChunkError> {
         let found = self.first_block(offset, |_| true).await?.filter(|block| block.entry().offsets.contains(&offset));
-        let fault = ChunkFault::Invalid { what: "its footer does not reach the start of the tier" };
+        let fault = ChunkFault::Invalid { what: "its footer does not go back to the first tiered offset" };
         found.ok_or_else(|| self.failed(offset, self.chunks.error(&self.newest, fault)))
     }
 

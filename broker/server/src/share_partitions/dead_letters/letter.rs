@@ -111,8 +111,8 @@ impl Origin<'_> {
 
     fn headers(&self, letter: &Letter) -> [(&'static str, String); 6] {
         let message = match letter.cause {
-            DeadCause::Rejected => "a member has rejected the record",
-            DeadCause::Exhausted => "the record has reached share.delivery.count.limit",
+            DeadCause::Rejected => "a consumer rejected the record",
+            DeadCause::Exhausted => "the record reached share.delivery.count.limit",
         };
         [
             ("__dlq.errors.topic", self.topic.into()),

@@ -142,7 +142,7 @@ fn a_repair_waits_for_a_dead_replica_only_until_its_removal_begins() {
         accept_loss(&mut fixture);
         fixture.kill(3);
         flip(&mut fixture, &[0, 1]);
-        await_finding(&mut fixture.cluster, "does not send it");
+        await_finding(&mut fixture.cluster, "is not sending it");
 
         events::count(events::LOSS, 1);
         depart(&mut fixture, 3, Decommission::Removal);

@@ -31,17 +31,18 @@ impl Hazard {
     pub(super) fn finding(self, group_id: &str) -> Finding {
         let (what, advice) = match self {
             Self::DelayBeyondRetention => (
-                "delays jobs for as long as their topic keeps them",
-                "retention can delete them before their delivery; raise retention.ms, or lower ouzel.share.delay.ms",
+                "delays jobs for at least their topic's retention time",
+                "retention can delete them before they are delivered; raise retention.ms, or lower \
+                 ouzel.share.delay.ms",
             ),
             Self::FutureTimestamp => (
-                "has a delay, and a job with a timestamp in the future",
-                "all later jobs wait for that time; correct the producer's clock, or give the topic \
-                 message.timestamp.type=LogAppendTime",
+                "has a delivery delay and a job with a timestamp in the future",
+                "all later jobs are blocked until then; fix the producer's clock, or set \
+                 message.timestamp.type=LogAppendTime on the topic",
             ),
             Self::OwnDeadLetters => (
                 "reads its own dead letters",
-                "a failing job returns without end; read them with another group, and see `ouzel group delete-offsets`",
+                "a failing job will loop forever; read them with another group, and see `ouzel group delete-offsets`",
             ),
         };
         Finding { what: format!("group {} {what}", group_id.escape_debug()), advice: advice.to_owned() }
