@@ -38,6 +38,12 @@ def test_an_empty_broker_says_how_to_begin(console, browser):
     console.page("nowhere", "There is nothing here")
 
 
+def test_the_logo_loads_and_is_also_the_favicon(console, browser):
+    console.page("topics")
+    browser.until("the logo has loaded", "return document.querySelector('.wordmark img').naturalWidth > 0")
+    assert browser.find(".wordmark img").get_attribute("src") == browser.find("link[rel=icon]").get_attribute("href")
+
+
 def test_the_form_creates_a_topic_from_the_keyboard_and_explains_a_refusal(console, browser, broker):
     console.page("topics", "Create a topic")
     browser.run("document.querySelector('summary').focus()")
