@@ -237,6 +237,15 @@ def test_an_open_transaction_hides_records_until_the_button_aborts_it(console):
     check_transactions(console, partitions=1)
 
 
+def test_internal_limits_are_one_click_away_from_the_cluster_page(console, browser):
+    console.page("cluster", "Disk usage")
+    assert console.texts("caption") == ["Nodes"]
+
+    browser.click("main a[href$=limits]")
+    browser.see("Address:127.0.0.1", "[aria-label=Limits]")
+    assert "topics" in console.texts("[data-name=Resource]")
+
+
 def test_both_shards_are_online(console, browser):
     console.page("shards", "Cache hit rate")
     states = browser.run("return [...document.querySelectorAll('main .badge')].map((badge) => badge.textContent)")
@@ -265,7 +274,7 @@ def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browse
              "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
              "group-settings": f"groups/{GROUP}/settings",
              "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
-             "cluster": "cluster", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
+             "cluster": "cluster", "limits": "cluster/limits", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
     wide, unnamed = [], []
     for width, height in (SMALL_SCREEN, LARGE_SCREEN):
         browser.size(width, height)
@@ -324,10 +333,11 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     browser.size(*LARGE_SCREEN)
     browser.scheme("light")
     cluster.nodes[2].kill()
-    remote.page("cluster", "2 of 3 nodes are up", "Replica sets", "Nodes without a report: 3.", "Address:127.0.0.1")
+    remote.page("cluster", "2 of 3 nodes are up", "Replica sets")
     browser.click("#verdict summary")
     browser.see("Node 3 is down")
     browser.screenshot("cluster-down")
+    remote.page("cluster/limits", "Node 3 did not respond.", "Address:127.0.0.1")
     remote.page("topics/spread/messages", " is offline.", "Showing 2 record")
     console.page("overview")
 

@@ -1,7 +1,7 @@
-// The verdict on the cluster, its nodes, moves and replica sets as seen from here, and the holders of its tables.
+// The cluster's health, nodes, reassignments and replica sets, as this node sees them.
 
 import { EVERY_MS, get, optional } from "./api.js";
-import { badge, command, el, empty, fill, known, pending } from "./dom.js";
+import { badge, command, el, empty, fill, known, link, pending } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { panel } from "./forms.js";
 import { healthBadge, verdictBanner } from "./health.js";
@@ -17,10 +17,9 @@ export function cluster() {
   const progress = progressPart();
   const nodeList = pending("cluster");
   const setList = el("div");
-  const usageList = el("div");
 
   const refresh = async () => {
-    const [shown, moves, usage] = await Promise.all([get("cluster"), optional("cluster", "moves"), optional("cluster", "usage")]);
+    const [shown, moves] = await Promise.all([get("cluster"), optional("cluster", "moves")]);
     const nodes = shown.nodes.map((node) => ({ ...node, departure: moves?.nodes.find(({ id }) => id === node.id)?.departure }));
     const maintained = await Promise.all(nodes.filter((node) => node.maintenance).map(({ id }) => optional("cluster", "nodes", id, "maintenance")));
     const mayOperate = mayOnCluster("alter") && nodes.length > 1;
@@ -30,7 +29,6 @@ export function cluster() {
     fill(nodeList, nodesOf(nodes, mayOperate && changed));
     progress.show(moves, maintained.filter(Boolean));
     fill(setList, setsOf(shown.replica_sets));
-    fill(usageList, known(usage, shared));
   };
   const changed = () => {
     // The page repeats a refresh that fails.
@@ -39,7 +37,8 @@ export function cluster() {
   const balance = balanceButton(changed);
 
   const node = el("div", {}, banner.node, el("div", { class: "heading" }, el("h2", {}, "Nodes"), balance), nodeList, progress.node,
-    el("h2", {}, "Usage"), usageList, panel("sets", "Replica sets", setList));
+    panel("sets", "Replica sets", setList),
+    el("p", { class: "quiet" }, "To see how close the cluster is to its internal limits, open ", link("#/cluster/limits", "Limits"), "."));
   return { title: "Cluster", node, refresh, every_ms: EVERY_MS };
 }
 
@@ -70,23 +69,6 @@ export const REPLICA_COLUMNS = [
   { name: "In sync", of: ({ replicas, in_sync }) =>
     (in_sync.length < replicas.length ? badge(in_sync.join(", ") || "none", "bad") : in_sync.join(", ")) },
 ];
-
-/** Returns the shared tables that are in use, each with its largest holders. */
-function shared({ tables, missing_nodes: missing }) {
-  const amount = (unit, value) => (unit === "bytes" ? bytes(value) : count(value));
-  const holding = ({ unit, holders }) => holders.map(({ holder, held }) => `${holder} (${amount(unit, held)})`).join(", ");
-  const inUse = tables.filter(({ used }) => used > 0);
-  return [
-    missing.length === 0 ? [] : el("p", {}, `Nodes without a report: ${missing.join(", ")}.`),
-    inUse.length === 0 ? el("p", {}, "No shared table is in use.") : table("Usage", [
-      { name: "Table", of: (row) => row.table },
-      { name: "Of", of: ({ node }) => (node === null ? "cluster" : `node ${node}`) },
-      { name: "Used", kind: "number", by: ({ used, limit }) => used / limit, of: ({ unit, used, limit }) =>
-        `${amount(unit, used)} of ${amount(unit, limit)}` },
-      { name: "Largest holders", kind: "prose", of: (row) => holding(row) || "–" },
-    ], inUse),
-  ];
-}
 
 /** Returns the table of nodes. With a function in `changed`, it has their actions. */
 function nodesOf(nodes, changed) {

@@ -12,6 +12,7 @@ import { group, groups, readers } from "./groups.js";
 import { transactions } from "./transactions.js";
 import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
+import { limits } from "./limits.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
 import { access } from "./access.js";
@@ -31,6 +32,7 @@ const ROUTES = [
   [/^groups\/([^/]+)$/, group],
   [/^transactions$/, transactions],
   [/^cluster$/, cluster],
+  [/^cluster\/limits$/, limits],
   [/^shards$/, shards],
   [/^configuration$/, configuration],
   [/^quotas$/, quotas],
