@@ -54,6 +54,7 @@ assets! {
     "/console/messages.js" = "messages.js" as SCRIPT;
     "/console/scan.js" = "scan.js" as SCRIPT;
     "/console/record.js" = "record.js" as SCRIPT;
+    "/console/json.js" = "json.js" as SCRIPT;
     "/console/export.js" = "export.js" as SCRIPT;
     "/console/produce.js" = "produce.js" as SCRIPT;
     "/console/forms.js" = "forms.js" as SCRIPT;

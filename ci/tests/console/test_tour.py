@@ -74,7 +74,7 @@ def test_records_are_shown_with_their_keys_and_markup_stays_text(console, browse
     browser.click(".records [data-key=toggle]")
     browser.see(LARGE)
     browser.click(".records > li:last-child button")
-    browser.see('{\n  "id": 9007199254740993,')
+    browser.see('"id": 9007199254740993,', ".json")
     browser.choose("#field-values", "hex")
     browser.see("7b 22 69 64")
 

@@ -105,45 +105,6 @@ function dateOf(ms) {
   return Number.isNaN(date.getTime()) ? null : date;
 }
 
-// Indentation multiplies the length of a record by its depth. A longer text would not help a reader, and would block
-// the page.
-const JSON_DEPTH_MAX = 64;
-const JSON_CHARACTERS_MAX = 1_048_576;
-
-/**
- * Indents a JSON object or array. Returns null for other text, and if the result would be too deep or too long. Numbers
- * stay as they are written, because parsing would round large ones.
- */
-export function indentedJson(text) {
-  if (!/^\s*[[{]/.test(text)) return null;
-  try {
-    JSON.parse(text);
-  } catch {
-    return null;
-  }
-  const parts = text.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g);
-  let depth = 0;
-  let out = "";
-  const line = () => `\n${"  ".repeat(depth)}`;
-  for (const [index, part] of parts.entries()) {
-    const isEmpty = (part === "{" && parts[index + 1] === "}") || (part === "[" && parts[index + 1] === "]");
-    const closesEmpty = (part === "}" && parts[index - 1] === "{") || (part === "]" && parts[index - 1] === "[");
-    if (part === "{" || part === "[") {
-      depth += 1;
-      out += isEmpty ? part : part + line();
-    } else if (part === "}" || part === "]") {
-      depth -= 1;
-      out += closesEmpty ? part : line() + part;
-    } else if (part === ",") {
-      out += part + line();
-    } else {
-      out += part === ":" ? ": " : part;
-    }
-    if (depth > JSON_DEPTH_MAX || out.length > JSON_CHARACTERS_MAX) return null;
-  }
-  return out;
-}
-
 /** Formats hex digits as lines of 16 bytes, with offsets and printable characters. */
 export function hexDump(hex) {
   const lines = [];

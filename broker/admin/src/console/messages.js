@@ -61,7 +61,7 @@ function filterForm(partitions, query, ...more) {
 class Browser {
   #topic;
   #form;
-  #view = select([["text"], ["indented", "indented JSON"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
+  #view = select([["text"], ["tree", "JSON tree"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
   #follow = el("input", { type: "checkbox", id: "follow" });
   #status = el("span", { role: "status" });
   #progress = el("progress", { max: 1, hidden: true, "aria-label": "Scan progress" });

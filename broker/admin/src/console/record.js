@@ -2,14 +2,14 @@
 
 import { badge, command, el, failure, fill, notice } from "./dom.js";
 import { RECORD_BYTES_MAX, copyRecord, copyValue, reread } from "./export.js";
-import { bytes, count, hexDump, hexOf, indentedJson, time, utcTime } from "./format.js";
+import { bytes, count, hexDump, hexOf, time, utcTime } from "./format.js";
+import { JsonTree, isJson } from "./json.js";
 
 /** Longer values are shown in part at first. */
 const SHOWN_CHARACTERS = 400;
-const COLOURED_CHARACTERS_MAX = 20_000;
 const COPIED_MS = 1500;
 
-/** Returns the item of a record. `view` is "text", "indented" or "hex". */
+/** Returns the item of a record. `view` is "text", "tree" or "hex". */
 export function record(topic, row, view) {
   if (row.unreadable) {
     const which = row.last_offset > row.offset ? `Offsets ${row.offset} to ${row.last_offset}` : `Offset ${row.offset}`;
@@ -55,16 +55,20 @@ function valueOf(topic, row, view) {
   const draw = (value, isOpen) => {
     const { id, format, error } = value.schema ?? {};
     const isHex = value.hex !== undefined || (view === "hex" && !format);
-    const json = !isHex && !value.cut && indentedJson(value.text);
-    const text = isHex ? hexDump(value.hex ?? hexOf(value.text)) : ((isOpen || view === "indented") && json) || value.text;
-    const isCut = !isOpen && (value.cut || text.length > SHOWN_CHARACTERS);
+    const json = !isHex && !value.cut && isJson(value.text);
+    const isTree = json && (isOpen || view === "tree");
+    const text = isHex ? hexDump(value.hex ?? hexOf(value.text)) : value.text;
+    const isCut = !isOpen && !isTree && (value.cut || text.length > SHOWN_CHARACTERS);
     const start = text.slice(0, SHOWN_CHARACTERS);
     // A hex dump is cut between lines, because half of a byte reads as another byte.
     const part = !isCut ? text : isHex ? start.replace(/\n.*$/, "\n…") : `${start} …`;
-    const action = isOpen ? "Collapse" : isCut ? `Show all ${bytes(value.bytes)}` : json && json !== text && "Expand";
-    fill(node, el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": `Value at offset ${offset}` }, json ? coloured(part) : part),
+    const action = isOpen ? "Collapse" : json ? !isTree && "Expand" : isCut && `Show all ${bytes(value.bytes)}`;
+    const label = `Value at offset ${offset}`;
+    fill(node, !isTree && el("pre", { class: isHex ? "hex" : "", tabIndex: 0, "aria-label": label }, json ? coloured(part) : part),
       format && badge(`${format} #${id}`),
       action && el("button", { type: "button", class: "small plain", "data-key": "toggle", onclick: () => toggle(!isOpen) }, action),
+      // The tree follows its button, so that Tab moves into it after expanding.
+      isTree && new JsonTree(text, label).node,
       error && el("p", { class: "hint" }, `Could not decode with schema ${id}: ${error}`),
       isOpen && value.cut && el("p", { class: "quiet" }, `Only the first ${bytes(RECORD_BYTES_MAX)} are shown. To see the whole record, run `,
         command(`ouzel consume ${topic} --partition ${partition} --from ${offset} --count 1`)));
@@ -75,7 +79,6 @@ function valueOf(topic, row, view) {
 
 /** Returns JSON text in which names and strings have colours. */
 function coloured(text) {
-  if (text.length > COLOURED_CHARACTERS_MAX) return text;
   return text.split(/("(?:[^"\\]|\\.)*":?)/)
     .map((part, index) => (index % 2 ? el("span", { class: part.endsWith(":") ? "property" : "string" }, part) : part));
 }
