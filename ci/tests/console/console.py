@@ -29,6 +29,10 @@ class Console:
         """Waits until a column of a table has exactly these values."""
         self.browser.wait(f"{column} of {table} has {values}", lambda: self.texts(f"[aria-label='{table}'] [data-name='{column}']") == values)
 
+    def facts(self, expected):
+        """Waits until the page's summary includes these names and values."""
+        self.browser.wait(f"the summary has {expected}", lambda: set(expected.items()) <= set(zip(self.texts("dt"), self.texts("dd"))))
+
     def listed(self, values):
         """Waits until the list of records has exactly these values."""
         self.browser.see(f"Showing {len(values)} record")

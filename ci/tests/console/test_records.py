@@ -8,6 +8,18 @@ from .console import ENTER, TAB
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
 
+def test_the_summary_is_above_the_records_and_stays_up_to_date(console, browser, broker):
+    show(console, "summary", "one", "two")
+    console.facts({"Records": "2", "Partitions": "2", "Replication factor": "1", "Retention": "7 d", "State": "online"})
+    assert browser.find(".facts").rect["y"] < browser.find(".records").rect["y"]
+
+    broker.run("produce", "summary", lines="three")
+    broker.run("topic", "alter", "summary", "--config", "retention.bytes=1GiB")
+    console.facts({"Records": "3", "Retention": "7 d or 1 GiB per partition"})
+    broker.run("topic", "alter", "summary", "--config", "cleanup.policy=compact")
+    console.facts({"Cleanup policy": "compact", "Retention": "unlimited"})
+
+
 def test_the_json_tree_expands_and_collapses_from_the_keyboard(console, browser):
     show(console, "keyboard", '{"address":{"city":"Osaka","zip":"530"},"paid":true}')
     browser.find("[data-key=toggle]").send_keys(ENTER)

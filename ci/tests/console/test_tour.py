@@ -339,6 +339,7 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     browser.screenshot("cluster-down")
     remote.page("cluster/limits", "Node 3 did not respond.", "Address:127.0.0.1")
     remote.page("topics/spread/messages", " is offline.", "Showing 2 record")
+    remote.facts({"Records": "at least 2", "State": "offline"})
     console.page("overview")
 
 

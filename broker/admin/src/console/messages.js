@@ -1,6 +1,6 @@
 // The records of a topic in one list. Owns the filter, which is also in the URL, the pages of a scan, and following.
 
-import { get } from "./api.js";
+import { EVERY_MS, get } from "./api.js";
 import { command, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { exportRecords } from "./export.js";
 import { counted } from "./format.js";
@@ -8,6 +8,7 @@ import { mayHere } from "./permissions.js";
 import { producePanel } from "./produce.js";
 import { record } from "./record.js";
 import { Scan } from "./scan.js";
+import { topicSummary } from "./topic.js";
 import { isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 const PAGE_COUNT = 50;
@@ -16,13 +17,25 @@ const LIST_COUNT_MAX = 1000;
 const FOLLOW_EVERY_MS = 1000;
 
 export function messages(name, query) {
-  const node = pending("partitions");
+  const summary = el("div");
+  const node = pending("records");
+  let summaryDue = 0;
   let [browser, isOver] = [null, false];
+  // The list gets its offsets from here too, so the summary is never older than the records below it.
+  const describe = async () => {
+    const topic = await get("topics", name);
+    fill(summary, topicSummary(topic));
+    summaryDue = performance.now() + EVERY_MS;
+    return topic;
+  };
   const refresh = async () => {
-    if (browser) return browser.follow();
-    const { partitions } = await get("topics", name);
-    if (isOver) return;
-    browser = new Browser(name, partitions, query);
+    await browser?.follow();
+    if (performance.now() < summaryDue) return;
+
+    const { partitions } = await describe();
+    if (browser || isOver) return;
+
+    browser = new Browser(name, partitions, query, describe);
     fill(node, browser.node);
     browser.read();
   };
@@ -30,7 +43,7 @@ export function messages(name, query) {
     isOver = true;
     browser?.end();
   };
-  return { ...topicPage(name, "Messages", refresh, node), every_ms: FOLLOW_EVERY_MS, end };
+  return { ...topicPage(name, "Messages", refresh, summary, node), every_ms: FOLLOW_EVERY_MS, end };
 }
 
 function mayProduce(topic) {
@@ -60,6 +73,7 @@ function filterForm(partitions, query, ...more) {
 
 class Browser {
   #topic;
+  #describe;
   #form;
   #view = select([["text"], ["tree", "JSON tree"], ["hex"]], { onchange: () => this.#list.replaceChildren(...this.#items(this.#rows)) });
   #follow = el("input", { type: "checkbox", id: "follow" });
@@ -79,8 +93,9 @@ class Browser {
   /** The place of a produced record that this node has not shown yet. */
   #awaited = null;
 
-  constructor(topic, partitions, query) {
+  constructor(topic, partitions, query, describe) {
     this.#topic = topic;
+    this.#describe = describe;
     this.#form = filterForm(partitions, query, field("Values", this.#view), el("label", { class: "check" }, this.#follow, " Follow"));
     this.#form.addEventListener("submit", (event) => {
       event.preventDefault();
@@ -111,7 +126,7 @@ class Browser {
     this.#rows = [];
     [this.#list, this.#status, this.#exported, this.#notes].forEach((node) => fill(node));
     try {
-      const { partitions } = await get("topics", this.#topic);
+      const { partitions } = await this.#describe();
       if (reading !== this.#reading) return;
       reading.scan = this.#scanOfNew(reading, partitions);
       await this.#readMore(reading);
@@ -124,7 +139,7 @@ class Browser {
   async follow() {
     const [reading, awaited] = [this.#reading, this.#awaited];
     if (!(this.#follow.checked || awaited) || this.#follow.disabled || reading.isBusy) return;
-    const { partitions } = await get("topics", this.#topic);
+    const { partitions } = await this.#describe();
     if (awaited === this.#awaited && partitions[awaited?.partition]?.end_offset > awaited?.offset) this.#awaited = null;
     const [rows, ends] = [[], new Map(reading.ends)];
     reading.newer = this.#scanOfNew(reading, partitions);
@@ -156,7 +171,7 @@ class Browser {
 
     this.#export.disabled = true;
     try {
-      const scan = this.#scanOfNew(reading, (await get("topics", this.#topic)).partitions);
+      const scan = this.#scanOfNew(reading, (await this.#describe()).partitions);
       fill(this.#exported, await exportRecords(this.#topic, scan, reading.offline, progress, exporting.signal));
     } catch (refusal) {
       if (!exporting.signal.aborted) fill(this.#exported, failure(refusal));

@@ -1,9 +1,9 @@
-// One topic: its partitions, and forms to add partitions, to empty the topic and to delete it.
+// One topic: its summary, its partitions, and forms to add partitions, to empty the topic and to delete it.
 
 import { change, get } from "./api.js";
 import { REPLICA_COLUMNS } from "./cluster.js";
 import { el, facts, field, fill, link, notice, partialSum, pending, warningNotices } from "./dom.js";
-import { bytes, count, duration } from "./format.js";
+import { bytes, count, duration, seconds } from "./format.js";
 import { deletion, form, irreversible, panel } from "./forms.js";
 import { healthBadge } from "./health.js";
 import { mayHere } from "./permissions.js";
@@ -11,6 +11,8 @@ import { producePanel } from "./produce.js";
 import { measure, table } from "./table.js";
 import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
+/** The partition states that need attention, worst first. */
+const TROUBLED_STATES = ["offline", "unknown", "under-replicated"];
 /** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
 const STABLE_COLUMNS = [
   { name: "Open transaction", kind: "number", by: ({ open_for_ms: ms }) => ms,
@@ -49,25 +51,48 @@ export function topic(name) {
   ]);
 }
 
-function described({ topic: name, topic_id, partitions, warnings }) {
+/** Returns a topic's key figures, followed by the name and value pairs in `more`. */
+export function topicSummary({ partitions, configs }, ...more) {
   const measured = partitions.filter(({ end_offset }) => end_offset !== null);
   const total = (value, format) => partialSum(measured.map(value), measured.length < partitions.length, format);
+  const states = new Set(partitions.map(stateOf));
+  const replicaCounts = new Set(partitions.map(({ replicas }) => replicas.length));
+  return facts([
+    ["Records", total(({ end_offset, log_start_offset }) => end_offset - log_start_offset, count)],
+    ["Size", total((partition) => partition.bytes, bytes)],
+    ["Partitions", count(partitions.length)],
+    ["Replication factor", [...replicaCounts].sort().join(", ")],
+    ...retentionFacts(configs),
+    ["State", healthBadge([...TROUBLED_STATES, ...states].find((state) => state !== "online" && states.has(state)) ?? "online")],
+    ...more,
+  ]);
+}
+
+function retentionFacts({ "cleanup.policy": policy, "retention.ms": ms, "retention.bytes": size }) {
+  // The broker omits the settings if the user is not allowed to see them.
+  if (policy === undefined) return [];
+
+  const limits = [];
+  if (policy.includes("delete")) {
+    if (ms >= 0) limits.push(ms < 1000 ? `${ms} ms` : seconds(ms / 1000));
+    if (size >= 0) limits.push(`${bytes(Number(size))} per partition`);
+  }
+  return [["Cleanup policy", policy || "none"], ["Retention", limits.join(" or ") || "unlimited"]];
+}
+
+function described({ topic: name, topic_id, partitions, configs, warnings }) {
+  const isPartial = partitions.some(({ end_offset }) => end_offset === null);
   const at = (partition) => `${topicHash(name)}?partition=${partition}`;
   const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
   const troubled = (state) => {
     const numbers = partitions.filter((partition) => stateOf(partition) === state).map(({ partition }) => partition);
     return numbers.length > 0 && partitionsAre(numbers, state);
   };
-  const troubles = ["offline", "unknown", "under-replicated"].map(troubled).filter(Boolean);
+  const troubles = TROUBLED_STATES.map(troubled).filter(Boolean);
   return [
-    troubles.length > 0 && notice("bad", troubles.join(" "), measured.length < partitions.length ? "The totals are incomplete." : "A replica is down or lagging."),
+    troubles.length > 0 && notice("bad", troubles.join(" "), isPartial ? "The totals are incomplete." : "A replica is down or lagging."),
     warningNotices(Object.values(warnings)),
-    facts([
-      ["Records", total(({ end_offset, log_start_offset }) => end_offset - log_start_offset, count)],
-      ["Size", total((partition) => partition.bytes, bytes)],
-      ["Partitions", count(partitions.length)],
-      ["Id", topic_id],
-    ]),
+    topicSummary({ partitions, configs }, ["Topic ID", el("code", {}, topic_id)]),
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },
       measure("Start offset", "log_start_offset"),
