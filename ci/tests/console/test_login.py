@@ -51,6 +51,20 @@ def test_a_user_gets_a_role_and_an_acl_is_added_and_deleted(console, browser):
     delete(console, "the ACL “allow User:* read on topic salaries")
 
 
+def test_a_topic_lists_exactly_the_acls_that_apply_to_it_with_denies_first(console, browser):
+    page(console, "topics/salaries")
+    browser.click(".tabs a[href$=acls]")
+    browser.see("No ACLs apply to this topic")
+
+    for user, *resource in (("shorter", "--topic", "sal"), ("longer", "--topic-prefix", "salaries-"), ("group", "--group", "salaries"),
+                            ("audit", "--topic", "*"), ("hr", "--topic", "salaries"), ("intern", "--topic-prefix", "sal", "--deny")):
+        ouzel(console, "acl", "add", "--user", user, "--operation", "read", *resource)
+    console.cells("Topic ACLs", "Principal", ["User:intern", "User:audit", "User:hr"])
+    console.cells("Topic ACLs", "Permission", ["deny", "allow", "allow"])
+    console.cells("Topic ACLs", "Pattern type", ["prefixed", "wildcard", "literal"])
+    browser.screenshot("topic-acls")
+
+
 def test_another_user_sees_only_its_own_topics_and_pages(console, browser):
     page(console, "topics")
     browser.click("#logout")
@@ -67,6 +81,13 @@ def test_a_producer_is_offered_only_its_own_actions(console, browser):
     assert offered(console, "topics/orders", "End offset") == ["Produce a message"]
     assert "Messages" not in console.texts(".tabs a")
     browser.screenshot("producer")
+
+
+def test_a_user_who_may_not_view_acls_sees_their_own_permissions_instead(console, browser):
+    page(console, "topics/orders/acls")
+    browser.see("You need describe permission on the cluster")
+    browser.see("write", ".empty")
+    assert "ACLs" not in console.texts(".tabs a")
 
 
 def test_a_reader_is_offered_an_action_only_after_it_gets_the_acl(console, browser):

@@ -31,7 +31,7 @@ def test_an_empty_broker_says_how_to_begin(console, browser):
     console.page("topics", "There are no topics yet", "ouzel topic create")
     browser.screenshot("empty-topics")
     console.page("groups", "There are no groups yet")
-    for hash_ in ("topics/nothing", "groups/nothing", "topics/nothing/messages"):
+    for hash_ in ("topics/nothing", "groups/nothing", "topics/nothing/messages", "topics/nothing/acls"):
         console.page(hash_, f"There is no {hash_[:5]} nothing")
         text = browser.find("main").text
         assert "Loading" not in text and "Delete" not in text, f"only the reason is shown: {text}"
@@ -246,6 +246,10 @@ def test_internal_limits_are_one_click_away_from_the_cluster_page(console, brows
     assert "topics" in console.texts("[data-name=Resource]")
 
 
+def test_the_acls_tab_says_that_security_is_off(console):
+    console.page(f"topics/{TOPIC}/acls", "Security is off")
+
+
 def test_both_shards_are_online(console, browser):
     console.page("shards", "Cache hit rate")
     states = browser.run("return [...document.querySelectorAll('main .badge')].map((badge) => badge.textContent)")
@@ -272,7 +276,7 @@ def test_the_plots_show_earlier_traffic_and_have_labels(console, browser):
 def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browser):
     pages = {"overview": "overview", "topics": "topics", "topic": f"topics/{TOPIC}/partitions",
              "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
-             "group-settings": f"groups/{GROUP}/settings",
+             "group-settings": f"groups/{GROUP}/settings", "acls": f"topics/{TOPIC}/acls",
              "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
              "cluster": "cluster", "limits": "cluster/limits", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
     wide, unnamed = [], []

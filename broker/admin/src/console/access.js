@@ -1,11 +1,12 @@
-// Users and ACLs, and forms to change them.
+// Users and ACLs: the Access page with its forms, and a topic's ACLs tab.
 
 import { change, get } from "./api.js";
-import { badge, el, empty, failure, field, fill, notice, pending, select } from "./dom.js";
+import { badge, el, empty, failure, field, fill, link, notice, pending, select } from "./dom.js";
 import { count } from "./format.js";
 import { form, panel } from "./forms.js";
-import { permissions } from "./permissions.js";
+import { mayOnCluster, permissions } from "./permissions.js";
 import { table } from "./table.js";
+import { topicPage } from "./topics.js";
 
 const EVERY_MS = 5000;
 const PRESETS = [
@@ -15,6 +16,11 @@ const PRESETS = [
 ];
 const OPERATIONS = ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "all"];
 const NAMES_HINT = "separate names with spaces; use orders-* for a prefix, or * for all";
+const ACL_COLUMNS = [
+  { name: "Principal", kind: "name", of: ({ principal }) => principal },
+  { name: "Permission", of: ({ permission }) => badge(permission, permission === "allow" ? "good" : "bad") },
+  { name: "Operation", of: ({ operation }) => operation },
+];
 
 export function access() {
   const [users, acls, said] = [pending("users"), pending("ACLs"), el("div", { "aria-live": "polite" })];
@@ -42,6 +48,47 @@ export function access() {
   return { title: "Access", node, refresh, every_ms: EVERY_MS };
 }
 
+/** Returns the tab that lists the ACLs that apply to a topic. */
+export function topicAcls(topic) {
+  const list = pending("ACLs");
+  const refresh = async () => {
+    // Like the other tabs, this one fails if the topic does not exist.
+    await get("topics", topic);
+    if (permissions.session.mode === "open") {
+      fill(list, empty("Security is off, so no ACLs apply.",
+        "Anyone who can connect has full access to this topic. To turn on authentication and ACLs, give the nodes a cluster token."));
+    } else if (!mayOnCluster("describe")) {
+      fill(list, empty("You need describe permission on the cluster to view ACLs.", `Your own permissions on this topic: ${permissions.here.join(", ")}.`));
+    } else {
+      fill(list, topicAclsOf(topic, await get("acls")));
+    }
+  };
+  return { ...topicPage(topic, "ACLs", refresh, list), every_ms: EVERY_MS };
+}
+
+function topicAclsOf(topic, { acls, left_out }) {
+  const denyFirst = (a, b) => (b.permission === "deny") - (a.permission === "deny") || a.principal.localeCompare(b.principal);
+  const rows = acls.filter((acl) => appliesTo(topic, acl)).sort(denyFirst);
+  return [
+    permissions.session.mode === "permissive" && notice("busy", "ACLs are not enforced yet.", "This node is in permissive mode."),
+    left_out > 0 && notice("busy", "This list may be incomplete.", "The cluster has too many ACLs for the console. Run `ouzel acl list` to see them all."),
+    rows.length === 0 && left_out === 0 && empty("No ACLs apply to this topic.", "While ACLs are enforced, only superusers can access it."),
+    rows.length > 0 && table("Topic ACLs", [
+      ...ACL_COLUMNS,
+      { name: "Pattern type", of: ({ pattern_type, name }) => (name === "*" ? "wildcard" : pattern_type) },
+      { name: "Name", of: ({ name }) => el("code", {}, name) },
+      { name: "Host", of: ({ host }) => host },
+    ], rows),
+    el("p", { class: "quiet" }, "Deny takes precedence over allow, and superusers bypass ACLs.",
+      permissions.session.may_grant && [" You can add and delete ACLs on the ", link("#/access", "Access"), " page."]),
+  ];
+}
+
+function appliesTo(topic, { resource_type, pattern_type, name }) {
+  if (resource_type !== "topic") return false;
+  return pattern_type === "prefixed" ? topic.startsWith(name) : name === topic || name === "*";
+}
+
 function usersOf({ users, left_out }, deleter) {
   if (users.length === 0) return empty("No users have been created yet.", "The built-in admin user's password is derived from the cluster token.");
   const effect = (user) => (user === "admin" ? "The password will revert to the one derived from the cluster token." : "This closes the user's connections, but keeps their ACLs.");
@@ -53,14 +100,12 @@ function usersOf({ users, left_out }, deleter) {
 }
 
 function aclsOf({ acls, left_out }, deleter) {
-  if (acls.length === 0) return empty("There are no ACLs yet.", "When ACLs are enforced, only superusers have access without one.");
+  if (acls.length === 0) return empty("There are no ACLs yet.", "While ACLs are enforced, only superusers have access.");
   const resource = ({ resource_type, pattern_type, name }) =>
     (resource_type === "cluster" ? "the cluster" : `${resource_type} ${pattern_type === "prefixed" ? "prefix " : ""}${name}`);
   const subject = (acl) => `the ACL “${acl.permission} ${acl.principal} ${acl.operation} on ${resource(acl)} from ${acl.host}”`;
   return [table("ACLs", [
-    { name: "Principal", kind: "name", of: ({ principal }) => principal },
-    { name: "Permission", of: ({ permission }) => badge(permission, permission === "allow" ? "good" : "bad") },
-    { name: "Operation", of: ({ operation }) => operation },
+    ...ACL_COLUMNS,
     { name: "Resource", kind: "name", of: resource },
     { name: "Host", of: ({ host }) => host },
     { name: "Action", kind: "action", of: (acl) => deleter(subject(acl), "This takes effect immediately.", ["acls"], { acls: [acl] }) },

@@ -15,7 +15,7 @@ import { cluster } from "./cluster.js";
 import { limits } from "./limits.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
-import { access } from "./access.js";
+import { access, topicAcls } from "./access.js";
 import { quotas } from "./quotas.js";
 import { mayHere, mayOnCluster, permissions } from "./permissions.js";
 import { rewindTables } from "./table.js";
@@ -27,6 +27,7 @@ const ROUTES = [
   [/^topics\/([^/]+)(?:\/messages)?$/, (name, query) => (mayHere("read") ? messages(name, query) : topic(name))],
   [/^topics\/([^/]+)\/partitions$/, topic],
   [/^topics\/([^/]+)\/groups$/, readers],
+  [/^topics\/([^/]+)\/acls$/, topicAcls],
   [/^(topic|group)s\/([^/]+)\/settings$/, settings],
   [/^groups$/, groups],
   [/^groups\/([^/]+)$/, group],

@@ -5,12 +5,12 @@ import { command, el, empty, field, fill, link, pending, select } from "./dom.js
 import { byteRate, bytes, count, numbered } from "./format.js";
 import { form, pairs, panel } from "./forms.js";
 import { healthBadge, missingPart } from "./health.js";
-import { mayHere, permissions } from "./permissions.js";
+import { mayHere, mayOnCluster, permissions } from "./permissions.js";
 import { measure, table, textFilter } from "./table.js";
 
-/** The pages of a topic, each with its path and the operation that it needs. */
+/** The pages of a topic, each with its path and the operation that it needs on the topic or on the cluster. */
 const TABS = [["Messages", "", "read"], ["Partitions", "/partitions", "describe"], ["Groups", "/groups", "describe"],
-  ["Settings", "/settings", "describe-configs"]];
+  ["Settings", "/settings", "describe-configs"], ["ACLs", "/acls", "describe", mayOnCluster]];
 
 export const TOPIC_COLUMN = { name: "Topic", of: ({ topic }) => link(topicHash(topic), topic) };
 export const TRAFFIC_COLUMNS = [measure("In", "bytes_in_per_s", byteRate), measure("Out", "bytes_out_per_s", byteRate)];
@@ -32,7 +32,7 @@ export function topicPage(name, here, refresh, ...children) {
 
 /** Returns the links to the permitted pages below `hash`. */
 export function tabBar(label, tabs, hash, here) {
-  const links = tabs.filter(([, , operation]) => mayHere(operation))
+  const links = tabs.filter(([, , operation, may = mayHere]) => may(operation))
     .map(([tab, path]) => el("a", { href: hash + path, "aria-current": tab === here ? "page" : null }, tab));
   return el("nav", { class: "tabs", "aria-label": label }, links);
 }
