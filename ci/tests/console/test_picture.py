@@ -1,32 +1,105 @@
-"""`--record -k picture` writes the picture of the console in README.md: the orders of a shop, in Avro."""
-import decimal
+"""`--record -k picture` takes the screenshots for the README and the guide: an online shop on three nodes."""
+import contextlib
+import json
+import math
 import random
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 
 from harness import command
 from harness.options import only_if
 
-pytestmark = [pytest.mark.full, only_if(lambda options: options.record)]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console"), only_if(lambda options: options.record)]
+
+# Each topic's producer, and its average records per second.
+TOPICS = {"page-views": ("storefront", 1500), "inventory": ("warehouse", 400), "orders": ("checkout", 200),
+          "payments": ("payment-gateway", 150), "shipments": ("dispatch", 60)}
+# Each group's topic, and its commit interval in milliseconds.
+GROUPS = {"analytics": ("page-views", 3000), "recommendations": ("page-views", 1000), "search-index": ("inventory", 2000),
+          "billing": ("orders", 1000), "fraud-check": ("payments", 1000)}
+CHART_S = 300
+WARM_UP_S = 20
+TICK_S = 0.1
+WIDTH = 1400
 
 
-def test_the_picture_is_written(console, browser, broker, registry):
-    from .registry import avro_record
-    draw = random.Random(7)
-    broker.run("topic", "create", "orders", "--partitions", 6)
-    total = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
-    serialize = registry.avro("orders", avro_record("Order", status="string", city="string", items="int", total=total))
-    producer, at = Producer({"bootstrap.servers": broker.bootstrap}), int(time.time() - 3600) * 1000
-    for number in range(12_000):
-        at += draw.randrange(600)
-        order = {"status": draw.choice(["placed", "paid", "shipped"]), "city": draw.choice(["Lisbon", "Osaka", "Denver", "Nairobi", "Tromsø"]),
-                 "items": draw.randrange(1, 7), "total": decimal.Decimal(draw.randrange(900, 30_000)) / 100}
-        producer.produce("orders", serialize(order), f"order-{48_000 + number}", timestamp=at)
+@pytest.fixture(scope="module")
+def broker(module_testbed):
+    return module_testbed.cluster().nodes[0]
+
+
+def test_the_pictures_are_written(console, browser, broker):
+    for topic in TOPICS:
+        broker.run("topic", "create", topic, "--partitions", 6)
+    browser.size(WIDTH, 1000)
+
+    with traffic(broker):
+        # The charts fill in real time.
+        time.sleep(WARM_UP_S + CHART_S)
+        console.page("overview", "3 of 3 up", "storefront", "analytics")
+        browser.choose("#field-period", str(CHART_S * 1000))
+        save(console, "console", ".plots:has(.ranking) + .plots", margin=16)
+
+        console.page("topics/orders", "Showing 50 records")
+        browser.run("document.querySelectorAll('[data-key=toggle]')[1].click()")
+        browser.run("document.querySelectorAll('.json summary')[2].click()")
+        save(console, "console-topic", ".records > li:nth-child(5)")
+
+
+def save(console, name, last, margin=0):
+    """Saves the page down to the element `last`."""
+    browser = console.browser
+    browser.wait("the cluster is healthy", lambda: console.texts("#state .badge") == ["healthy"])
+    box = browser.find(last).rect
+    browser.size(WIDTH, round(box["y"] + box["height"]) + margin)
+    browser.driver.save_screenshot(f"{command.ROOT}/docs/{name}.png")
+
+
+@contextlib.contextmanager
+def traffic(broker):
+    stop = threading.Event()
+    with ThreadPoolExecutor(len(TOPICS) + len(GROUPS)) as pool:
+        clients = [pool.submit(produce, broker, topic, stop) for topic in TOPICS]
+        clients += [pool.submit(consume, broker, group, stop) for group in GROUPS]
+        try:
+            yield
+        finally:
+            stop.set()
+    for client in clients:
+        client.result()
+
+
+def produce(broker, topic, stop):
+    client, rate = TOPICS[topic]
+    draw = random.Random(topic)
+    records = [(f"order-{number}", order(draw)) for number in range(48_000, 50_000)]
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "client.id": client})
+
+    while not stop.wait(TICK_S * draw.uniform(0.5, 1.5)):
+        demand = 1 + 0.25 * math.sin(time.monotonic() / 37) + 0.1 * math.sin(time.monotonic() / 11)
+        for key, value in draw.sample(records, round(rate * TICK_S * demand)):
+            producer.produce(topic, value, key)
+        producer.poll(0)
     producer.flush()
-    browser.size(1400, 585)
-    console.page("topics/orders", "Showing 50 record")
-    assert not console.texts(".value .hint"), "all values are decoded; a busy machine may be too slow for that"
-    browser.see("healthy", "#state")
-    browser.driver.save_screenshot(f"{command.ROOT}/docs/console.png")
+
+
+def consume(broker, group, stop):
+    topic, commit_ms = GROUPS[group]
+    settings = {"bootstrap.servers": broker.bootstrap, "group.id": group, "client.id": group, "auto.commit.interval.ms": commit_ms}
+    with contextlib.closing(Consumer(settings)) as consumer:
+        consumer.subscribe([topic])
+        while not stop.is_set():
+            consumer.consume(1000, TICK_S)
+
+
+def order(draw):
+    return json.dumps({
+        "status": draw.choice(["placed", "paid", "shipped"]),
+        "customer": {"id": draw.getrandbits(62), "city": draw.choice(["Lisbon", "Osaka", "Denver", "Nairobi"])},
+        "items": [{"sku": f"A-{draw.randrange(100, 999)}", "quantity": draw.randrange(1, 5)} for _ in range(2)],
+        "total": draw.randrange(900, 30_000) / 100,
+    }, separators=(",", ":"))
