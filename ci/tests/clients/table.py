@@ -12,12 +12,12 @@ from .transactions import SHOWS_ALL
 DOCUMENT = os.path.join(command.ROOT, "docs", "reference/clients.md")
 TRANSACTIONS = """## Transactions
 
-- *transactions*: the client commits, aborts, sends offsets, and is fenced by its successor. `kafka-transactions` runs
-  `list`, `describe`, `describe-producers`, `find-hanging` and `abort` in the column *transactions tool* above.
-- For the other two columns, all clients commit and abort in one partition at the same time, with each codec. Each client
-  must read the committed records with `read_committed`, and all records with `read_uncommitted`. kafka-go shows aborted
-  records and markers at both levels, with Apache Kafka as well. kafkajs shows aborted records of overlapping transactions
-  with Apache Kafka, but not with ouzel.
+- In *transactions*, the client commits, aborts, sends offsets, and is fenced by a newer producer. The *transactions tool*
+  column above covers `kafka-transactions` with `list`, `describe`, `describe-producers`, `find-hanging` and `abort`.
+- For the other two columns, all clients commit and abort concurrently in one partition, using every codec. Each client
+  must then see only the committed records with `read_committed`, and all records with `read_uncommitted`. kafka-go
+  returns aborted records and markers at both isolation levels, as it does with Apache Kafka. kafkajs returns aborted
+  records from overlapping transactions with Apache Kafka, but not with ouzel.
 - franz-go and sarama run only these checks. `ouzel` is the Rust client, with `ouzel produce` and `ouzel consume`.
 """
 
@@ -59,17 +59,18 @@ def write(versions):
     with open(DOCUMENT, "w") as document:
         document.write(f"""# Kafka clients
 
-Kafka's clients need no change, unless they use very old [protocol versions](#oldest-protocol-versions).
+Kafka clients work with ouzel unmodified, unless they use very old [protocol versions](#oldest-protocol-versions).
 
-A run of the tests writes these tables. Every client runs unmodified, against one ouzel with an empty data
-directory. `yes`: each outcome was the one that the same client has with Apache Kafka {install.KAFKA}; with numbers: except for
-these differences, which are listed below and checked too. `–`: the client lacks the feature.
+The test suite generates these tables by running each client against a fresh single-node broker. `yes` means that the
+client behaved exactly as it does with Apache Kafka {install.KAFKA}. Numbers in brackets refer to the
+[known differences](#different-outcomes), which are also tested, and `–` means that the client does not have the feature.
 
-- *no codec*: 100,000 records in 4 partitions; *gzip* to *zstd*: 2,000 records each. All of them read back by every other
-  client; keys, values, headers, timestamps, offsets and the partition of each key equal those of the generator. kcat and
-  Kafka's console producer send lines with keys, the others also nulls, empty and large values, and repeated headers.
-- *reads the others*: the records of every other client. The console consumer reads only lines.
-- The other columns are lists of steps, such as creating a topic twice or seeking by time.
+- In *no codec*, the client produces 100,000 uncompressed records to 4 partitions, and in *gzip* through *zstd*, 2,000
+  records per codec. Every other client reads them back, and the test checks the keys, values, headers, timestamps,
+  offsets and partitioning. The records include nulls, empty and large values, and repeated headers, except with kcat
+  and Kafka's console producer, which send keyed lines of text.
+- In *reads the others*, the client consumes what every other client produced. The console consumer reads only the lines.
+- Each remaining column is a scenario with several steps, such as creating a topic twice or seeking by time.
 
 {feature_table(versions)}
 
@@ -80,6 +81,6 @@ these differences, which are listed below and checked too. `–`: the client lac
 
 {differences()}
 
-Consumers are given their partitions here; groups have tests of their own.
+These tests assign partitions manually. Consumer groups are tested separately.
 
 {heading}{rest}""")
