@@ -14,7 +14,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, thread: shard-0, severity: warning }
             exp_annotations:
-              summary: The thread shard-0 of a uses its whole core
+              summary: The thread shard-0 on a is saturating its core
               description: Add shards, or spread the partitions more evenly over the existing shards.
   # Regular stalls are a bug of the broker. The known ones are barely above 10 ms, and a faster CPU has none.
   - interval: 1m
@@ -29,7 +29,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, shard: "0", severity: warning }
             exp_annotations:
-              summary: Shard 0 of a is stalled for over 1% of the time
+              summary: Shard 0 on a is stalled more than 1% of the time
               description: The log line "a task stalled its shard" names the task and the request. Report it as a bug.
   # The nodes of a test share a large disk, and must not fill a tenth of it.
   - interval: 1m
@@ -45,7 +45,7 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, severity: warning }
             exp_annotations:
-              summary: Records that wait for the bucket take over 10% of the disk of a
+              summary: Records waiting to be uploaded take up over 10% of the disk on a
               description: Local retention cannot free them. See "While the bucket is down" in docs/guides/tiered-storage.md.
   # A real fault fires this alert too. Here the group gets a new coordinator at an exact moment of the wait.
   - interval: 1m
@@ -59,5 +59,5 @@ tests:
         exp_alerts:
           - exp_labels: { consumergroup: billing, severity: warning }
             exp_annotations:
-              summary: The group billing falls behind
+              summary: The group billing is falling behind
               description: It is 38k records behind, and the lag has grown for 15 minutes.
