@@ -168,4 +168,4 @@ def check_lost_coordinator(cluster):
     asked = cluster.others(*lost)[0]
     assert until(True, lambda: 0 in asked.api("cluster/groups")["missing"]["coordinators"])
     code, printed = asked.ask("lag", within_s=30)
-    assert code == 1 and "Empty" in printed and "__consumer_offsets are absent" in printed, printed
+    assert code == 1 and "Empty" in printed and "__consumer_offsets are not shown" in printed, printed

@@ -61,7 +61,7 @@ pub struct Acls {
     pub left_out: usize,
 }
 
-/// An ACL in words.
+/// An ACL, with its fields as text.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AclRow {
@@ -88,7 +88,7 @@ impl From<&AclBinding> for AclRow {
     }
 }
 
-/// The ACLs of a request: single ones, and those of a preset.
+/// The ACLs in a request, listed individually or given as a preset.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AclSelection {
@@ -129,7 +129,7 @@ pub struct Session {
     pub mode: String,
     pub user: Option<String>,
     pub cluster: Vec<String>,
-    /// Whether the user may create a topic of some name.
+    /// Whether the user may create any topics at all.
     #[serde(default)]
     pub may_create_topics: bool,
     /// Whether the user may change users and ACLs.

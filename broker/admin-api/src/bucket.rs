@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The bucket as one node knows it. No API has its credentials.
+/// One node's view of the bucket. The API never returns its credentials.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Bucket {
     pub url: String,
@@ -18,11 +18,11 @@ pub struct Bucket {
     pub last_backup_age_ms: Option<u64>,
 }
 
-/// A backup to make now.
+/// A request to create a backup now.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewBackup {
-    /// Uses no pack of an earlier backup.
+    /// Whether to upload everything again instead of reusing packs from earlier backups.
     #[serde(default)]
     pub full: bool,
 }
@@ -33,7 +33,7 @@ pub struct RequestedBackup {
     pub id: u64,
     pub is_done: bool,
     pub time_ms: Option<i64>,
-    /// The partitions that lack records, because these were deleted during the backup.
+    /// The partitions that are incomplete because records were deleted during the backup.
     pub overtaken_partitions: u32,
     pub error: Option<String>,
 }

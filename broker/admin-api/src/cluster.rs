@@ -32,7 +32,7 @@ impl ClusterStatus {
     }
 }
 
-/// The verdict on a cluster, with its reasons.
+/// The cluster's overall health, with its problems and warnings.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct ClusterHealth {
     pub is_well: bool,

@@ -3,12 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The action that has failed, and the reason.
+/// An error: what failed, and why.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct ErrorBody {
     pub what: String,
     pub why: String,
-    /// The obstacles to the enforcement of security.
+    /// The reasons why security cannot be enforced yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub obstacles: Vec<String>,
 }

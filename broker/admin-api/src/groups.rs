@@ -51,7 +51,7 @@ pub struct GroupSummary {
     /// Partitions whose end is unknown.
     #[serde(default)]
     pub unknown_partitions: u64,
-    /// Partitions that `lag_seconds` does not cover. With any of them, it is a lower bound.
+    /// Partitions that `lag_seconds` does not cover. If there are any, it is a lower bound.
     #[serde(default)]
     pub untimed_partitions: u64,
     /// Assigned partitions without a committed offset. The lag does not cover them.
@@ -61,16 +61,16 @@ pub struct GroupSummary {
     pub jobs: Option<Jobs>,
 }
 
-/// The records of a share group. Its lag is the sum of `waiting` and `locked`. Null is unknown.
+/// The records of a share group. Its lag is the sum of `waiting` and `locked`. Null means unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub struct Jobs {
-    /// Unfinished jobs that no worker has.
+    /// Unfinished jobs that are waiting for a worker.
     pub waiting: Option<u64>,
-    /// Jobs that a worker has.
+    /// Jobs currently held by a worker.
     pub locked: Option<u64>,
     /// Unfinished jobs with a failed delivery.
     pub retried: Option<u64>,
-    /// Waiting jobs that an earlier job of their key holds back.
+    /// Jobs waiting for an earlier job with the same key.
     pub key_blocked: Option<u64>,
     /// Jobs that were rejected or have used up their deliveries, since the last reset.
     pub dead: Option<u64>,
@@ -85,7 +85,7 @@ pub struct LagHistory {
     pub samples: Vec<LagSample>,
 }
 
-/// The lag at one time. Null is unknown.
+/// The lag at one time. Null means unknown.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct LagSample {
     pub at_ms: u64,

@@ -16,17 +16,17 @@ pub struct Maintenance {
     pub node: u32,
     pub maintenance: bool,
     pub live: bool,
-    /// Set if the node is in maintenance, and all that is replicated has a leader and a majority without it.
+    /// Whether the node can be stopped: it is in maintenance, and no replica set needs it as leader or for a majority.
     pub done: bool,
     /// The replicated partitions that the node leads.
     pub leaders: usize,
     pub leads_metadata: bool,
     /// Set if no other node can lead the metadata, as in a cluster of two.
     pub only_metadata_voter: bool,
-    /// The reason why the other nodes could not go on without this one.
+    /// Why the cluster still needs this node.
     pub obstacle: Option<String>,
     /// The partitions whose only replica is on the node.
     pub one_replica_partitions: usize,
-    /// The first of their topics.
+    /// The names of their topics. Long lists are truncated.
     pub one_replica_topics: Vec<String>,
 }

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The part of the cluster that the asked node could not see. A complete response has null instead.
+/// The part of the cluster that the responding node could not reach. Null in a complete response.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Missing {
     /// The nodes that are down, are late, or have an older binary.

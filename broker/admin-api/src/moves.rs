@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The reassignments under way, and the shares of the nodes.
+/// The reassignments in progress, and each node's share of the partitions.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Moves {
     pub level: u16,
@@ -86,7 +86,7 @@ pub struct BalancePlan {
     pub dry_run: bool,
     pub count: usize,
     pub moves: Vec<ExplainedMove>,
-    /// The reassignments from before the plan.
+    /// The reassignments that were already in progress.
     pub under_way: usize,
     /// The partitions that the plan may not move.
     pub pinned: usize,

@@ -60,7 +60,7 @@ pub struct ShardLoad {
     pub cache: Cache,
 }
 
-/// The use of a shard's journal.
+/// A shard's journal usage.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Journal {
     pub occupancy: f64,
@@ -69,7 +69,7 @@ pub struct Journal {
     pub files: u64,
 }
 
-/// The use of a shard's memory.
+/// A shard's memory usage.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Memory {
     pub dirty_bytes: u64,

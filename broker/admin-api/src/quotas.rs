@@ -22,7 +22,7 @@ pub struct ListedQuota {
     pub quota: Quota,
 }
 
-/// Some clients and their limits, in bytes per second at each node. A null rate is no limit.
+/// A quota: the clients it applies to, and their limits in bytes per second per node. A null rate means unlimited.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quota {

@@ -18,7 +18,7 @@ pub struct SecurityStatus {
     pub early_users: Vec<String>,
     #[serde(default)]
     pub unready_clients: Vec<UnreadyClient>,
-    /// The reasons for which the broker would refuse to enforce.
+    /// The reasons why security cannot be enforced yet.
     pub obstacles: Vec<String>,
     pub warnings: Vec<String>,
 }
@@ -60,9 +60,9 @@ pub struct UnreadyClient {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Enforcement {
-    /// Whether clients that would fail are no obstacle.
+    /// Whether to proceed even if some clients would fail.
     pub force: bool,
-    /// Whether early users are no obstacle. A node of the previous feature level refuses this field.
+    /// Whether to proceed even if there are `early_users`. Nodes at the previous feature level reject this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_passwords: bool,
 }

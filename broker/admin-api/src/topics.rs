@@ -57,13 +57,13 @@ pub struct Topic {
     pub topic: String,
     pub topic_id: String,
     pub configs: BTreeMap<String, String>,
-    /// A sentence for each setting that is not obeyed as written.
+    /// A note for each setting that does not take effect as written.
     pub warnings: BTreeMap<String, String>,
     pub partitions: Vec<Partition>,
     pub missing: Option<Missing>,
 }
 
-/// A partition with its replicas and its log. In the states `offline` and `unknown`, the log has no numbers.
+/// A partition with its replicas and its log. In the states `offline` and `unknown`, its statistics are unknown.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Partition {
     pub partition: u32,

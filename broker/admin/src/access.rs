@@ -38,7 +38,11 @@ pub(super) async fn create_user(
     let api::NewUser { user, password } =
         parse_secret(&body, "create a user", r#"{"user": "...", "password": "..."}"#)?;
     if !access(&admin)?.credentials(&user).is_empty() {
-        return Err(HttpError::of(StatusCode::CONFLICT, format!("user {user} exists"), "change its password instead"));
+        return Err(HttpError::of(
+            StatusCode::CONFLICT,
+            format!("user {user} already exists"),
+            "change its password instead",
+        ));
     }
     store_password(&admin, &client, &user, password.into(), "created").await?;
     Ok(Created(api::UserCreated { user, created: true }))
@@ -155,7 +159,7 @@ pub(super) fn invalid(why: impl Into<String>) -> HttpError {
 }
 
 fn word<T: FromStr>(field: &str, text: &str) -> Result<T, HttpError> {
-    text.parse().map_err(|_| invalid(format!("there is no {field} {text}")))
+    text.parse().map_err(|_| invalid(format!("unknown {field} {text}")))
 }
 
 fn bindings(selection: api::AclSelection) -> Result<Vec<AclBinding>, HttpError> {
@@ -166,7 +170,7 @@ fn bindings(selection: api::AclSelection) -> Result<Vec<AclBinding>, HttpError> 
         acls.extend(preset(word("preset", &role)?, &principal, &patterns(topics)?, &patterns(groups)?));
     }
     let is_legal = (1..=ACL_CHANGE_COUNT_MAX).contains(&acls.len());
-    is_legal.then_some(acls).ok_or_else(|| invalid(format!("it must name 1 to {ACL_CHANGE_COUNT_MAX} ACLs")))
+    is_legal.then_some(acls).ok_or_else(|| invalid(format!("specify between 1 and {ACL_CHANGE_COUNT_MAX} ACLs")))
 }
 
 fn binding(row: AclRow) -> Result<AclBinding, HttpError> {

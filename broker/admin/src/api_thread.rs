@@ -35,7 +35,7 @@ impl Drop for ApiThread {
         let Some((end, thread)) = self.running.take() else { return };
         drop(end);
         if thread.join().is_err() {
-            tracing::error!("the thread of the HTTP API panicked");
+            tracing::error!("the HTTP API thread panicked");
         }
     }
 }
@@ -46,7 +46,7 @@ pub(super) async fn run(State(runtime): State<Handle>, request: Request, next: N
     task.spawn_on(next.run(request), &runtime);
     match task.join_next().await {
         Some(Ok(response)) => response,
-        _ => HttpError::unavailable("the request was not finished", "the broker stops").into_response(),
+        _ => HttpError::unavailable("the request did not complete", "the broker is shutting down").into_response(),
     }
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn begin(
     client: HttpClient,
     body: JsonBody<api::NewBackup>,
 ) -> HandlerResult<api::RequestedBackup> {
-    let api::NewBackup { full } = body.parse("make a backup")?;
+    let api::NewBackup { full } = body.parse("create a backup")?;
     if admin.bucket.is_none() {
         return Err(bucket::absent());
     }
@@ -41,7 +41,7 @@ pub(super) async fn begin(
         let response = admin.broker.shards().first().ok_or(NoResponse::Gone)?.create_backup(full)?;
         Ok(response.map(|outcome| outcome.unwrap_or_else(|_| Err(NoResponse::Gone.to_string()))).boxed().shared())
     })?;
-    client.requester().log(format_args!("make a backup"));
+    client.requester().log(format_args!("create a backup"));
     report(State(admin), PathParams(id)).await
 }
 
@@ -50,8 +50,8 @@ pub(super) async fn report(
     PathParams(id): PathParams<u64>,
 ) -> HandlerResult<api::RequestedBackup> {
     let outcome = admin.backups.lock().get(&id).cloned().ok_or_else(|| {
-        let why = "the node has restarted, or has had many requests since; see `ouzel backup list`";
-        HttpError::not_found(format!("there is no request {id} for a backup"), why)
+        let why = "the node restarted, or newer requests have replaced this one; see `ouzel backup list`";
+        HttpError::not_found(format!("backup request {id} was not found"), why)
     })?;
 
     let outcome = timeout(OUTCOME_WAIT, outcome).await.ok();
@@ -75,7 +75,9 @@ impl Requests {
 
         if all.len() == BACKUP_REQUEST_COUNT_MAX {
             let ended = all.iter().find_map(|(id, outcome)| outcome.clone().now_or_never().map(|_| *id));
-            let busy = || HttpError::unavailable("too many backups wait on this node", "try again when one has ended");
+            let busy = || {
+                HttpError::unavailable("too many backups are queued on this node", "try again when one has finished")
+            };
             all.remove(&ended.ok_or_else(busy)?);
         }
         all.insert(id, begin()?);

@@ -50,5 +50,5 @@ pub(super) fn of(admin: &Admin, view: &View, first: Option<&ShardSnapshot>) -> O
 
 /// Returns the refusal of a node without a bucket.
 pub(super) fn absent() -> HttpError {
-    HttpError::not_found("this node has no bucket", "start every node with remote.storage.url")
+    HttpError::not_found("this node has no bucket configured", "start every node with remote.storage.url")
 }

@@ -112,7 +112,9 @@ pub(super) async fn empty(
         Some(code @ ErrorCode::PolicyViolation) => {
             refused(code, "it is compacted; first set retention.ms=-1, and then cleanup.policy=compact,delete")
         }
-        Some(code @ ErrorCode::InvalidTopic) => refused(code, "only the broker deletes records of an internal topic"),
+        Some(code @ ErrorCode::InvalidTopic) => {
+            refused(code, "only the broker can delete records from an internal topic")
+        }
         // Other partitions may have lost their records.
         _ => failed(&subject, "emptied", Failure { code: None, ..failure }),
     })?;
@@ -129,7 +131,11 @@ pub(super) async fn reset_group(
 ) -> HandlerResult<api::MovedOffsets> {
     let reset = body.parse("reset offsets")?;
     if reset.partition.is_some() && reset.topic.is_none() {
-        return Err(HttpError::of(StatusCode::BAD_REQUEST, "a partition needs its topic", "name a topic too"));
+        return Err(HttpError::of(
+            StatusCode::BAD_REQUEST,
+            "a partition was specified without a topic",
+            "specify a topic too",
+        ));
     }
     let may_read = |topic: &str| client.authorizer.check(Operation::Read, Resource::topic(topic));
     reset.topic.as_deref().map_or(Ok(()), may_read)?;

@@ -38,7 +38,7 @@ pub(super) async fn change(
     let image = admin.calls().view().await?.image;
     let losses = losses(&image, &configs);
     if !losses.is_empty() && !accept_loss {
-        return Err(HttpError::conflict("this change needs accept_loss", losses));
+        return Err(HttpError::conflict("this change requires accept_loss", losses));
     }
 
     let command = Command::AlterCluster { configs: configs.into_iter().collect() };
@@ -51,7 +51,7 @@ fn losses(image: &MetadataImage, configs: &BTreeMap<String, Option<String>>) -> 
     let configured = image.configured_settings().entries();
     let losses = ClusterSettings::defaults().filter_map(|(key, default)| {
         let value = configs.get(key)?.as_ref().or(configured.get(key)).unwrap_or(&default);
-        image.shortens_retention(key, value).then(|| format!("with {key}={value}, the cluster deletes data sooner"))
+        image.shortens_retention(key, value).then(|| format!("with {key}={value}, the cluster will delete data sooner"))
     });
     losses.collect()
 }

@@ -126,9 +126,9 @@ async fn pass(State((admin, need)): State<(Arc<Admin>, RequiredPermission)>, req
     let client = match admit(&admin, need, &parts).await {
         Ok(Some(client)) => client,
         Ok(None) => {
-            let why = "send a user and its password with HTTP Basic, or log in to the console; `ouzel profile export` \
-                 prints the first password of the user admin";
-            return unauthorized(&parts.headers, "this broker needs authentication", why);
+            let why = "send a user name and password with HTTP Basic, or log in to the console; `ouzel profile export` \
+                 prints the admin user's initial password";
+            return unauthorized(&parts.headers, "this broker requires authentication", why);
         }
         Err(refusal) => return refusal.into_response(),
     };
@@ -147,7 +147,7 @@ async fn admit(admin: &Admin, need: RequiredPermission, parts: &Parts) -> Result
     let is_stranger = || identity.is_none() && security.mode() == SecurityMode::Enforcing;
     if security.mode() != SecurityMode::Open {
         if security.access().is_none() {
-            return Err(HttpError::unavailable("the broker is starting", "it has not read its users and ACLs yet"));
+            return Err(HttpError::unavailable("the broker is starting", "it has not loaded its users and ACLs yet"));
         }
         if !parts.method.is_safe() && need != RequiredPermission::Session && !is_stranger() {
             catch_up(admin).await?;
@@ -172,7 +172,7 @@ async fn catch_up(admin: &Admin) -> Result<(), HttpError> {
     if admin.calls().one_slow(ShardIndex(0), ShardHandle::catch_up).await == Ok(true) {
         return Ok(());
     }
-    let why = "no majority of the nodes confirms this node's users and ACLs; start the nodes that are down";
+    let why = "this node cannot confirm its users and ACLs with a majority of the nodes; start the nodes that are down";
     Err(HttpError::unavailable("nothing was changed", why))
 }
 

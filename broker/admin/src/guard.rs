@@ -33,7 +33,7 @@ pub(super) fn warn_of_others(listens: SocketAddr) {
     if is_reached_by_others(listens) {
         tracing::warn!(
             admin = %listens,
-            "the admin port is not on the loopback interface and has no authentication: anyone who reaches it can \
+            "the admin port is not on the loopback interface and has no authentication: anyone who can reach it can \
              read every record and delete every topic; set `admin` to 127.0.0.1 and use a tunnel, `ssh -L \
              {port}:127.0.0.1:{port} HOST`, or give the broker a cluster token",
             port = listens.port(),
@@ -72,11 +72,11 @@ fn check_site(headers: &HeaderMap) -> Result<(), HttpError> {
     let origin = headers.get(header::ORIGIN).map(|_| text(headers, &header::ORIGIN).unwrap_or_default());
     let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin.eq_ignore_ascii_case(host));
     if let Some(origin) = origin.filter(|origin| !is_own(origin)) {
-        return Err(forbidden(format!("requests from {origin} are refused"), "the origin is not this broker"));
+        return Err(forbidden(format!("requests from {origin} are not allowed"), "the origin is not this broker"));
     }
     if text(headers, &FETCH_SITE) == Some("cross-site") {
         let why = "the origin is not this broker; enter the address directly instead of following a link";
-        return Err(forbidden("requests from another site are refused", why));
+        return Err(forbidden("cross-site requests are not allowed", why));
     }
     Ok(())
 }
@@ -85,9 +85,9 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Htt
     let host = text(headers, &header::HOST).unwrap_or_default();
     let is_host = |known: &&str| known.trim_end_matches('.').eq_ignore_ascii_case(name(host).trim_end_matches('.'));
     if !(is_address(name(host)) || names.iter().chain(&["localhost"]).any(is_host)) {
-        let why = "if this name is yours, add it to the setting `admin.hosts`, or else use an IP address or localhost: \
-             another site's name may have been pointed at this broker";
-        return Err(forbidden(format!("only metrics and the console's files are shown under the name {host}"), why));
+        let why = "if this host name is yours, add it to the `admin.hosts` setting; otherwise use an IP address or \
+             localhost (this check prevents DNS rebinding attacks)";
+        return Err(forbidden(format!("the API is not available under the host name {host}"), why));
     }
     check_site(headers)?;
     if method.is_safe() {
@@ -96,8 +96,9 @@ fn check(method: &Method, headers: &HeaderMap, names: &[&str]) -> Result<(), Htt
     let is_json = text(headers, &header::CONTENT_TYPE)
         .is_some_and(|content| content.split(';').next().unwrap_or_default().trim() == "application/json");
     if text(headers, &CONSOLE) != Some("1") || !is_json {
-        let why = "send `X-Ouzel-Console: 1` and `Content-Type: application/json`, which pages of other sites cannot";
-        return Err(forbidden("a change needs two headers", why));
+        let why = "send `X-Ouzel-Console: 1` and `Content-Type: application/json`, which protect against cross-site \
+             request forgery";
+        return Err(forbidden("requests that make changes require two headers", why));
     }
     Ok(())
 }

@@ -66,7 +66,7 @@ pub(super) async fn unready(admin: &Admin) -> Option<String> {
 fn not_serving(broker: &BrokerHandle) -> Option<String> {
     let gone = broker.shards().iter().position(|shard| !shard.is_running());
     match (broker.phase(), gone) {
-        (Phase::Starting, _) => Some("the broker is recovering, or waits for other nodes; see its log".to_owned()),
+        (Phase::Starting, _) => Some("the broker is recovering or waiting for other nodes; see its log".to_owned()),
         (Phase::Stopping, _) => Some("the broker is stopping".to_owned()),
         (Phase::Serving, Some(shard)) => Some(format!("shard {shard} is not running")),
         (Phase::Serving, None) => None,

@@ -161,7 +161,7 @@ impl Drop for AdminServer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the admin server panicked");
+            tracing::error!("the admin server thread panicked");
         }
     }
 }

@@ -53,6 +53,6 @@ pub(super) async fn change(
 }
 
 fn offered() -> Result<&'static dyn LogLevel, HttpError> {
-    let why = "the broker is part of another program, which owns the log";
-    LEVEL.get().map(Box::as_ref).ok_or_else(|| HttpError::not_found("this node has no log level", why))
+    let why = "the broker is embedded in another program, which controls logging";
+    LEVEL.get().map(Box::as_ref).ok_or_else(|| HttpError::not_found("this node's log level is not available", why))
 }

@@ -79,7 +79,7 @@ impl Logins {
             self.security.login_failed(origin.address, user_agent(headers), BASIC, user, reason);
         };
         let Some((user, password)) = basic(authorization) else {
-            failed(None, &"the header Authorization has no user and password");
+            failed(None, &"the Authorization header does not contain a user name and password");
             return Err(refuse_after(Duration::ZERO, headers).await);
         };
 
@@ -94,11 +94,11 @@ impl Logins {
 
         match self.security.check_password(client, user.clone(), password).await {
             None => {
-                Err(HttpError::unavailable("too many clients wait for authentication", "try again").into_response())
+                Err(HttpError::unavailable("too many clients are waiting to authenticate", "try again").into_response())
             }
             Some((_, None)) => {
                 failed(Some(&user), &TOO_MANY_FAILURES);
-                Err(HttpError::unavailable(TOO_MANY_FAILURES, "try again in some seconds").into_response())
+                Err(HttpError::unavailable(TOO_MANY_FAILURES, "try again in a few seconds").into_response())
             }
             Some((Err(reason), Some(pause))) => {
                 failed(Some(&user), &reason);
@@ -169,7 +169,7 @@ pub(super) fn user_agent(headers: &HeaderMap) -> &str {
 
 async fn refuse_after(pause: Duration, headers: &HeaderMap) -> Response {
     tokio::time::sleep(pause.max(Duration::from_millis(LOGIN_FAILURE_PAUSE_MS))).await;
-    unauthorized(headers, "authentication has failed", "the user or the password is wrong")
+    unauthorized(headers, "authentication failed", "the user name or password is wrong")
 }
 
 fn basic(authorization: &HeaderValue) -> Option<(String, Secret)> {

@@ -33,7 +33,7 @@ pub(super) async fn change(
     PathParams(node): PathParams<u32>,
     body: JsonBody<api::MaintenanceChange>,
 ) -> HandlerResult<api::Maintenance> {
-    let api::MaintenanceChange { maintenance } = body.parse("begin or end the maintenance of a node")?;
+    let api::MaintenanceChange { maintenance } = body.parse("start or end maintenance on a node")?;
     let node = NodeId(node);
     let view = admin.calls().view().await?;
     check_member(&view, node)?;
@@ -54,9 +54,10 @@ pub(super) async fn change(
 fn check_member(view: &View, node: NodeId) -> Result<(), HttpError> {
     match view.image.members() {
         members if members.contains_key(&node) => Ok(()),
-        members if members.is_empty() => {
-            Err(HttpError::not_found("this node has no cluster", "maintenance needs other nodes that can lead"))
-        }
+        members if members.is_empty() => Err(HttpError::not_found(
+            "this node is not part of a cluster",
+            "maintenance needs other nodes to take over leadership",
+        )),
         _ => Err(HttpError::not_found(format!("the cluster has no node {node}"), "see `ouzel cluster status`")),
     }
 }
@@ -100,7 +101,7 @@ fn obstacle(view: &View, set: &SetSummary, node: NodeId) -> Option<String> {
     let lacks: Vec<_> = others.clone().filter_map(lack).collect();
 
     if others.count() - lacks.len() <= set.replicas.len() / 2 {
-        return Some(format!("{name} needs node {node} for its majority, because {}", lacks.join(" and ")));
+        return Some(format!("{name} needs node {node} to keep a majority, because {}", lacks.join(" and ")));
     }
     set.leader.is_none().then(|| format!("{name} has no leader"))
 }

@@ -12,16 +12,16 @@ pub(super) fn describe(nodes: &BTreeSet<NodeId>, partitions: u64, coordinators: 
     let mut facts = Vec::new();
     if !coordinators.is_empty() {
         facts.push(format!(
-            "the groups in {} of __consumer_offsets are absent",
+            "the groups in {} of __consumer_offsets are not shown",
             counted(coordinators.len(), "partition")
         ));
     }
     if partitions > 0 {
-        facts.push(format!("the numbers of {} are unknown", counted(partitions as usize, "partition")));
+        facts.push(format!("statistics for {} are unavailable", counted(partitions as usize, "partition")));
     }
     if !nodes.is_empty() {
         let names: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
-        facts.push(format!("nodes that are down, late or of an older version: {}", names.join(", ")));
+        facts.push(format!("nodes that are down, slow or running an older version: {}", names.join(", ")));
     }
 
     let message = format!("{}; see `ouzel cluster status`", facts.join("; "));

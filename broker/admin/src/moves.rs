@@ -89,7 +89,7 @@ pub(super) async fn balance(
     let usage = admin.calls().one_slow(ShardIndex(0), ShardHandle::usage_of_nodes).await?;
     let planning = tokio::task::spawn_blocking(move || plan_balance(&view, &usage, dry_run));
     let (response, commands) =
-        planning.await.map_err(|_| HttpError::unavailable("the node stops", "ask another node"))?;
+        planning.await.map_err(|_| HttpError::unavailable("the node is shutting down", "try another node"))?;
     for command in commands.into_iter().filter(|_| !dry_run) {
         propose_about(&admin, &client, command, "the cluster", "balanced").await?;
     }
@@ -105,7 +105,8 @@ pub(super) async fn unclean_election(
 ) -> HandlerResult<api::UncleanElection> {
     let api::NewUncleanElection { lost_nodes, accept_loss, plan } = body.parse("rescue partitions")?;
     if accept_loss && plan.is_none() {
-        let why = "accept_loss needs the field plan, from the response to the same request with accept_loss false";
+        let why =
+            "accept_loss requires the `plan` field; to get it, send the same request with accept_loss set to false";
         return Err(HttpError::of_code(ErrorCode::InvalidRequest, "nothing was rescued", why));
     }
 

@@ -122,7 +122,7 @@ impl<T: JsonSchema> Documented for Created<T> {
 impl<T: JsonSchema> Documented for (StatusCode, Json<T>) {
     fn document(operation: &mut Operation<'_>) {
         operation.respond::<T>("200", "OK");
-        operation.respond::<T>("503", "The probe has failed");
+        operation.respond::<T>("503", "The probe failed");
     }
 }
 

@@ -76,7 +76,7 @@ impl<'a> RemoteClient<'a> {
         request: impl FnOnce(&'r Client) -> F,
     ) -> Result<T, HttpError> {
         self.ask(request).await.map_err(|Failure { code, message }| {
-            HttpError::of_code(code.unwrap_or(ErrorCode::Unknown), format!("{subject} cannot be shown"), message)
+            HttpError::of_code(code.unwrap_or(ErrorCode::Unknown), format!("cannot show {subject}"), message)
         })
     }
 

@@ -70,19 +70,19 @@ impl HttpError {
 
     /// Returns a 503 response: the request needs `shard`, which did not respond.
     pub(super) fn by_shard(shard: ShardIndex, why: NoResponse) -> Self {
-        Self::unavailable(format!("shard {shard} does not respond"), why.to_string())
+        Self::unavailable(format!("shard {shard} is not responding"), why.to_string())
     }
 }
 
 impl From<NoResponse> for HttpError {
     fn from(why: NoResponse) -> Self {
-        Self::unavailable("no shard responds", why.to_string())
+        Self::unavailable("no shard is responding", why.to_string())
     }
 }
 
 impl From<Denial> for HttpError {
     fn from(denial: Denial) -> Self {
-        Self::of(StatusCode::FORBIDDEN, "no ACL allows this", denial.message)
+        Self::of(StatusCode::FORBIDDEN, "not authorized", denial.message)
     }
 }
 

@@ -139,7 +139,7 @@ async fn not_allowed(method: Method, uri: Uri) -> HttpError {
     HttpError::of(
         StatusCode::METHOD_NOT_ALLOWED,
         format!("{method} is not allowed at {}", uri.path()),
-        "the header `Allow` has the methods of this path",
+        "the `Allow` header lists the methods that this path supports",
     )
 }
 

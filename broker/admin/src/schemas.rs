@@ -105,7 +105,7 @@ impl Cache {
             return Err(why.clone());
         }
         if self.failures.len() >= FAILURE_COUNT_MAX {
-            return Err(format!("many schemas were not found; lookups pause for {FAILURE_TIME:?}"));
+            return Err(format!("too many schemas were not found; pausing lookups for {FAILURE_TIME:?}"));
         }
         let (failed, why) = match tokio::time::timeout(LOOKUP_TIME_MAX, lookup::sources(url, id)).await {
             Ok(Ok((root, imports))) => match self.decoder.parse(id, root, imports).await {

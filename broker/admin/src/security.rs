@@ -76,17 +76,17 @@ pub(super) async fn test_ca(
     body: JsonBody<api::CaTest>,
 ) -> HandlerResult<api::CaTest> {
     let api::CaTest { seconds } = body.parse("test the new CA")?;
-    let refused = |why: String| HttpError::of_code(ErrorCode::InvalidRequest, "the new CA is not tested", why);
+    let refused = |why: String| HttpError::of_code(ErrorCode::InvalidRequest, "cannot test the new CA", why);
     if !(1..=CA_TEST_S_MAX).contains(&seconds) {
-        return Err(refused(format!("a test takes 1 to {CA_TEST_S_MAX} seconds")));
+        return Err(refused(format!("the test must last between 1 and {CA_TEST_S_MAX} seconds")));
     }
     let status = Status::gather(&admin, seconds).await?;
     if !status.has_old_ca() {
-        return Err(refused("no node has the CA of an earlier token".to_owned()));
+        return Err(refused("no node is still using an earlier token's CA".to_owned()));
     }
     client.requester().log(format_args!("test the new CA for {seconds} s"));
     match status.reports.iter().find(|(_, report)| report.is_none()) {
-        Some((node, _)) => Err(refused(format!("node {node} does not report: start it, or remove it"))),
+        Some((node, _)) => Err(refused(format!("node {node} is not reporting: start it or remove it"))),
         None => Ok(Json(api::CaTest { seconds })),
     }
 }
@@ -175,7 +175,7 @@ impl Status {
             return obstacles;
         }
         obstacles.extend(self.reports.iter().filter_map(|(node, report)| match report {
-            None => Some(format!("node {node} does not report: start it, or remove it")),
+            None => Some(format!("node {node} is not reporting: start it or remove it")),
             Some((report, _)) if report.tokens.is_empty() => {
                 Some(format!("node {node} has no token: restart it with --token-file and security.mode=permissive"))
             }
@@ -184,15 +184,15 @@ impl Status {
         let keyrings = self.keyrings();
         let is_shared = |token| keyrings.iter().all(|tokens| tokens.contains(token));
         if keyrings.first().is_some_and(|tokens| !tokens.iter().any(is_shared)) {
-            obstacles.push("the nodes share no token: copy one token file to all hosts".to_owned());
+            obstacles.push("the nodes do not share a token: copy the same token file to all hosts".to_owned());
         }
         if obstacles.is_empty() {
             obstacles.extend(self.differing_access());
             obstacles.extend(self.unsafe_passwords().filter(|_| !keep_passwords));
         }
         if !force && self.violations().next().is_some() {
-            let obstacle = "some clients of the last minute would fail: give them what `ouzel security status` lists, \
-                 or lock them out with --force";
+            let obstacle = "some clients seen in the last minute would fail: fix what `ouzel security status` \
+                 lists for them, or lock them out with --force";
             obstacles.push(obstacle.to_owned());
         }
         obstacles
@@ -205,16 +205,16 @@ impl Status {
         let (node, rarest) = digests.iter().min_by_key(|(_, digest)| copies(digest))?;
         (copies(rarest) < digests.len()).then(|| {
             format!(
-                "node {node} has other users or ACLs than the rest: if that lasts, an intruder has changed them, so \
-                 start that node with an empty data directory"
+                "node {node} has different users or ACLs from the other nodes: if this persists, an intruder has \
+                 changed them, so restart that node with an empty data directory"
             )
         })
     }
 
     fn unsafe_passwords(&self) -> Option<String> {
         if !self.access.is_token_required() {
-            let obstacle = "the cluster does not require the token of all nodes yet: if that lasts, run `ouzel cluster \
-                 upgrade`, and restart a single node";
+            let obstacle = "the cluster does not require the token from all nodes yet: if this persists, run \
+                 `ouzel cluster upgrade`, or restart the node if it is the only one";
             return Some(obstacle.to_owned());
         }
         let users = self.access.early_users();
@@ -232,13 +232,16 @@ impl Status {
         let keyrings = self.keyrings();
         let cas: BTreeSet<_> = self.details().map(|details| &details.ca).filter(|ca| !ca.is_empty()).collect();
         if cas.len() > 1 || keyrings.windows(2).any(|pair| pair[0] != pair[1]) {
-            vec!["the token files of the nodes differ: copy the newest one to all hosts"]
+            vec!["the nodes have different token files: copy the newest one to all hosts"]
         } else if keyrings.first().is_some_and(|tokens| tokens.len() > 1) {
-            vec!["a rotation is under way, and the old token has all rights: run `ouzel token rotate FILE --finish`"]
+            vec![
+                "a rotation is in progress, and the old token still has full access: run `ouzel token rotate FILE \
+                 --finish`",
+            ]
         } else if self.has_old_ca() {
             vec![
-                "an earlier token can still pose as a node towards clients: give them the CAs that `ouzel token \
-                 ca FILE` prints, restart them, and run `ouzel security replace-ca FILE`",
+                "an earlier token can still be used to impersonate a node: give your clients the CAs that `ouzel \
+                 token ca FILE` prints, restart them, and run `ouzel security replace-ca FILE`",
             ]
         } else {
             Vec::new()
@@ -283,7 +286,7 @@ mod tests {
             Some((report, SecurityDetails { access_digest: digest.to_owned(), ..SecurityDetails::default() }))
         }));
         let obstacles = status.obstacles(Enforcement { force: true, keep_passwords: true });
-        assert!(obstacles.concat().starts_with("node 1 has other users"), "{obstacles:?}");
+        assert!(obstacles.concat().starts_with("node 1 has different users"), "{obstacles:?}");
     }
 
     #[test]

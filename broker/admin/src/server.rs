@@ -75,7 +75,7 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
             Err(error) => {
                 let now = u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX);
                 if not_accepted.admits(ouzel_runtime::Instant::from_nanos(now)) {
-                    tracing::warn!(%error, "a connection to the admin server was not accepted");
+                    tracing::warn!(%error, "cannot accept a connection on the admin port");
                 }
                 tokio::time::sleep(Duration::from_millis(limits::ACCEPT_RETRY_MS)).await;
             }
@@ -136,7 +136,7 @@ impl Server {
         };
         if let Err(error) = ended {
             // A client that does not speak HTTP, does not read or disconnects is no error of the broker.
-            tracing::debug!(%error, "a connection of the admin server ended");
+            tracing::debug!(%error, "an admin connection closed");
         }
     }
 
@@ -179,7 +179,7 @@ impl Server {
             Ok(responded) => responded.unwrap_or_else(|refusal| (refusal, None)),
             Err(_) => {
                 let why = format!("there was no response within {} ms", limits::ADMIN_REQUEST_MS_MAX);
-                (HttpError::unavailable(format!("{path} takes too long"), why).into_response(), None)
+                (HttpError::unavailable(format!("{path} timed out"), why).into_response(), None)
             }
         }
     }
@@ -187,7 +187,7 @@ impl Server {
 
 fn tls_required() -> HttpError {
     let why = "use https:// on the same port, and trust the CA that `ouzel token ca FILE` prints";
-    HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker needs TLS and authentication", why)
+    HttpError::of(StatusCode::UPGRADE_REQUIRED, "this broker requires TLS and authentication", why)
 }
 
 /// Reads the whole body of a request, up to [`limits::ADMIN_BODY_BYTES_MAX`].
@@ -199,8 +199,8 @@ async fn taken(mut body: Incoming) -> Result<Bytes, HttpError> {
         })?;
         let part = frame.into_data().unwrap_or_default();
         if whole.len() + part.len() > limits::ADMIN_BODY_BYTES_MAX {
-            let why = format!("a request body may have at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
-            return Err(HttpError::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was refused", why));
+            let why = format!("a request body can be at most {} bytes", limits::ADMIN_BODY_BYTES_MAX);
+            return Err(HttpError::of(StatusCode::PAYLOAD_TOO_LARGE, "the request body was rejected", why));
         }
         whole.extend_from_slice(&part);
     }

@@ -43,8 +43,8 @@ pub(super) async fn begin(
 ) -> Result<WithCookie<api::Session>, HttpError> {
     // A session that could begin the next one would never end.
     let identity = client.authorizer.identity().filter(|_| headers.contains_key(header::AUTHORIZATION));
-    let why = "send a user and its password with HTTP Basic, over TLS, to a node with a cluster token";
-    let identity = identity.ok_or_else(|| HttpError::of(StatusCode::BAD_REQUEST, "no session was begun", why))?;
+    let why = "send a user name and password with HTTP Basic, over TLS, to a node with a cluster token";
+    let identity = identity.ok_or_else(|| HttpError::of(StatusCode::BAD_REQUEST, "cannot start a session", why))?;
     admin.logins.end_session(&headers);
     let cookie = admin.logins.begin_session(identity.clone());
     Ok(([(header::SET_COOKIE, cookie)], describe(State(admin), client).await))

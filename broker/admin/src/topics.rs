@@ -48,7 +48,7 @@ pub(super) async fn describe(
             return Err(HttpError::of(
                 StatusCode::BAD_REQUEST,
                 "the query is invalid",
-                "only `replica=local` is known",
+                "only `replica=local` is supported",
             ));
         }
     };

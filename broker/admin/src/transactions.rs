@@ -47,7 +47,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
             Err(failure) if failure.code == Some(ErrorCode::TransactionalIdNotFound) => {}
             Err(failure) => {
                 let why = format!("{}; `ouzel cluster status` shows the nodes that are down", failure.message);
-                return Err(HttpError::unavailable("the transactions cannot be shown", why));
+                return Err(HttpError::unavailable("cannot list transactions", why));
             }
         }
     }

@@ -28,9 +28,10 @@ pub(super) async fn begin(
             Ok(Json(response(report)))
         }
         Err(ErrorCode::UnknownTopicOrPartition) => Err(HttpError::no_topic(&topic.unwrap_or_default())),
-        Err(_) => {
-            Err(HttpError::unavailable("too many verifications run on this node", "try again when one has ended"))
-        }
+        Err(_) => Err(HttpError::unavailable(
+            "too many verifications are running on this node",
+            "try again when one has finished",
+        )),
     }
 }
 
@@ -39,7 +40,7 @@ pub(super) async fn report(
     PathParams(id): PathParams<u64>,
 ) -> HandlerResult<api::Verification> {
     let report = admin.calls().one_slow(ShardIndex(0), |shard| shard.verification(id)).await?;
-    let why = "the node has restarted, or nobody has asked for its progress for ten seconds; begin another one";
+    let why = "the node restarted, or nobody polled the verification for ten seconds; start a new one";
     Ok(Json(response(report.ok_or_else(|| HttpError::not_found(format!("there is no verification {id}"), why))?)))
 }
 

@@ -115,7 +115,7 @@ class Registry(ThreadingHTTPServer):
             (avro("wordy", json.dumps({"type": "array", "items": json.loads(avro_record("W", **{"w" * 9000: "null"}))}), varint(300) + b"\0"), "larger than 2 MiB"),
             (tree + b"\x1b" * 9000, "recursion"),
             (self.protobuf("shop.Tree", any=nested), "levels"),
-            (tree[:5] + varint(2**40), "names no message"),
+            (tree[:5] + varint(2**40), "message type that is not in the schema"),
             (tree + bytes(2**18), "larger than 256 KiB"),
             (framed(999, b"x"), "404"),
         ]

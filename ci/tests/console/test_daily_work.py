@@ -40,7 +40,7 @@ def laptop_screen(browser):
 
 
 def test_only_a_name_in_admin_hosts_shows_the_console(console):
-    open_under(console, STRANGER, "topics", f"under the name {STRANGER}", "admin.hosts")
+    open_under(console, STRANGER, "topics", f"under the host name {STRANGER}", "admin.hosts")
     open_under(console, INGRESS, "topics", "There are no topics yet")
 
 

@@ -20,7 +20,7 @@ def broker(module_testbed, browser):
 def test_only_the_right_password_logs_in_and_no_script_reads_the_session(console, browser, broker):
     page(console, "topics")
     log_in(console, "admin", "wrong")
-    browser.see("The user or the password is wrong.")
+    browser.see("The user name or password is wrong.")
     browser.screenshot("login")
     ouzel(console, "topic", "create", "orders")
     ouzel(console, "topic", "create", "salaries")

@@ -235,7 +235,7 @@ def test_a_recovery_from_all_directories_ends_damage_that_leaves_the_metadata_le
     _, shown = first.ask("status", "--wait", "10", within_s=60)
     assert "the metadata has no leader" in shown and "all journals are damaged, see `ouzel cluster recover`" in shown
     status, output = first.ask("rescue", within_s=60)
-    assert status == 1 and "no majority of the nodes confirms" in output
+    assert status == 1 and "cannot confirm its users and ACLs" in output
 
     with Section("guides/repair.md", "Damage that is not repaired"):
         assert cluster.stop()

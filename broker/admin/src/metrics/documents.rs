@@ -28,14 +28,14 @@ fn document() -> String {
     let mut text = String::from(
         "# Metrics
 
-The admin port serves these metrics at `/metrics`, in Prometheus' text format. Times are in seconds and sizes in bytes; counters begin at 0 with every start
-of the broker. This page is generated from `broker/admin/src/metrics/table.rs`, and a test keeps the two in sync. For usage, see
-[Monitoring](../guides/monitoring.md).
+The admin port serves these metrics at `/metrics` in the Prometheus text format. Times are in seconds, sizes are in
+bytes, and counters reset when the broker restarts. See [Monitoring](../guides/monitoring.md) for how to use them. This
+page is generated from `broker/admin/src/metrics/table.rs`, and a test keeps the two in sync.
 
-The number of series is bounded. A thousand topics, the oldest first, have series of their own, all others share `topic=\"(other)\"`, whose counters
-keep the counts of deleted topics. Each shard
-shows its share of a thousand groups and of five thousand partitions of groups, in the order of the partitions of `__consumer_offsets`
-and of names. Only the largest [holders](limits.md#holders) lose series. `ouzel_series_left_out` says how many are missing.
+Cardinality is bounded. The oldest 1,000 topics get their own series, and the rest are summed under `topic=\"(other)\"`,
+whose counters also include deleted topics. Group series are limited to 1,000 groups and 5,000 group partitions, divided
+among the shards and chosen in order of `__consumer_offsets` partition and then name. Beyond that, only the largest
+[holders](limits.md#holders) lose series, and `ouzel_series_left_out` reports how many were omitted.
 
 | Metric | Type | Labels | Meaning |
 |---|---|---|---|
@@ -52,12 +52,12 @@ and of names. Only the largest [holders](limits.md#holders) lose series. `ouzel_
 
 /// The last part of `docs/reference/metrics.md`.
 const KAFKA_EXPORTER: &str = r#"
-## Dashboards that know kafka_exporter
+## Reusing kafka_exporter dashboards
 
-`ouzel_consumergroup_lag`, `ouzel_consumergroup_current_offset` and `ouzel_consumergroup_members` have the meaning and the labels of
-`kafka_consumergroup_lag`, `_current_offset` and `_members` of kafka_exporter. They do not have its names: everything here has one prefix, and
-if one Prometheus scraped both during a migration, its sums would count groups of two clusters as one. Existing dashboards and alerts
-get those names from a relabeling rule, below the job in `scrape_configs`:
+`ouzel_consumergroup_lag`, `ouzel_consumergroup_current_offset` and `ouzel_consumergroup_members` have the same meaning
+and labels as kafka_exporter's `kafka_consumergroup_lag`, `_current_offset` and `_members`. The prefix differs so that a
+Prometheus that scrapes both clusters during a migration does not add their groups together. To keep using your existing
+dashboards and alerts, add this relabeling rule to the job in `scrape_configs`:
 
 ```yaml
     metric_relabel_configs:
@@ -67,8 +67,9 @@ get those names from a relabeling rule, below the job in `scrape_configs`:
         replacement: kafka_$1
 ```
 
-These three metrics then lose their original names, also for [grafana/ouzel.json](../grafana/ouzel.json). `ouzel_consumergroup_lag_sum` is not among
-them: it is one sum for a group, and `kafka_consumergroup_lag_sum` one for each topic of a group. That is a rule for `rule_files`:
+The rule replaces the original names, which also affects [grafana/ouzel.json](../grafana/ouzel.json). It leaves out
+`ouzel_consumergroup_lag_sum`, which has one series per group, whereas `kafka_consumergroup_lag_sum` has one per group
+and topic. To get that metric, add this recording rule to `rule_files`:
 
 ```yaml
 groups:

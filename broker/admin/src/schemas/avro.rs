@@ -59,7 +59,9 @@ fn reason(error: apache_avro::Error) -> Reason {
         Details::MemoryAllocation { .. } => {
             format!("the payload decodes to more than {} MiB", MEMORY_BYTES_MAX >> 20).into()
         }
-        Details::DecodeRecursionLimit { .. } => format!("the payload has more than {DEPTH_MAX} levels").into(),
+        Details::DecodeRecursionLimit { .. } => {
+            format!("the payload is nested more than {DEPTH_MAX} levels deep").into()
+        }
         _ => error.into(),
     }
 }
@@ -74,7 +76,7 @@ struct TypedValue<'a> {
 impl Serialize for TypedValue<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let typed = |value, schema| TypedValue { value, schema, names: self.names };
-        let unknown = || S::Error::custom("the schema lacks a type");
+        let unknown = || S::Error::custom("the schema is missing a type");
         match (self.value, self.schema) {
             (value, Schema::Ref { name }) => typed(value, *self.names.get(name).ok_or_else(unknown)?).serialize(out),
             (Value::Union(index, value), Schema::Union(union)) => {

@@ -84,7 +84,7 @@ fn handle(schemas: &mut HashMap<u32, Schema>, request: Request) -> Result<String
         }
         Request::Decode { id, payload } => {
             let payload = BASE64_STANDARD.decode(payload)?;
-            match schemas.get(&id).ok_or("the schema is not parsed")? {
+            match schemas.get(&id).ok_or("the schema has not been parsed")? {
                 Schema::Avro(decoder) => decoder.decode(&payload),
                 Schema::Protobuf(decoder) => decoder.decode(&payload),
                 Schema::Json => Ok(String::from_utf8(payload)?),

@@ -64,12 +64,12 @@ impl DecoderProcess {
     async fn call(&mut self, request: &Request) -> Result<(&mut Running, Response), Reason> {
         let mut running = match self.0.take() {
             Some(running) => running,
-            None => Running::start().map_err(|why| format!("cannot start the decoder's process: {why}"))?,
+            None => Running::start().map_err(|why| format!("cannot start the decoder process: {why}"))?,
         };
         let why = match tokio::time::timeout(REQUEST_TIME_MAX, running.exchange(request)).await {
             Ok(Ok(response)) => return Ok((self.0.insert(running), response)),
             Ok(Err(_)) => format!("the decoder crashed, or needed more than {} MiB", MEMORY_BYTES_MAX >> 20),
-            Err(_) => format!("the decoder needed more than {REQUEST_TIME_MAX:?}"),
+            Err(_) => format!("the decoder took more than {REQUEST_TIME_MAX:?}"),
         };
         running.child.kill().await?;
         Err(why.into())

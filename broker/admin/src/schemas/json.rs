@@ -43,7 +43,7 @@ impl Formatter for Depth {
     fn begin_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
         self.0 += 1;
         if self.0 > DEPTH_MAX {
-            return Err(io::Error::other(format!("the payload has more than {DEPTH_MAX} levels")));
+            return Err(io::Error::other(format!("the payload is nested more than {DEPTH_MAX} levels deep")));
         }
         writer.write_all(b"{")
     }

@@ -100,5 +100,5 @@ pub(super) async fn sources(url: &str, id: u32) -> Result<(Source, Vec<Source>),
 async fn get(url: &str, bytes_left: &mut usize) -> Result<Source, Reason> {
     let body = body(url, *bytes_left).await.map_err(|why| format!("cannot get {url}: {why}"))?;
     *bytes_left -= body.len();
-    Ok(serde_json::from_slice(&body).map_err(|why| format!("{url} is no schema: {why}"))?)
+    Ok(serde_json::from_slice(&body).map_err(|why| format!("{url} is not a valid schema: {why}"))?)
 }

@@ -43,7 +43,8 @@ impl Decoder {
     }
 
     pub(super) fn decode(&self, mut payload: &[u8]) -> Result<String, Reason> {
-        let descriptor = self.message_type(&mut payload).ok_or("the payload names no message of the schema")?;
+        let descriptor =
+            self.message_type(&mut payload).ok_or("the payload refers to a message type that is not in the schema")?;
         let message = DynamicMessage::decode(descriptor, payload)?;
         let options = SerializeOptions::new()
             .use_proto_field_name(true)

@@ -129,7 +129,7 @@ impl Socket {
 }
 
 fn too_slow() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "the client does not read the response")
+    io::Error::new(io::ErrorKind::TimedOut, "the client is not reading the response")
 }
 
 impl AsyncRead for Socket {

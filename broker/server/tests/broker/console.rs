@@ -331,7 +331,7 @@ fn a_reset_of_a_partition_needs_its_topic() {
     let (_broker, admin) = start(directory.path());
     let body = r#"{"partition": 0, "to": "earliest", "dry_run": true}"#;
     let response = http::own_page(admin, "POST", "/api/v1/groups/readers/reset", body);
-    assert_eq!((response.status, &response.json()["what"]), (400, &json!("a partition needs its topic")));
+    assert_eq!((response.status, &response.json()["what"]), (400, &json!("a partition was specified without a topic")));
 }
 
 fn produce(client: &mut Client, topic_id: TopicId, codec: Codec, values: &[&[u8]]) {

@@ -121,7 +121,7 @@ fn a_decoder_that_hangs_is_replaced_and_holds_up_neither_health_nor_the_stop() {
         kill_process(decoder, Signal::STOP).expect("it runs");
     };
     stop_decoder();
-    assert_eq!(shown(&broker, 1, "\x0e")["schema"]["error"], "the decoder needed more than 2s");
+    assert_eq!(shown(&broker, 1, "\x0e")["schema"]["error"], "the decoder took more than 2s");
     stop_decoder();
     get(&broker, "/health");
     broker.stop();
