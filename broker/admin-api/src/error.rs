@@ -10,5 +10,5 @@ pub struct ErrorBody {
     pub why: String,
     /// The reasons why security cannot be enforced yet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub obstacles: Vec<String>,
+    pub blockers: Vec<String>,
 }

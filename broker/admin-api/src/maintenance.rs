@@ -24,7 +24,7 @@ pub struct Maintenance {
     /// Set if no other node can lead the metadata, as in a cluster of two.
     pub only_metadata_voter: bool,
     /// Why the cluster still needs this node.
-    pub obstacle: Option<String>,
+    pub blocker: Option<String>,
     /// The partitions whose only replica is on the node.
     pub one_replica_partitions: usize,
     /// The names of their topics. Long lists are truncated.

@@ -11,7 +11,7 @@ pub struct Moves {
     pub level: u16,
     pub count: usize,
     pub seconds_left: Option<u64>,
-    pub obstacle: Option<String>,
+    pub blocker: Option<String>,
     pub moves: Vec<Move>,
     pub nodes: Vec<NodeShare>,
 }
@@ -24,7 +24,7 @@ pub struct Move {
     pub phase: String,
     pub copied_bytes: u64,
     pub total_bytes: u64,
-    pub obstacle: Option<String>,
+    pub blocker: Option<String>,
 }
 
 /// The reassignment of one partition.
@@ -94,7 +94,7 @@ pub struct BalancePlan {
     #[serde(default)]
     pub traffic: Vec<PlannedTraffic>,
     /// The reason why the plan cannot use the traffic.
-    pub traffic_obstacle: Option<String>,
+    pub traffic_blocker: Option<String>,
 }
 
 /// A planned reassignment with its reason and its cost.

@@ -19,7 +19,7 @@ pub struct SecurityStatus {
     #[serde(default)]
     pub unready_clients: Vec<UnreadyClient>,
     /// The reasons why security cannot be enforced yet.
-    pub obstacles: Vec<String>,
+    pub blockers: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -43,7 +43,7 @@ pub struct Violation {
     pub host: String,
     pub client_id: String,
     pub principal: String,
-    pub lack: String,
+    pub missing: String,
     pub seconds_ago: u64,
 }
 

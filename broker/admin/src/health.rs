@@ -44,8 +44,7 @@ pub(super) async fn ready(State(admin): State<Arc<Admin>>, uri: Uri) -> (StatusC
     let is_local = uri.query().is_some_and(|query| query.split('&').any(|part| part == "local"));
     let why = if is_local { not_serving(&admin.broker) } else { unready(&admin).await };
     let status = if why.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let error =
-        why.map(|why| api::ErrorBody { what: "the broker is not ready".to_owned(), why, obstacles: Vec::new() });
+    let error = why.map(|why| api::ErrorBody { what: "the broker is not ready".to_owned(), why, blockers: Vec::new() });
     (status, Json(api::Readiness { ready: error.is_none(), error }))
 }
 

@@ -68,7 +68,7 @@ fn progress(view: &View, node: NodeId, client: &HttpClient) -> api::Maintenance 
     let in_use = view.sets().filter(|set| set.partitions > 0 || set.id == SetId::METADATA.0);
     let of_node = in_use.filter(|set| set.replicas.contains(&node.0) || is_led(set));
     let (alone, shared): (Vec<_>, Vec<_>) = of_node.partition(|set| set.replicas == [node.0]);
-    let obstacle = shared.iter().find_map(|set| obstacle(view, set, node));
+    let blocker = shared.iter().find_map(|set| blocker(view, set, node));
 
     let unreplicated = || image.partitions().filter(|(.., partition)| image.replicas(partition) == [node]);
     let topics: BTreeSet<&String> = unreplicated().map(|(topic, ..)| &topic.name).collect();
@@ -78,18 +78,18 @@ fn progress(view: &View, node: NodeId, client: &HttpClient) -> api::Maintenance 
         node: node.0,
         maintenance: image.is_in_maintenance(node),
         live: view.leaders.is_live(node),
-        done: image.is_in_maintenance(node) && obstacle.is_none() && !shared.iter().any(is_led),
+        done: image.is_in_maintenance(node) && blocker.is_none() && !shared.iter().any(is_led),
         leaders: shared.iter().filter(|set| is_led(set)).map(|set| set.partitions).sum(),
         leads_metadata: view.leaders.leader(SetId::METADATA) == Some(node),
         only_metadata_voter: !alone.is_empty(),
-        obstacle,
+        blocker,
         one_replica_partitions: unreplicated().count(),
         one_replica_topics: visible.take(TOPIC_COUNT_MAX).cloned().collect(),
     }
 }
 
 /// Returns the reason why a set could not go on without a node. Other nodes in maintenance may stop at any time.
-fn obstacle(view: &View, set: &SetSummary, node: NodeId) -> Option<String> {
+fn blocker(view: &View, set: &SetSummary, node: NodeId) -> Option<String> {
     let name = if set.id == SetId::METADATA.0 { "the metadata".to_owned() } else { format!("replica set {}", set.id) };
     let lack = |other: NodeId| match other {
         _ if !view.leaders.is_live(other) => Some(format!("node {other} is down")),

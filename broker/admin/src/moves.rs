@@ -25,7 +25,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
     let view = admin.calls().view().await?;
     let image = &view.image;
     let down = nodes_down(&view);
-    // Only the leader of the metadata knows the versions of the nodes. Its estimate names those obstacles.
+    // Only the leader of the metadata knows the versions of the nodes. Its estimate names those blockers.
     let situation = DriverInput {
         image,
         down: &down,
@@ -40,14 +40,14 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
             phase: moving.phase.to_string(),
             copied_bytes: copies().map(|copy| copy.copied_bytes.min(copy.total_bytes)).sum(),
             total_bytes: copies().map(|copy| copy.total_bytes).sum(),
-            obstacle: situation.obstacle(id, moving, &progress),
+            blocker: situation.obstacle(id, moving, &progress),
         }
     });
     Ok(Json(api::Moves {
         level: image.level().0,
         count: image.move_count(),
         seconds_left: estimate.as_ref().and_then(|estimate| estimate.seconds_left),
-        obstacle: estimate.filter(|estimate| estimate.blocked_count > 0).map(|estimate| estimate.obstacle),
+        blocker: estimate.filter(|estimate| estimate.blocked_count > 0).map(|estimate| estimate.obstacle),
         moves: rows.collect(),
         nodes: nodes(&view),
     }))
@@ -178,7 +178,7 @@ fn plan_balance(view: &View, usage: &Usage, dry_run: bool) -> (api::BalancePlan,
         under_way: image.move_count(),
         pinned: image.partitions().filter(|(.., partition)| partition.is_pinned).count(),
         traffic: before.iter().flatten().map(of_node).collect(),
-        traffic_obstacle: before.err().map(|obstacle| obstacle.to_string()),
+        traffic_blocker: before.err().map(|blocker| blocker.to_string()),
     };
     (response, planner::commands(plan.into_iter().map(|one| one.planned).collect()))
 }

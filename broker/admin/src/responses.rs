@@ -37,15 +37,12 @@ impl HttpError {
 
     /// Returns an error response with this status.
     pub(super) fn of(status: StatusCode, what: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { status, body: ErrorBody { what: what.into(), why: why.into(), obstacles: Vec::new() } }
+        Self { status, body: ErrorBody { what: what.into(), why: why.into(), blockers: Vec::new() } }
     }
 
-    /// Returns a 409 response that lists the obstacles.
-    pub(super) fn conflict(what: &str, obstacles: Vec<String>) -> Self {
-        Self {
-            status: StatusCode::CONFLICT,
-            body: ErrorBody { what: what.into(), why: obstacles.join("; "), obstacles },
-        }
+    /// Returns a 409 response that lists the blockers.
+    pub(super) fn conflict(what: &str, blockers: Vec<String>) -> Self {
+        Self { status: StatusCode::CONFLICT, body: ErrorBody { what: what.into(), why: blockers.join("; "), blockers } }
     }
 
     /// Returns a response with the status that suits an error code.

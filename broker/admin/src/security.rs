@@ -24,7 +24,7 @@ pub const TRIAL_CLIENT_NAME: &str = "ouzel-profile-export";
 
 /// Longest test of a new CA, in seconds.
 const CA_TEST_S_MAX: u32 = 24 * 3600;
-/// Users that an obstacle names.
+/// Users that a blocker names.
 const NAMED_USER_COUNT_MAX: usize = 50;
 
 /// The facts that decide about enforcement, and about the replacement of the CA.
@@ -37,7 +37,7 @@ pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult<api
     let status = Status::gather(&admin, 0).await?;
     let violation = |(node, violation): (NodeId, &Violation)| {
         let Violation { host, client_id, principal, lack, seconds_ago } = violation.clone();
-        api::Violation { node: node.0, host, client_id, principal, lack, seconds_ago: seconds_ago.into() }
+        api::Violation { node: node.0, host, client_id, principal, missing: lack, seconds_ago: seconds_ago.into() }
     };
     Ok(Json(api::SecurityStatus {
         is_enforced: status.access.is_enforced(),
@@ -47,7 +47,7 @@ pub(super) async fn status(State(admin): State<Arc<Admin>>) -> HandlerResult<api
         violations: first_rows(status.violations().map(violation)),
         early_users: first_rows(status.access.early_users().into_iter().map(String::from)),
         unready_clients: first_rows(status.unready_clients().into_iter()),
-        obstacles: status.obstacles(Enforcement::default()),
+        blockers: status.blockers(Enforcement::default()),
         warnings: status.warnings().into_iter().map(String::from).collect(),
     }))
 }
@@ -59,9 +59,9 @@ pub(super) async fn enforce(
 ) -> HandlerResult<api::Enforced> {
     let enforcement = body.parse("enforce security")?;
     let status = Status::gather(&admin, 0).await?;
-    let obstacles = status.obstacles(enforcement);
-    if !obstacles.is_empty() {
-        return Err(HttpError::conflict("security was not enforced", obstacles));
+    let blockers = status.blockers(enforcement);
+    if !blockers.is_empty() {
+        return Err(HttpError::conflict("security was not enforced", blockers));
     }
     if !status.access.is_enforced() {
         let command = Command::AlterAccess { change: AccessChange::Enforce };
@@ -169,12 +169,12 @@ impl Status {
         unready.into_iter().map(row).collect()
     }
 
-    fn obstacles(&self, Enforcement { force, keep_passwords }: Enforcement) -> Vec<String> {
-        let mut obstacles = Vec::new();
+    fn blockers(&self, Enforcement { force, keep_passwords }: Enforcement) -> Vec<String> {
+        let mut blockers = Vec::new();
         if self.access.is_enforced() {
-            return obstacles;
+            return blockers;
         }
-        obstacles.extend(self.reports.iter().filter_map(|(node, report)| match report {
+        blockers.extend(self.reports.iter().filter_map(|(node, report)| match report {
             None => Some(format!("node {node} is not reporting: start it or remove it")),
             Some((report, _)) if report.tokens.is_empty() => {
                 Some(format!("node {node} has no token: restart it with --token-file and security.mode=permissive"))
@@ -184,18 +184,18 @@ impl Status {
         let keyrings = self.keyrings();
         let is_shared = |token| keyrings.iter().all(|tokens| tokens.contains(token));
         if keyrings.first().is_some_and(|tokens| !tokens.iter().any(is_shared)) {
-            obstacles.push("the nodes do not share a token: copy the same token file to all hosts".to_owned());
+            blockers.push("the nodes do not share a token: copy the same token file to all hosts".to_owned());
         }
-        if obstacles.is_empty() {
-            obstacles.extend(self.differing_access());
-            obstacles.extend(self.unsafe_passwords().filter(|_| !keep_passwords));
+        if blockers.is_empty() {
+            blockers.extend(self.differing_access());
+            blockers.extend(self.unsafe_passwords().filter(|_| !keep_passwords));
         }
         if !force && self.violations().next().is_some() {
-            let obstacle = "some clients seen in the last minute would fail: fix what `ouzel security status` \
+            let blocker = "some clients seen in the last minute would fail: fix what `ouzel security status` \
                  lists for them, or lock them out with --force";
-            obstacles.push(obstacle.to_owned());
+            blockers.push(blocker.to_owned());
         }
-        obstacles
+        blockers
     }
 
     fn differing_access(&self) -> Option<String> {
@@ -213,9 +213,9 @@ impl Status {
 
     fn unsafe_passwords(&self) -> Option<String> {
         if !self.access.is_token_required() {
-            let obstacle = "the cluster does not require the token from all nodes yet: if this persists, run \
+            let blocker = "the cluster does not require the token from all nodes yet: if this persists, run \
                  `ouzel cluster upgrade`, or restart the node if it is the only one";
-            return Some(obstacle.to_owned());
+            return Some(blocker.to_owned());
         }
         let users = self.access.early_users();
         let named = users[..users.len().min(NAMED_USER_COUNT_MAX)].join(", ");
@@ -274,7 +274,7 @@ mod tests {
         ] {
             let status =
                 status([Some(with(&["a"])), other.clone()].map(|one| Some((one?, SecurityDetails::default()))));
-            let count = |force| status.obstacles(Enforcement { force, keep_passwords: false }).len();
+            let count = |force| status.blockers(Enforcement { force, keep_passwords: false }).len();
             assert_eq!([false, true].map(count), expected, "{other:?}");
         }
     }
@@ -285,8 +285,8 @@ mod tests {
             let report = SecurityReport { tokens: vec!["a".to_owned()], ..SecurityReport::default() };
             Some((report, SecurityDetails { access_digest: digest.to_owned(), ..SecurityDetails::default() }))
         }));
-        let obstacles = status.obstacles(Enforcement { force: true, keep_passwords: true });
-        assert!(obstacles.concat().starts_with("node 1 has different users"), "{obstacles:?}");
+        let blockers = status.blockers(Enforcement { force: true, keep_passwords: true });
+        assert!(blockers.concat().starts_with("node 1 has different users"), "{blockers:?}");
     }
 
     #[test]

@@ -45,13 +45,13 @@ export function balanceButton(changed) {
   return button;
 }
 
-function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_obstacle }) {
+function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_blocker }) {
   const copied = partialSum(moves.map(({ copy_bytes }) => copy_bytes), moves.length < planned, bytes);
   return [
     el("p", {}, el("strong", {}, planned === 0 ? "No moves are planned." : [`${counted(planned, "move")} planned. Data to copy: `, copied, "."]),
       planned > 0 && " Nothing has changed yet. The plan is recalculated when you start.",
       under_way > 0 && ` Moves in progress: ${count(under_way)}.`, pinned > 0 && ` ${counted(pinned, "manually assigned partition")} will not be moved.`),
-    traffic_obstacle && notice("", "This plan does not take traffic into account.", sentence(traffic_obstacle)),
+    traffic_blocker && notice("", "This plan does not take traffic into account.", sentence(traffic_blocker)),
     traffic.length > 0 && table("Traffic", [
       { name: "Node", of: ({ node }) => String(node) },
       measure("Current traffic", "bytes_per_second", byteRate),
@@ -74,28 +74,28 @@ export function progressPart() {
     if (moves && (moves.count > 0 || peaks.has("Moves"))) tasks.push(movesTask(moves));
     peaks = new Map(tasks.map(({ name, left }) => [name, left === 0 ? 1 : Math.max(left, peaks.get(name) ?? 0)]));
 
-    const line = ({ name, left, text, obstacle }) => el("li", {}, el("strong", {}, name),
+    const line = ({ name, left, text, blocker }) => el("li", {}, el("strong", {}, name),
       el("progress", { max: peaks.get(name), value: peaks.get(name) - left, "aria-label": name }),
-      el("span", {}, text, obstacle && [" ", badge("waiting", "busy"), " ", withCode(sentence(obstacle))]));
+      el("span", {}, text, blocker && [" ", badge("waiting", "busy"), " ", withCode(sentence(blocker))]));
     fill(node, tasks.length > 0 && [el("h2", {}, "Progress"), el("ul", { class: "tasks" }, tasks.map(line))],
       moves ? moves.count > 0 && movesOf(moves) : el("p", { class: "quiet" }, "Reassignment progress is unavailable."));
   };
   return { node, show };
 }
 
-function maintenanceTask({ node, done, leaders, obstacle, one_replica_partitions: single }) {
+function maintenanceTask({ node, done, leaders, blocker, one_replica_partitions: single }) {
   const state = done ? "Done. Other nodes now lead its replicated partitions." : `It still leads ${counted(leaders, "partition")}.`;
   const text = [state, single > 0 && ` Stopping it will take ${counted(single, "unreplicated partition")} offline.`];
-  return { name: `Maintenance on node ${node}`, left: done ? 0 : leaders + 1, text, obstacle };
+  return { name: `Maintenance on node ${node}`, left: done ? 0 : leaders + 1, text, blocker };
 }
 
 function drainTask({ id, copies }) {
   return { name: `Draining node ${id}`, left: copies, text: copies === 0 ? "Done. The node has no replicas left." : `${counted(copies, "replica")} left.` };
 }
 
-function movesTask({ count: left, seconds_left, obstacle }) {
+function movesTask({ count: left, seconds_left, blocker }) {
   if (left === 0) return { name: "Moves", left, text: "Done. No partitions are being moved." };
-  return { name: "Moves", left, text: `${counted(left, "move")} left${seconds_left ? `, about ${seconds(seconds_left)}` : ""}.`, obstacle };
+  return { name: "Moves", left, text: `${counted(left, "move")} left${seconds_left ? `, about ${seconds(seconds_left)}` : ""}.`, blocker };
 }
 
 /** Returns the moves that have most to copy. */
@@ -106,7 +106,7 @@ function movesOf({ count: total, moves }) {
       ...MOVE_COLUMNS,
       { name: "Triggered by", of: ({ cause }) => cause },
       { name: "Copied", by: ({ copied_bytes }) => copied_bytes, of: copied },
-      { name: "State", of: ({ phase, obstacle }) => (obstacle ? [badge("waiting", "busy"), ` ${obstacle}`] : badge(phase)) },
+      { name: "State", of: ({ phase, blocker }) => (blocker ? [badge("waiting", "busy"), ` ${blocker}`] : badge(phase)) },
     ], moves.toSorted((a, b) => b.total_bytes - a.total_bytes).slice(0, MOVE_COUNT_MAX)),
     total > MOVE_COUNT_MAX && el("p", { class: "quiet" }, `${count(total - MOVE_COUNT_MAX)} more are not shown.`),
   ];

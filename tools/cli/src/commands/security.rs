@@ -210,7 +210,7 @@ fn verdict(status: &SecurityStatus) -> String {
         format!("the mode of {} is unknown. See `ouzel cluster status`", counted(unknown, "node"))
     } else if !status.violations.is_empty() {
         format!("the clients above would fail. Fix what they are missing, then run {ENFORCE}")
-    } else if !status.obstacles.is_empty() {
+    } else if !status.blockers.is_empty() {
         format!("resolve the blockers above, then run {ENFORCE}")
     } else {
         format!("no client would fail. Run {ENFORCE}")
@@ -245,7 +245,7 @@ fn text(status: &SecurityStatus) -> String {
                 one.host.clone(),
                 one.client_id.clone(),
                 one.principal.clone(),
-                one.lack.clone(),
+                one.missing.clone(),
                 one.node.to_string(),
                 seen,
             ]
@@ -261,8 +261,8 @@ fn text(status: &SecurityStatus) -> String {
         .iter()
         .flat_map(|node| node.warnings.iter().map(|warning| format!("warning: node {}: {warning}", node.node)));
     let warnings = status.warnings.iter().map(|warning| format!("warning: {warning}"));
-    let obstacles = status.obstacles.iter().filter(|_| !status.is_enforced).map(|text| format!("blocker: {text}"));
-    let notes: Vec<String> = warnings.chain(of_nodes).chain(obstacles).map(|note| printable(&note)).collect();
+    let blockers = status.blockers.iter().filter(|_| !status.is_enforced).map(|text| format!("blocker: {text}"));
+    let notes: Vec<String> = warnings.chain(of_nodes).chain(blockers).map(|note| printable(&note)).collect();
     parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
     parts.push(verdict(status));
     parts.join("\n\n")
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn the_verdict_names_the_state_and_the_next_command() {
-        let client = vec![Violation { host: "10.0.0.9".to_owned(), lack: "TLS".to_owned(), ..Violation::default() }];
+        let client = vec![Violation { host: "10.0.0.9".to_owned(), missing: "TLS".to_owned(), ..Violation::default() }];
         for (mode, is_enforced, violations, expected) in [
             ("open", false, vec![], "not secure: no token on 1 node"),
             ("permissive", false, client, "10.0.0.9"),

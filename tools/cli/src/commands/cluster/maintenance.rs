@@ -58,14 +58,14 @@ async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
     Ok(now)
 }
 
-/// Returns the leaderships that the node still has, and the obstacle.
+/// Returns the leaderships that the node still has, and the blocker.
 fn remainder(now: &Maintenance) -> String {
     let metadata = if now.leads_metadata { " and the metadata" } else { "" };
     let leads = format!("it leads {}{metadata}", counted(now.leaders, "replicated partition"));
-    match now.obstacle.as_deref().map(printable) {
+    match now.blocker.as_deref().map(printable) {
         None => leads,
-        Some(obstacle) if now.leaders == 0 && !now.leads_metadata => obstacle.to_string(),
-        Some(obstacle) => format!("{leads}; {obstacle}"),
+        Some(blocker) if now.leaders == 0 && !now.leads_metadata => blocker.to_string(),
+        Some(blocker) => format!("{leads}; {blocker}"),
     }
 }
 

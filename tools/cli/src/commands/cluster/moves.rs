@@ -77,8 +77,8 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         let request = Balance { dry_run: args.dry_run };
         let body = http.post(BALANCE, &request).await?;
         let plan: BalancePlan = parse(&body)?;
-        if let Some(obstacle) = plan.traffic_obstacle.as_deref().filter(|_| !json) {
-            print_note(&format!("the plan ignores traffic because {}", printable(obstacle)));
+        if let Some(blocker) = plan.traffic_blocker.as_deref().filter(|_| !json) {
+            print_note(&format!("the plan ignores traffic because {}", printable(blocker)));
         }
 
         let waits = !args.dry_run && !args.no_wait;
@@ -213,7 +213,7 @@ async fn follow(http: &mut Http, json: bool, left: impl Fn(&Moves) -> Result<Opt
     }
 }
 
-/// Returns a bar, the time left and the first obstacle. A partition that is being copied counts by its bytes.
+/// Returns a bar, the time left and the first blocker. A partition that is being copied counts by its bytes.
 fn progress(now: &Moves, left: usize, total: usize) -> String {
     let sized = || now.moves.iter().filter(|one| one.total_bytes > 0);
     let copied_bytes: u64 = sized().map(|one| one.copied_bytes).sum();
@@ -232,11 +232,11 @@ fn progress(now: &Moves, left: usize, total: usize) -> String {
     format!("[{bar:<BAR_WIDTH$}] {} of {total} partitions moved{copying}{estimate}", total - left)
 }
 
-/// Returns the first obstacle, or else the time left.
+/// Returns the first blocker, or else the time left.
 fn estimate(now: &Moves) -> String {
-    let obstacle = now.moves.iter().find_map(|one| one.obstacle.as_deref()).or(now.obstacle.as_deref());
-    match (obstacle, now.seconds_left) {
-        (Some(obstacle), _) => format!("; waiting because {}", printable(obstacle)),
+    let blocker = now.moves.iter().find_map(|one| one.blocker.as_deref()).or(now.blocker.as_deref());
+    match (blocker, now.seconds_left) {
+        (Some(blocker), _) => format!("; waiting because {}", printable(blocker)),
         (None, Some(seconds)) => format!(", about {} left", human_age(seconds.saturating_mul(1_000))),
         (None, None) => String::new(),
     }
@@ -284,7 +284,7 @@ fn nothing_planned(plan: &BalancePlan) -> String {
 
 fn move_row(one: &Move) -> Vec<String> {
     let copied = format!("{} of {}", human_bytes(one.copied_bytes), human_bytes(one.total_bytes));
-    let state = one.obstacle.as_deref().map_or(one.phase.clone(), |obstacle| format!("{}: {obstacle}", one.phase));
+    let state = one.blocker.as_deref().map_or(one.phase.clone(), |blocker| format!("{}: {blocker}", one.phase));
     row(&one.planned, if one.total_bytes > 0 { &copied } else { "-" }, &state)
 }
 
