@@ -69,7 +69,7 @@ def test_an_unusable_pack_spoils_no_later_backup(testbed, bucket, spoil):
 def test_a_node_that_knows_no_backup_warns_from_its_start(testbed, bucket):
     node = testbed.ouzel(settings={**bucket.settings, "remote.storage.read.only": "true"})
 
-    assert "no backup is known" in ouzel(node, "cluster status")
+    assert "no backup has been found yet" in ouzel(node, "cluster status")
     assert metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds")
 
 
@@ -124,7 +124,7 @@ def test_an_outage_of_the_bucket_is_a_warning_until_it_ends(testbed, bucket):
 
     away = bucket.directory.rename(testbed.path("away"))
     assert "bucket" in ouzel(node, "backup create", status=1)
-    for words in "cannot use the bucket", "the last backup is", "a backup has failed":
+    for words in "cannot use the bucket", "the last backup is", "a backup failed":
         assert until(True, lambda: words in str(warnings())), warnings()
     assert metric(node, "ouzel_bucket_up") == 0
     assert until(True, lambda: metric(node, "ouzel_backup_age_seconds") > 3 * metric(node, "ouzel_backup_interval_seconds"))

@@ -42,9 +42,9 @@ pub enum OpenError {
     Endpoint,
     #[error("expected a region like eu-west-1")]
     Region,
-    #[error("the AWS_* variables of the environment are invalid")]
+    #[error("the AWS_* environment variables are invalid")]
     Environment(#[from] object_store::Error),
-    #[error("cannot start the thread for the bucket")]
+    #[error("cannot start the object storage thread")]
     Thread(#[from] io::Error),
 }
 

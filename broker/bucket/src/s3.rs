@@ -85,7 +85,8 @@ impl Store for S3 {
         Failure::unless_within(&range, response.meta.size)?;
 
         let expected = (range.end - range.start) as usize;
-        let wrong_length = || Failure::new(BucketFault::Unavailable, "the response has not the length of its range");
+        let wrong_length =
+            || Failure::new(BucketFault::Unavailable, "the response length does not match the requested range");
         let mut bytes = Vec::with_capacity(expected);
         let mut parts = response.into_stream();
         while let Some(part) = parts.try_next().await? {
@@ -135,9 +136,12 @@ impl From<object_store::Error> for Failure {
         match error {
             object_store::Error::Unauthenticated { .. } => Self::new(BucketFault::Denied, cause),
             // The role of the host is the last source of credentials. This is the path of its first request.
-            _ if request.is_some_and(|request| request.to_string().contains("/latest/api/token")) => {
-                Self::new(BucketFault::Denied, format!("no credentials are set, and the host offers none: {cause}"))
-            }
+            _ if request.is_some_and(|request| request.to_string().contains("/latest/api/token")) => Self::new(
+                BucketFault::Denied,
+                format!(
+                    "no credentials are configured, and the instance metadata service did not provide any: {cause}"
+                ),
+            ),
             _ => Self::new(BucketFault::Unavailable, cause),
         }
     }

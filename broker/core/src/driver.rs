@@ -120,7 +120,9 @@ impl DriverInput<'_> {
             );
         }
         if let Some(node) = self.laggards(partition, moving).find(|node| self.published.contains_key(node)) {
-            return Some(format!("node {node} has not stored the last step of the move: its disk may hang or be full"));
+            return Some(format!(
+                "node {node} has not stored the latest step of the move: its disk may be hanging or full"
+            ));
         }
         let nodes = moving.nodes.iter().copied().chain(self.image.leaving(id));
         let mut own = nodes.filter_map(|node| copies.get(&(id, node)));

@@ -29,40 +29,40 @@ pub enum MetadataError {
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
     #[error(
-        "replication factor {got} is not possible: the cluster has {nodes} node(s); 2 and 3 need three nodes, 4 and 5 \
-         need five, and there is no higher factor"
+        "replication factor {got} is not possible: the cluster has {nodes} node(s); a factor of 2 or 3 needs three \
+         nodes, 4 or 5 needs five, and 5 is the maximum"
     )]
     InvalidReplicationFactor { got: u16, nodes: usize },
-    #[error("a partition cannot have the replicas {nodes:?}: {detail}")]
+    #[error("invalid replica assignment {nodes:?}: {detail}")]
     InvalidAssignment { nodes: Vec<u32>, detail: String },
-    #[error("node {node} is no member of the cluster")]
+    #[error("node {node} is not a member of the cluster")]
     UnknownNode { node: NodeId },
     #[error("node {node} cannot leave: {detail}")]
     NodeNeeded { node: NodeId, detail: String },
     #[error(
-        "the metadata was written at feature level {level}, and this binary supports {} at least: keep the older ouzel \
-         for this data, and copy its topics into a new cluster",
+        "the metadata was written at feature level {level}, but this binary needs at least level {}: keep running the \
+         older ouzel on this data, and copy its topics to a new cluster",
         FeatureLevel::OLDEST
     )]
     LevelTooOld { level: FeatureLevel },
     #[error(
-        "the cluster has feature level {level}, and this binary supports {} at most: install a newer ouzel",
+        "the cluster is at feature level {level}, but this binary only supports up to level {}: install a newer ouzel",
         FeatureLevel::NEWEST
     )]
     LevelTooHigh { level: FeatureLevel },
     #[error(
-        "this needs feature level {needed}, and the cluster has {level}: give all nodes the new binary, and run `ouzel \
-         cluster upgrade`"
+        "this needs feature level {needed}, but the cluster is at level {level}: install the new binary on all nodes, \
+         then run `ouzel cluster upgrade`"
     )]
     LevelTooLow { needed: FeatureLevel, level: FeatureLevel },
     /// There is no such setting. `known` has the most similar settings.
-    #[error("unknown {subject} config {key:?}: the nearest keys are {known}")]
+    #[error("unknown {subject} config {key:?}: the closest matches are {known}")]
     UnknownConfig { subject: &'static str, key: String, known: String },
-    #[error("{key} cannot be set while the cluster runs: it is a node setting or an unknown key")]
+    #[error("{key} cannot be set while the cluster is running: it is a node setting or an unknown key")]
     FixedSetting { key: String },
-    #[error("illegal value {value:?} of config {key}: expected {expected}")]
+    #[error("illegal value {value:?} for config {key}: expected {expected}")]
     InvalidConfig { key: &'static str, value: String, expected: String },
-    #[error("a group id must have 1 to {GROUP_ID_BYTES_MAX} bytes, got {got}")]
+    #[error("a group id must be 1 to {GROUP_ID_BYTES_MAX} bytes long, got {got}")]
     InvalidGroupId { got: usize },
     /// The request would exceed a limit. `what` is a plural, such as `topics`.
     #[error("limit of {limit} {what} reached")]
@@ -73,19 +73,19 @@ pub enum MetadataError {
         StateKind::Topics.remedy()
     )]
     MemoryFull { needed: usize, left: usize },
-    #[error("no node has started: partitions cannot be placed")]
+    #[error("cannot assign partitions because no node has started yet")]
     NoNode,
     /// A node reported an incarnation that is not above the recorded one.
     #[error("node {node} started as incarnation {got}, but {known} is already recorded")]
     StaleIncarnation { node: NodeId, got: Incarnation, known: Incarnation },
     #[error("invalid shard count {got}: expected 1 to {max}")]
     InvalidShards { got: u16, max: u16 },
-    #[error("another data directory has taken the place of node {node}")]
+    #[error("node {node} was replaced by a node with a different data directory")]
     Replaced { node: NodeId },
     #[error(
-        "the data directory is empty, a copy or an old image, or has lost its file node-state, but node {node} has the \
-         only replica of partitions in these topics: {topics}; start the node with its newest data directory (with \
-         --moved if that was moved), or once with --accept-loss to give up the records that are missing"
+        "the data directory is empty, a copy or an old snapshot, or is missing its node-state file, but node {node} \
+         has the only replica of partitions in these topics: {topics}; start the node with its most recent data \
+         directory (add --moved if you moved it), or start it once with --accept-loss to give up the missing records"
     )]
     OnlyReplica { node: NodeId, topics: String },
     #[error("{detail}")]
@@ -105,7 +105,7 @@ pub enum MetadataError {
     #[error("malformed {what} at byte {at}: {detail}")]
     Malformed { what: &'static str, at: usize, detail: String },
     /// A record can be decoded, but it does not fit the state that it is applied to.
-    #[error("record does not fit the metadata at version {version}: {detail}")]
+    #[error("cannot apply the record to metadata version {version}: {detail}")]
     DoesNotFit { version: u64, detail: String },
 }
 

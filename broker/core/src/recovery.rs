@@ -27,11 +27,11 @@ pub struct Recovery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum SurvivorMismatch {
-    #[error("two data directories or inventories belong to node {node}; name only the newer one")]
+    #[error("two data directories or inventories belong to node {node}; specify only the newer one")]
     SameNode { node: NodeId },
     #[error(
-        "nodes {one} and {other} belong to different clusters; if an earlier recovery has ended for one of them, name \
-         the same survivors as then"
+        "nodes {one} and {other} belong to different clusters; if you already recovered one of them, specify the same \
+         survivors as you did then"
     )]
     OtherCluster { one: NodeId, other: NodeId },
 }

@@ -91,21 +91,24 @@ impl Table {
     /// Returns the effect of a full table, and the ways in which an operator makes room.
     fn effect_and_remedy(self) -> (&'static str, &'static str) {
         match self {
-            Self::Producers => {
-                ("new idempotent producers must wait", "let programs keep their producers, or raise memory.bytes.max")
-            }
+            Self::Producers => (
+                "new idempotent producers must wait",
+                "reuse producers in your applications, or raise memory.bytes.max",
+            ),
             Self::TransactionMemory => ("new transactional ids must wait", StateKind::Transactions.remedy()),
-            Self::GroupMemory => ("new groups are refused", StateKind::Groups.remedy()),
-            Self::MemberMemory => ("new members are refused", StateKind::Members.remedy()),
-            Self::TopicMemory => ("new partitions are refused", StateKind::Topics.remedy()),
-            Self::Connections => ("new connections are closed", "raise connections.max and the limit of open files"),
+            Self::GroupMemory => ("new groups are rejected", StateKind::Groups.remedy()),
+            Self::MemberMemory => ("new members are rejected", StateKind::Members.remedy()),
+            Self::TopicMemory => ("new partitions are rejected", StateKind::Topics.remedy()),
+            Self::Connections => ("new connections are closed", "raise connections.max and the open file limit"),
             Self::QuotaAccounts => ("new client ids share one quota", "set quotas for users instead of client ids"),
-            Self::Topics => ("new topics are refused", "delete unused topics"),
-            Self::Partitions => ("new partitions are refused", "delete unused topics"),
-            Self::GroupSettings => ("further groups get no settings", "remove the settings of unused groups"),
-            Self::Users => ("new users are refused", "delete unused users"),
-            Self::Acls => ("new ACLs are refused", "delete unused ACLs, or join them by a prefix"),
-            Self::Quotas => ("new quotas are refused", "delete unused quotas, or replace them with a default"),
+            Self::Topics => ("new topics are rejected", "delete unused topics"),
+            Self::Partitions => ("new partitions are rejected", "delete unused topics"),
+            Self::GroupSettings => {
+                ("settings for additional groups are rejected", "remove the settings of unused groups")
+            }
+            Self::Users => ("new users are rejected", "delete unused users"),
+            Self::Acls => ("new ACLs are rejected", "delete unused ACLs, or combine them into prefixed ACLs"),
+            Self::Quotas => ("new quotas are rejected", "delete unused quotas, or replace them with a default"),
         }
     }
 }
@@ -166,7 +169,10 @@ impl TableUsage {
         Some(match self.holders.iter().find(|(holder, _)| *holder != Holder::UNKNOWN) {
             Some((holder, held)) => Finding {
                 what: format!("{what}, and {holder} holds {} %", percent(*held)),
-                advice: format!("at the limit, the largest holder's {effect}; see `ouzel cluster usage`, and {remedy}"),
+                advice: format!(
+                    "at the limit, {effect}, starting with whoever uses the most; check `ouzel cluster usage`, then \
+                     {remedy}"
+                ),
             },
             None => Finding { what, advice: format!("at the limit, {effect}; {remedy}") },
         })

@@ -525,11 +525,11 @@ mod tests {
         let refusal = |key, value| TopicConfig::default().set(key, Some(value)).expect_err("illegal").to_string();
         assert_eq!(
             refusal("remote.storage.enable", "yes"),
-            "illegal value \"yes\" of config remote.storage.enable: expected true or false"
+            "illegal value \"yes\" for config remote.storage.enable: expected true or false"
         );
         assert_eq!(
             refusal("retention.hours", "1"),
-            "unknown topic config \"retention.hours\": the nearest keys are delete.retention.ms, retention.ms, \
+            "unknown topic config \"retention.hours\": the closest matches are delete.retention.ms, retention.ms, \
              retention.bytes"
         );
     }

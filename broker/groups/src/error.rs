@@ -53,7 +53,7 @@ pub enum GroupError {
     /// A member of the group subscribes to the topic whose offsets the caller wants to delete.
     #[error("the group subscribes to the topic")]
     SubscribedToTopic,
-    #[error("illegal pattern of topic names: {reason}")]
+    #[error("illegal subscription pattern: {reason}")]
     InvalidPattern { reason: String },
     /// The request contradicts itself.
     #[error("{reason}")]
@@ -63,7 +63,7 @@ pub enum GroupError {
     FencedMemberEpoch { expected: Generation, got: Generation },
     /// The caller fetches offsets with an epoch that is not its own, or commits a partition that it has not had since
     /// the epoch. It must first learn its assignment from a heartbeat.
-    #[error("epoch {got} is stale: the member's is {expected}")]
+    #[error("member epoch {got} is stale: the current epoch is {expected}")]
     StaleMemberEpoch { expected: Generation, got: Generation },
     /// Another member has the caller's instance id and has not left.
     #[error("the instance id is in use by member {member_id}")]

@@ -83,13 +83,13 @@ pub struct Backup {
 pub enum BackupError {
     #[error("the backup is damaged: {0}; choose another backup")]
     Damaged(&'static str),
-    #[error("the backup has format version {got}, and this binary reads version {VERSION}; use a newer ouzel")]
+    #[error("the backup has format version {got}, but this binary reads version {VERSION}; use a newer ouzel")]
     Version { got: u16 },
     #[error("the backup is damaged: {0}; choose another backup")]
     Malformed(#[from] DecodeError),
-    #[error("the metadata of the backup cannot be read: {0}")]
+    #[error("cannot read the backup's metadata: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("the backup is damaged: it lacks offsets of partition {partition}; choose another backup")]
+    #[error("the backup is damaged: it is missing offsets for partition {partition}; choose another backup")]
     Incomplete { partition: PartitionId },
     #[error("the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file")]
     NeedsToken { fingerprint: String },
@@ -107,7 +107,7 @@ impl BackupHeader {
         let bytes = Reader::new("backup", bytes).take("header", Self::BYTES)?;
         let mut reader = Reader::new("backup", bytes);
         if reader.take("magic", MAGIC.len())? != MAGIC {
-            return Err(BackupError::Damaged("its first bytes are wrong"));
+            return Err(BackupError::Damaged("its magic bytes are wrong"));
         }
         match reader.read("version")? {
             VERSION => without_checksum(bytes)?,
@@ -120,7 +120,7 @@ impl BackupHeader {
             token: match reader.take("token", NO_TOKEN.len())? {
                 NO_TOKEN => None,
                 digits if digits.iter().all(u8::is_ascii_hexdigit) => Some(String::from_utf8_lossy(digits).into()),
-                _ => return Err(BackupError::Damaged("the fingerprint of its token is malformed")),
+                _ => return Err(BackupError::Damaged("its token fingerprint is malformed")),
             },
             topic_count: reader.read("topics")?,
             partition_count: reader.read("partitions")?,
@@ -220,7 +220,7 @@ impl Backup {
             count += 1;
         }
         if count != self.partitions.len() || self.image.cluster_id() != Some(self.header.cluster) {
-            return Err(BackupError::Damaged("it has the metadata of another cut"));
+            return Err(BackupError::Damaged("its metadata does not match its contents"));
         }
         Ok(())
     }
@@ -246,8 +246,12 @@ impl Backup {
 
 /// Returns the warning about a backup with this [`BackupHeader::overtaken_count`]. `backup` names the backup.
 pub fn overtaken_warning(backup: &str, count: u32) -> Option<String> {
-    (count > 0)
-        .then(|| format!("{backup} lacks records that were deleted during it, in {}", counted(count, "partition")))
+    (count > 0).then(|| {
+        format!(
+            "{backup} is missing records from {} because they were deleted while it was running",
+            counted(count, "partition")
+        )
+    })
 }
 
 /// Checks the checksum at the end of `bytes`, and returns the bytes before it.

@@ -39,13 +39,13 @@ pub enum BucketFault {
     Short,
     #[error("access is denied")]
     Denied,
-    #[error("the bucket throttles requests")]
+    #[error("the bucket is throttling requests")]
     Throttled,
-    #[error("the request has timed out")]
+    #[error("the request timed out")]
     TimedOut,
     #[error("the bucket is unavailable")]
     Unavailable,
-    #[error("this node may only read")]
+    #[error("this node has read-only access")]
     ReadOnly,
 }
 
@@ -96,11 +96,15 @@ impl BucketFault {
     /// Returns the next step for an operator.
     pub fn remedy(self) -> &'static str {
         match self {
-            Self::Missing | Self::Short => "put the object back, and make sure that the bucket expires nothing",
-            Self::Denied => "check the credentials, and their permissions to put, get, list and delete",
-            Self::Throttled => "raise the limits of the bucket, or reduce its load",
-            Self::TimedOut | Self::Unavailable => "check remote.storage.url, remote.storage.endpoint and the store",
-            Self::ReadOnly => "`ouzel cluster status` has the reason",
+            Self::Missing | Self::Short => {
+                "put the object back, and make sure that no lifecycle rule expires objects in the bucket"
+            }
+            Self::Denied => "check the credentials, and that they have put, get, list and delete permissions",
+            Self::Throttled => "raise the bucket's rate limits, or reduce its load",
+            Self::TimedOut | Self::Unavailable => {
+                "check remote.storage.url and remote.storage.endpoint, and that the object store is up"
+            }
+            Self::ReadOnly => "run `ouzel cluster status` to see why",
         }
     }
 }

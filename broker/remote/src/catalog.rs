@@ -39,12 +39,12 @@ pub struct BackupChoice {
 pub enum CatalogError {
     #[error("{}; {}", .0, .0.fault.remedy())]
     Bucket(BucketError),
-    #[error("no backup was found; the URL must be the cluster's remote.storage.url, with its prefix")]
+    #[error("no backup was found; the URL must be the cluster's remote.storage.url, including its prefix")]
     NoBackup,
     #[error("every backup is newer than that time; `ouzel backup list` shows their times")]
     NoneSoOld,
     #[error(
-        "the clusters {} have backups there; see `ouzel backup list`, and name one with --cluster",
+        "found backups from several clusters ({}); see `ouzel backup list`, and choose one with --cluster",
         Vec::from_iter(.0.iter().map(ToString::to_string)).join(", ")
     )]
     SeveralClusters(Vec<ClusterId>),
@@ -112,7 +112,7 @@ impl ListedBackup {
     pub fn decode(self, bytes: &[u8]) -> Result<Backup, CatalogError> {
         let backup = Backup::decode(bytes).map_err(|error| self.unreadable(error))?;
         if (backup.header.cluster, backup.header.time_ms) != (self.cluster, self.time_ms) {
-            return Err(self.unreadable(BackupError::Damaged("it has the content of another one")));
+            return Err(self.unreadable(BackupError::Damaged("its contents belong to a different backup")));
         }
         Ok(backup)
     }

@@ -74,9 +74,9 @@ pub struct SweepCounts {
 pub enum SweepError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
-    #[error("a kept backup cannot be read: {0}")]
+    #[error("a retained backup cannot be read: {0}")]
     Backup(#[from] CatalogError),
-    #[error("the metadata has gone back too often among the kept backups; deletion goes on when they expire")]
+    #[error("the retained backups span too many metadata rollbacks; deletion will resume when they expire")]
     TooManyEras,
 }
 

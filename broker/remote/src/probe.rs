@@ -31,12 +31,12 @@ pub async fn probe(bucket: &dyn Bucket, id: u128) -> Result<(), ProbeError> {
 
     bucket.delete(copy).await?;
     require(fails(bucket.get(copy, 0..1).await, BucketFault::Missing)?, "report a deleted object as missing")?;
-    require(fails(bucket.copy(copy, original).await, BucketFault::Missing)?, "refuse the copy of a missing object")
+    require(fails(bucket.copy(copy, original).await, BucketFault::Missing)?, "reject copying a missing object")
 }
 
 async fn use_objects(bucket: &dyn Bucket, original: ObjectName, copy: ObjectName) -> Result<(), ProbeError> {
     let bytes = CONTENT.len() as u64;
-    require(!bucket.put_if_absent(original, CONTENT).await?, "obey If-None-Match in a PUT")?;
+    require(!bucket.put_if_absent(original, CONTENT).await?, "respect If-None-Match in a PUT")?;
 
     bucket.copy(original, copy).await?;
     require(bucket.get(copy, 2..bytes).await? == CONTENT.slice(2..), "return the bytes that were written")?;
@@ -46,7 +46,7 @@ async fn use_objects(bucket: &dyn Bucket, original: ObjectName, copy: ObjectName
 
     let page = bucket.list(Folder::Cluster(copy.cluster), Some(original.to_string())).await?;
     let first = page.objects.first().map(|object| (object.name, object.bytes));
-    require(first == Some((copy, bytes)), "list new objects at once and in order")
+    require(first == Some((copy, bytes)), "list new objects immediately and in order")
 }
 
 /// Returns whether a request has failed with this fault. Any other fault is an error.

@@ -134,7 +134,9 @@ impl PartitionFault {
     /// Returns the partitions that a deletion has overtaken (rule K6).
     pub fn overtaken(backup: &Backup) -> impl Iterator<Item = Self> {
         let overtaken = backup.partitions.iter().filter(|(_, partition)| partition.is_overtaken);
-        overtaken.map(|(id, _)| Self::new(backup, *id, "the backup lacks records that were deleted during it"))
+        overtaken.map(|(id, _)| {
+            Self::new(backup, *id, "the backup is missing records that were deleted while it was running")
+        })
     }
 
     /// Names a partition of a backup.

@@ -159,10 +159,10 @@ def test_a_restored_node_takes_the_chunks_over_and_deletes_only_its_own(backups,
         site.produce(range(103, 200))
         site.wait_for_tier(190)
         site.broker.restart()
-    assert not until(False, lambda: site.warns("chunks of cluster"), WITHIN_S)
+    assert not until(False, lambda: site.warns("chunks from cluster"), WITHIN_S)
 
     backup = site.back_up()
-    with pytest.raises(RuntimeError, match="name one with --cluster"):
+    with pytest.raises(RuntimeError, match="choose one with --cluster"):
         restore(backups)
     away = production.folder.rename(backups.testbed.path("away"))
     assert site.numbers() == drill(backups, *backup).numbers() == list(range(200))
@@ -259,7 +259,7 @@ def test_a_survivor_takes_the_chunks_over_too(backups, production):
     assert "has no effect" not in execute(survivor.binary, "cluster", "recover", "--data-dir", survivor.data, "--accept-loss")
     survivor.start()
     site = Site(backups, survivor)
-    assert not until(False, lambda: site.warns("chunks of cluster"), WITHIN_S)
+    assert not until(False, lambda: site.warns("chunks from cluster"), WITHIN_S)
 
     shutil.rmtree(production.folder)
     assert drill(backups, *site.back_up()).numbers() == list(range(103))

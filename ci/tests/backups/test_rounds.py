@@ -257,7 +257,7 @@ def test_each_view_of_a_backup_says_that_it_lacks_deleted_records(testbed, backu
     def status():
         return backups.run("cluster", "status", OUZEL_ADMIN=broker.admin)
 
-    words = "lacks records that were deleted during it"
+    words = "were deleted while it was running"
     broker, _ = start(**{"remote.storage.chunk.bytes": 1024})
     with running(replacements(broker)) as progress:
         progress()

@@ -90,7 +90,7 @@ def test_a_node_with_another_bucket_and_a_cluster_on_copies_write_nothing(testbe
 
     restart(first, "--moved")
     cluster.wait_until_whole()
-    expect_status(first, "does not write to the bucket", is_shown=False)
+    expect_status(first, "is not writing to the bucket", is_shown=False)
     topic.wait_until_tiered()
     topic.check()
 

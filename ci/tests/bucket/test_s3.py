@@ -66,7 +66,7 @@ def test_doctor_names_each_mistake_in_the_access_and_no_secret(testbed, s3):
         (tls, {"SSL_CERT_FILE": certificate}, "good: "),
         (tls, {}, "certificate"),
         (no_file, {**variables, "AWS_SECRET_ACCESS_KEY": buckets.SECRET * 2}, "access is denied (HTTP 403: SignatureDoesNotMatch"),
-        (no_file, {"AWS_METADATA_ENDPOINT": nobody}, "no credentials are set"),
+        (no_file, {"AWS_METADATA_ENDPOINT": nobody}, "no credentials are configured"),
         ({"remote.storage.credentials.file": certificate}, {}, "expected aws_access_key_id"),
         ({"remote.storage.url": "s3://unknown", "remote.storage.read.only": "true"}, {}, "NoSuchBucket"),
         ({"remote.storage.endpoint": nobody}, {}, "Connection refused"),
@@ -88,7 +88,7 @@ def test_in_a_minute_without_the_bucket_the_tail_works_and_a_reader_of_old_recor
 
     proxy.fault, end = "down", time.monotonic() + OUTAGE_S
     old = Reader(testbed, topic, 0)
-    for fault, text in (("throttle", "throttles requests"), ("hang", "has timed out"), ("down", "is unavailable")):
+    for fault, text in (("throttle", "is throttling"), ("hang", "request timed out"), ("down", "is unavailable")):
         proxy.fault = fault
         use_tail()
         expect_status(node, text)
@@ -148,7 +148,7 @@ def test_a_restored_node_copies_its_chunks_and_a_listing_has_several_pages(testb
         assert f"--set {key}={value}" in advice
 
     node.start()
-    expect_status(node, "still reads chunks of cluster", is_shown=False)
+    expect_status(node, "still reads chunks from cluster", is_shown=False)
     for key in s3.keys():
         if key.startswith(f"{cluster}/chunks/"):
             s3.delete(key)

@@ -33,7 +33,7 @@ def test_three_hot_partitions_of_one_node_end_on_three_and_then_nothing_moves(te
         producer.poll(0)
 
     with repeating(produce):
-        reason = "of traffic, and its share is"
+        reason = "of traffic, but its fair share is"
         assert until(True, lambda: reason in cluster.order("balance", "--dry-run"), WITHIN_S), "a dry run explains"
         print(cluster.order("balance", "--dry-run"))
         assert leader_count(cluster, hot) == 1

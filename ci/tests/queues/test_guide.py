@@ -127,7 +127,7 @@ def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(broker, clie
 @own_broker()
 def test_the_commands_name_the_remedies_for_a_late_start_a_pipe_and_a_deletion(broker, mail):
     mail.add("early")
-    assert "nearest keys are ouzel.share.retry.backoff.ms," in shell(broker, "ouzel group alter workers -c share.retry.backoff.ms=1", status=1)
+    assert "closest matches are ouzel.share.retry.backoff.ms," in shell(broker, "ouzel group alter workers -c share.retry.backoff.ms=1", status=1)
     assert "warning" not in shell(broker, f"ouzel group alter workers -c {START}=latest")
     assert "--count" in shell(broker, "ouzel consume mail --queue workers --timeout-ms 100 | cat")
     mail.join().leave()

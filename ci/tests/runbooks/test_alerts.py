@@ -66,7 +66,7 @@ def test_an_outage_fires_until_the_nodes_return(testbed, cluster):
             third.restart()
 
     with Section(STUCK, "A reassignment") as steps:
-        cluster.expect_status(steps.quote("cannot go on, because"))
+        cluster.expect_status(steps.quote("blocked because"))
         assert steps.quote("the partition has no leader") in steps.run_quoted(second, "ouzel cluster moves")
 
     with Section(TROUBLESHOOTING, "The ISR shrinks") as steps:

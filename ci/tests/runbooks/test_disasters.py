@@ -233,7 +233,8 @@ def test_a_recovery_from_all_directories_ends_damage_that_leaves_the_metadata_le
         node.wait_until_ready()
     first = cluster.node(1)
     _, shown = first.ask("status", "--wait", "10", within_s=60)
-    assert "the metadata has no leader" in shown and "all journals are damaged, see `ouzel cluster recover`" in shown
+    assert "there is no metadata leader" in shown
+    assert "all journals are damaged, see" in shown and "how to use `ouzel cluster recover`" in shown
     status, output = first.ask("rescue", within_s=60)
     assert status == 1 and "cannot confirm its users and ACLs" in output
 

@@ -53,7 +53,7 @@ def test_a_disk_fills_and_fails(testbed, new_cluster):
         load = start_load(testbed, node)
     load.kill()
     with Section(STUCK, "A catch-up") as steps:
-        cluster.expect_status(steps.quote("the disk of node N is full").replace("N", str(node.id)))
+        cluster.expect_status(steps.quote("the disk on node N is full").replace("N", str(node.id)))
     with Section(FAILURES, "A full disk") as steps:
         assert steps.quote("disk-full") in steps.run_quoted(node, "ouzel cluster status", status=1)
         cluster.application.expect_progress()

@@ -33,7 +33,7 @@ def test_an_expired_certificate_is_logged_and_unhealthy_after_a_warning(deployme
 
     def status(words):
         code, output = asked.ask("status", within_s=30)
-        return code, f"a certificate of node {node.id} {words}" in output
+        return code, f"a certificate on node {node.id} {words}" in output
 
     assert until((0, True), lambda: status("expires within 14 days")) == (0, True)
     assert "tls.cert.file expires within 14 days" in node.logged()

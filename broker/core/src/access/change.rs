@@ -56,7 +56,8 @@ impl AccessChange {
             Self::Enforce | Self::RequireToken { .. } => Ok(()),
             Self::SetCredentials { user, credentials } => {
                 check_user(user, credentials.len())?;
-                let detail = "the iterations must be 4096 to 16384, and the salt and the keys must fit".to_owned();
+                let detail = "the iteration count must be 4096 to 16384, and the salt and keys must have valid lengths"
+                    .to_owned();
                 let is_sound = credentials.iter().all(ScramCredential::is_sound);
                 if is_sound { Ok(()) } else { Err(MetadataError::InvalidUser { detail }) }
             }
@@ -69,21 +70,25 @@ impl AccessChange {
 
 fn check_user(user: &str, mechanism_count: usize) -> Result<(), MetadataError> {
     let invalid = |detail| MetadataError::InvalidUser { detail };
-    check_name("the name of a user", user).map_err(invalid)?;
+    check_name("a user name", user).map_err(invalid)?;
     if [TOKEN_USER, ANONYMOUS_USER, WILDCARD].contains(&user) {
         return Err(invalid(format!("the name {user} is reserved")));
     }
-    if (1..=2).contains(&mechanism_count) { Ok(()) } else { Err(invalid("name each mechanism once".to_owned())) }
+    if (1..=2).contains(&mechanism_count) {
+        Ok(())
+    } else {
+        Err(invalid("specify one or both SCRAM mechanisms, each only once".to_owned()))
+    }
 }
 
 fn check_acl(acl: &AclBinding) -> Result<(), String> {
-    check_name("the name of a resource", &acl.name)?;
+    check_name("a resource name", &acl.name)?;
     let Some(user) = acl.principal.strip_prefix(USER_PREFIX) else {
         return Err(format!("a principal must begin with {USER_PREFIX}"));
     };
-    check_name("the name in a principal", user)?;
+    check_name("a principal name", user)?;
     if acl.resource_type == ResourceType::Cluster && acl.name != CLUSTER_NAME {
-        return Err(format!("the only name of the cluster is {CLUSTER_NAME}"));
+        return Err(format!("the cluster resource must be named {CLUSTER_NAME}"));
     }
     // Kafka stores any text, and a deny for a host name then never applies.
     let is_host = acl.host == WILDCARD || acl.host.parse::<IpAddr>().is_ok();
@@ -93,7 +98,7 @@ fn check_acl(acl: &AclBinding) -> Result<(), String> {
 fn check_quotas(entity: &QuotaEntity, rates: &[(QuotaKey, Option<u64>)]) -> Result<(), String> {
     entity.parts().filter_map(|(_, name)| name.as_option()).try_for_each(|name| check_name("a name", name))?;
     if entity.parts().next().is_none() || rates.len() > 2 {
-        return Err("a quota needs a user or a client id, and each key once".to_owned());
+        return Err("a quota needs a user or a client id, and may set each key only once".to_owned());
     }
     if rates.iter().any(|(_, rate)| *rate == Some(0)) { Err("a quota must be above 0".to_owned()) } else { Ok(()) }
 }
@@ -102,14 +107,14 @@ fn check_name(what: &str, name: &str) -> Result<(), String> {
     if (1..=ACCESS_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control) {
         return Ok(());
     }
-    Err(format!("{what} must have 1 to {ACCESS_NAME_BYTES_MAX} bytes, and no control character"))
+    Err(format!("{what} must be 1 to {ACCESS_NAME_BYTES_MAX} bytes long and contain no control characters"))
 }
 
 impl fmt::Display for AccessChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Enforce => write!(f, "enforce security"),
-            Self::RequireToken { is_required: true } => write!(f, "require the token of all nodes"),
+            Self::RequireToken { is_required: true } => write!(f, "require the token on all nodes"),
             Self::RequireToken { is_required: false } => write!(f, "run without a token again"),
             Self::SetCredentials { user, .. } => write!(f, "set the password of user {user}"),
             Self::DeleteCredentials { user, mechanisms } => {

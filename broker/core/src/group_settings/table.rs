@@ -70,58 +70,58 @@ const INTERVALS: Domain = Domain::Time(10, HOUR_MS / 2);
 const WAITS: Domain = Domain::Time(0, 7 * 24 * HOUR_MS);
 const STARTS: Domain =
     Domain::Checked("latest, earliest, or a duration like by_duration:PT1H", |text| ShareStart::parse(text).is_some());
-const DEAD_LETTER_TOPICS: Domain = Domain::Checked("nothing, or the name of a topic that begins with `dlq.`", |name| {
+const DEAD_LETTER_TOPICS: Domain = Domain::Checked("an empty value, or a topic name that begins with `dlq.`", |name| {
     name.is_empty() || (name.starts_with("dlq.") && check_topic_name(name).is_ok())
 });
-const OWN_SCHEDULE: &str = "ouzel chooses the time and the thread of an assignment itself";
+const OWN_SCHEDULE: &str = "ouzel decides when and on which thread to compute assignments";
 
 settings! {
     CONSUMER_ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms", "1000", WAITS,
-        "Shortest time between two assignments of a consumer group in Kafka, in milliseconds.",
+        "Minimum time between consumer group assignments in Kafka, in milliseconds.",
         without_effect: OWN_SCHEDULE;
     CONSUMER_OFFLOAD = "consumer.assignor.offload.enable", "true", Domain::Switch,
-        "Whether Kafka assigns the partitions of a consumer group on another thread.",
+        "Whether Kafka computes consumer group assignments on a background thread.",
         without_effect: OWN_SCHEDULE;
     CONSUMER_HEARTBEAT = "consumer.heartbeat.interval.ms", "5000", INTERVALS,
-        "Longest time between two heartbeats of a member with group.protocol=consumer, in milliseconds.",
+        "Maximum time between heartbeats for members with group.protocol=consumer, in milliseconds.",
         cluster_key: ClusterKey::ConsumerHeartbeatMs;
     CONSUMER_SESSION = "consumer.session.timeout.ms", "45000", SESSIONS,
-        "Time without a heartbeat after which a member with group.protocol=consumer expires, in milliseconds.",
+        "How long a member with group.protocol=consumer can go without a heartbeat, in milliseconds.",
         cluster_key: ClusterKey::ConsumerSessionMs;
     DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable", "false", Domain::Switch,
-        "Whether a dead letter has the key, the value and the headers of its record.";
+        "Whether a dead letter includes the key, value and headers of the original record.";
     DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name", "", DEAD_LETTER_TOPICS,
-        "The topic that gets a dead letter for each record that is rejected or has no delivery left.";
+        "The dead-letter topic for records that are rejected or reach the delivery limit.";
     DELAY = "ouzel.share.delay.ms", "0", WAITS,
-        "Age that a record must reach before its first delivery, in milliseconds.";
+        "How old a record must be before it is first delivered, in milliseconds.";
     ORDER = "ouzel.share.order", "none", Domain::Word(&["none", "key"]),
-        "With key, a record is delivered only after all earlier records of its key have finished.";
+        "If set to key, a record is delivered only after all earlier records with the same key are finished.";
     BACKOFF_MAX = "ouzel.share.retry.backoff.max.ms", "900000", WAITS,
-        "The wait at which the back-off stops doubling, in milliseconds.";
+        "The limit at which the retry backoff stops doubling, in milliseconds.";
     BACKOFF = "ouzel.share.retry.backoff.ms", "0", WAITS,
-        "Wait after the first failed delivery of a record, in milliseconds. It doubles with each further one.";
+        "Backoff after a record's first failed delivery, in milliseconds. It doubles with each further failure.";
     SHARE_ASSIGNMENT_INTERVAL = "share.assignment.interval.ms", "1000", WAITS,
-        "Shortest time between two assignments of a share group in Kafka, in milliseconds.",
+        "Minimum time between share group assignments in Kafka, in milliseconds.",
         without_effect: OWN_SCHEDULE;
     SHARE_OFFLOAD = "share.assignor.offload.enable", "true", Domain::Switch,
-        "Whether Kafka assigns the partitions of a share group on another thread.",
+        "Whether Kafka computes share group assignments on a background thread.",
         without_effect: OWN_SCHEDULE;
     START = "share.auto.offset.reset", "latest", STARTS,
-        "The first record of a share group in a topic that is new to the group.";
+        "Where a share group starts in a topic that it has not read before.";
     DELIVERY_COUNT = "share.delivery.count.limit", "5", Domain::Number(2, 100),
-        "Largest number of deliveries of one record.";
+        "Maximum number of delivery attempts per record.";
     SHARE_HEARTBEAT = "share.heartbeat.interval.ms", "5000", INTERVALS,
-        "Longest time between two heartbeats of a member of a share group, in milliseconds.",
+        "Maximum time between heartbeats for share group members, in milliseconds.",
         cluster_key: ClusterKey::ConsumerHeartbeatMs;
     ISOLATION = "share.isolation.level", "read_uncommitted", Domain::Word(&["read_uncommitted", "read_committed"]),
-        "Whether a share group also gets the records of open and of aborted transactions.";
+        "Whether a share group also receives records from open and aborted transactions.";
     LOCK_COUNT = "share.partition.max.record.locks", "2000", Domain::Number(100, UNFINISHED_COUNT_MAX as i64),
-        "Largest number of records in one partition that are locked, or wait for a retry or for their key.";
+        "Maximum number of records per partition that are locked, awaiting a retry or held back for key order.";
     LOCK_DURATION = "share.record.lock.duration.ms", "30000", Domain::Time(1_000, 12 * HOUR_MS),
-        "Time in which a member must acknowledge a record or renew its lock, in milliseconds.";
+        "How long a member has to acknowledge a record or renew its lock, in milliseconds.";
     RENEWAL = "share.renew.acknowledge.enable", "true", Domain::Switch,
         "Whether a member may renew its locks.";
     SHARE_SESSION = "share.session.timeout.ms", "45000", SESSIONS,
-        "Time without a heartbeat after which a member of a share group expires, in milliseconds.",
+        "How long a share group member can go without a heartbeat before it expires, in milliseconds.",
         cluster_key: ClusterKey::ConsumerSessionMs;
 }

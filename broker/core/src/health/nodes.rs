@@ -13,7 +13,7 @@ use super::{Findings, Survey, named};
 /// The share of a disk below which its free space gets a warning.
 const FREE_PERCENT_MIN: u128 = 10;
 
-const SEE_LOG: &str = "see its log if that lasts";
+const SEE_LOG: &str = "check the node's log if this persists";
 
 /// Returns the health of each node.
 pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) -> Vec<NodeHealth> {
@@ -33,7 +33,7 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
     });
     if let Some(due) = due.max() {
         let what = format!("the cluster is still forming: {} of {due} nodes have joined", nodes.len());
-        findings.problem(what, "start the other nodes of --join");
+        findings.problem(what, "start the other nodes in the --join list");
     }
     nodes
 }
@@ -41,16 +41,21 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
 /// Explains why a node has not reported. Returns its state.
 fn absent(survey: Survey<'_>, node: NodeId, findings: &mut Findings) -> &'static str {
     if survey.is_silent(node) {
-        findings.problem(format!("node {node} does not respond"), "its process or its host is frozen or overloaded");
+        findings.problem(
+            format!("node {node} is not responding"),
+            "check whether its process or host is frozen or overloaded",
+        );
         "silent"
     } else if is_reached(survey, node) {
-        let what = format!("node {node} runs, but node {} has no link to it", survey.node);
-        findings.problem(what, "check the network between the two");
+        let what = format!("node {node} is running, but node {} is not connected to it", survey.node);
+        findings.problem(what, "check the network between the two nodes");
         "unreachable"
     } else {
         let port = address(survey, (node, ShardIndex(0)));
-        let advice =
-            format!("start it; if it runs, its peer port {port} is closed, or node {} is cut off", survey.node);
+        let advice = format!(
+            "start it; if it is already running, check that its peer port {port} is reachable from node {}",
+            survey.node
+        );
         findings.problem(format!("node {node} is down"), &advice);
         "down"
     }
@@ -82,7 +87,7 @@ fn present(
     if let Some(lag) = lag {
         findings.problem(
             format!("node {node} {lag}"),
-            "it catches up in the sets that have a leader; see its log if that lasts",
+            "it will catch up as long as its replica sets have a leader; check its log if this persists",
         );
     }
     warn(node, report, findings);
@@ -96,24 +101,27 @@ fn present(
 /// Returns the finding and the advice for a fault that concerns the whole node.
 fn problem(node: NodeId, fault: &Fault) -> Option<(String, &'static str)> {
     Some(match fault {
-        Fault::Stopping => (format!("node {node} is stopping"), "wait until it runs again"),
-        Fault::ShardSilent(shard) => (format!("shard {shard} of node {node} does not respond"), SEE_LOG),
-        Fault::DiskFull => {
-            (format!("the disk of node {node} is full"), "delete records or topics, lower the retention, or add space")
-        }
-        Fault::DiskHangs => {
-            (format!("the disk of node {node} hangs"), "a write has not ended within a second; see the kernel's log")
-        }
+        Fault::Stopping => (format!("node {node} is stopping"), "wait until it is back up"),
+        Fault::ShardSilent(shard) => (format!("shard {shard} on node {node} is not responding"), SEE_LOG),
+        Fault::DiskFull => (
+            format!("the disk on node {node} is full"),
+            "delete records or topics, reduce retention, or add disk space",
+        ),
+        Fault::DiskHangs => (
+            format!("the disk on node {node} is hanging"),
+            "a write has been pending for over a second; check the kernel log",
+        ),
         Fault::DiskFails(reason) => (
-            format!("the disk of node {node} fails: {}", reason.text),
+            format!("the disk on node {node} is failing: {}", reason.text),
             "repair or replace the disk, and restart the node",
         ),
-        Fault::ReplicaFailed(_) => {
-            (format!("node {node} has a replica that is out of service"), "its log names the remedy")
-        }
+        Fault::ReplicaFailed(_) => (
+            format!("node {node} has a replica that is out of service"),
+            "check the node's log for the cause and how to fix it",
+        ),
         Fault::CertificateExpired => (
-            format!("a certificate of node {node} has expired"),
-            "clients refuse new connections; replace tls.cert.file, and the node loads it",
+            format!("a certificate on node {node} has expired"),
+            "clients cannot open new connections; replace tls.cert.file, which the node reloads automatically",
         ),
         // `lag`, `ports`, `warn`, `judge` and the module `topics` describe these.
         Fault::Starting
@@ -134,8 +142,10 @@ fn lag(survey: Survey<'_>, sets: &Sets, node: NodeId) -> Option<String> {
     let is_outdated =
         node == survey.node && survey.reports.values().any(|other| other.version > survey.image.version());
     match sets.behind_count(node) {
-        _ if faults.contains(&Fault::Starting) => Some("has not completed its start".to_owned()),
-        _ if faults.contains(&Fault::MetadataBehind) || is_outdated => Some("lacks the newest metadata".to_owned()),
+        _ if faults.contains(&Fault::Starting) => Some("is still starting".to_owned()),
+        _ if faults.contains(&Fault::MetadataBehind) || is_outdated => {
+            Some("does not have the latest metadata".to_owned())
+        }
         0 => None,
         count => Some(format!("is behind in {}", counted(count, "replica set"))),
     }
@@ -146,12 +156,12 @@ fn warn(node: NodeId, report: &NodeReport, findings: &mut Findings) {
         && let Some(percent) = (100 * u128::from(free_bytes)).checked_div(total_bytes.into())
         && percent < FREE_PERCENT_MIN
     {
-        let what = format!("the disk of node {node} has less than {FREE_PERCENT_MIN} % of free space");
-        findings.warning(what, "lower the retention, or add space");
+        let what = format!("the disk on node {node} has less than {FREE_PERCENT_MIN}% free space");
+        findings.warning(what, "reduce retention or add disk space");
     }
     for fault in &report.faults {
         if let Fault::SettingDiffers(reason) = fault {
-            findings.warning(format!("a setting of node {node} differs from that of the cluster"), &reason.text);
+            findings.warning(format!("a setting on node {node} differs from the cluster's value"), &reason.text);
         }
     }
 }
@@ -168,8 +178,8 @@ fn ports(survey: Survey<'_>, node: NodeId, findings: &mut Findings) {
         let is_down = survey.image.members().contains_key(&other) && !is_reached(survey, other);
         let ports = named(shards.into_iter().map(|shard| address(survey, (other, shard))));
         if let Some(ports) = ports.filter(|_| !is_down) {
-            let advice = "the name does not resolve there, or a peer port seems closed; each shard has one, and a \
-                          firewall must admit all nodes to all of them";
+            let advice = "check that the host name resolves on the connecting node, and that your firewall allows \
+                          traffic between all nodes on every peer port (one per shard)";
             findings.problem(format!("node {node} cannot reach node {other} at {ports}"), advice);
         }
     }

@@ -7,11 +7,11 @@ use ouzel_protocol::{NodeId, SetId};
 
 use super::{Findings, Survey, named};
 
-const LEADERLESS_ADVICE: &str = "start the nodes that are down; if they are lost, or too many have damaged disks, see \
-                                 their logs, `ouzel cluster rescue` with the ids of the lost nodes, and \
-                                 docs/guides/disaster-recovery.md";
-const METADATA_ADVICE: &str = "start the nodes that are down; if most nodes are lost for good, or all journals \
-                               are damaged, see `ouzel cluster recover` and docs/guides/disaster-recovery.md";
+const LEADERLESS_ADVICE: &str = "start the nodes that are down; if they are permanently lost or too many have damaged \
+                                 disks, check their logs and see docs/guides/disaster-recovery.md for how to use \
+                                 `ouzel cluster rescue`";
+const METADATA_ADVICE: &str = "start the nodes that are down; if a majority is permanently lost or all journals are \
+                               damaged, see docs/guides/disaster-recovery.md for how to use `ouzel cluster recover`";
 
 /// All replica sets of a cluster.
 pub(super) struct Sets(BTreeMap<SetId, SetHealth>);
@@ -72,7 +72,7 @@ impl Sets {
     pub(super) fn judge(&self, findings: &mut Findings) {
         let leaderless = || self.0.iter().filter(|(_, set)| !set.has_leader).map(|(id, _)| *id);
         if leaderless().any(|id| id == SetId::METADATA) {
-            findings.problem("the metadata has no leader, so topics cannot be changed".to_owned(), METADATA_ADVICE);
+            findings.problem("there is no metadata leader, so topics cannot be changed".to_owned(), METADATA_ADVICE);
         }
         if let Some(sets) = named(leaderless().filter(|id| *id != SetId::METADATA).map(|id| id.0)) {
             findings.problem(format!("replica sets without a leader: {sets}"), LEADERLESS_ADVICE);

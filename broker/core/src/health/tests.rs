@@ -139,14 +139,14 @@ fn each_fault_of_any_node_is_a_problem() {
         let (set, _) = cluster.image.sets().skip(1).find(|(_, set)| set.nodes.contains(&node)).unwrap();
         let other = NodeId((node.0 + 1) % 3);
         for (fault, words) in [
-            (Fault::Starting, format!("node {node} has not completed its start")),
+            (Fault::Starting, format!("node {node} is still starting")),
             (Fault::Stopping, format!("node {node} is stopping")),
-            (Fault::ShardSilent(ShardIndex(1)), format!("shard 1 of node {node} does not respond")),
-            (Fault::MetadataBehind, format!("node {node} lacks the newest metadata")),
-            (Fault::DiskFull, format!("the disk of node {node} is full")),
-            (Fault::CertificateExpired, format!("a certificate of node {node} has expired")),
-            (Fault::DiskHangs, format!("the disk of node {node} hangs")),
-            (Fault::DiskFails(Reason::from(&"EIO")), format!("the disk of node {node} fails: EIO")),
+            (Fault::ShardSilent(ShardIndex(1)), format!("shard 1 on node {node} is not responding")),
+            (Fault::MetadataBehind, format!("node {node} does not have the latest metadata")),
+            (Fault::DiskFull, format!("the disk on node {node} is full")),
+            (Fault::CertificateExpired, format!("a certificate on node {node} has expired")),
+            (Fault::DiskHangs, format!("the disk on node {node} is hanging")),
+            (Fault::DiskFails(Reason::from(&"EIO")), format!("the disk on node {node} is failing: EIO")),
             (
                 Fault::Unreachable((other, ShardIndex(1))),
                 format!("node {node} cannot reach node {other} at h{other}:9493"),
@@ -168,7 +168,7 @@ fn old_news_of_a_whole_cluster_prove_nothing() {
     for_all_pairs(|cluster, asked, node| {
         let mut frozen = cluster.clone();
         frozen.reports.remove(&node);
-        frozen.assert_problem(asked, &format!("node {node} does not respond"));
+        frozen.assert_problem(asked, &format!("node {node} is not responding"));
 
         let mut resigned = cluster.clone();
         resigned.report(node).led.clear();
@@ -176,7 +176,7 @@ fn old_news_of_a_whole_cluster_prove_nothing() {
 
         let mut ahead = cluster.clone();
         ahead.report(node).version = MetadataVersion(cluster.image.version().0 + 1);
-        ahead.assert_problem(asked, &format!("node {asked} lacks the newest metadata"));
+        ahead.assert_problem(asked, &format!("node {asked} does not have the latest metadata"));
 
         let mut lagging = cluster.clone();
         let behind = lagging.report(node).led.last_mut().unwrap().in_sync.pop().unwrap();

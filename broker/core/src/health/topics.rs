@@ -21,20 +21,25 @@ pub(super) const STATES: [State; 4] = [
     State {
         word: "under-replicated",
         count: |topic| topic.under_replicated,
-        advice: "a replica is down, behind, unable to write or not made yet; stop no further node",
+        advice: "a replica is down, lagging, unable to write or not created yet; do not stop another node",
     },
     State {
         word: "leaderless",
         count: |topic| topic.leaderless,
-        advice: "they can be neither written nor read; mend the problems above, or name the nodes that are lost for \
-                 good to `ouzel cluster rescue`",
+        advice: "they are offline for reads and writes; fix the problems above, or run `ouzel cluster rescue` with the \
+                 ids of any permanently lost nodes",
     },
     State {
         word: "damaged",
         count: |topic| topic.damaged,
-        advice: "a node repairs its replica if another node has an intact one; otherwise a warning names the remedy",
+        advice: "a replica is repaired automatically if another node has an intact copy; otherwise a warning tells you \
+             what to do",
     },
-    State { word: "differing", count: |topic| topic.differing, advice: "`ouzel cluster verify` shows the difference" },
+    State {
+        word: "differing",
+        count: |topic| topic.differing,
+        advice: "run `ouzel cluster verify` to see how the replicas differ",
+    },
 ];
 
 /// Returns the health of each topic, in the order of the names.
@@ -52,7 +57,7 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
     // One replica may be a choice, and a single node has no other.
     let single = topics.iter().filter(|topic| topic.with_one_replica() > 0 && survey.image.members().len() > 1);
     if let Some(names) = named(single.map(|topic| &topic.name)) {
-        let advice = "their partitions stop with their node, and are lost with its disk";
+        let advice = "each partition goes offline when its node is down, and is lost if that node's disk fails";
         findings.warning(format!("topics with one replica: {names}"), advice);
     }
     topics

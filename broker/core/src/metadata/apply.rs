@@ -79,9 +79,9 @@ impl MetadataImage {
                 Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
             Record::ClusterConfigured { settings } if !settings.numbers.keys().all(|key| self.is_changeable(*key)) => {
-                return Err(
-                    self.does_not_fit("a setting of the cluster changes before its bootstrap node's".to_owned())
-                );
+                return Err(self.does_not_fit(
+                    "a cluster setting was changed before the bootstrap node's settings were recorded".to_owned(),
+                ));
             }
             Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
             Record::SettingsBootstrapped { .. } if self.members.is_empty() => {
@@ -94,7 +94,7 @@ impl MetadataImage {
             // A bootstrap node of the oldest level begins its log with this record.
             Record::LevelRaised { level: FeatureLevel::OLDEST } if self.version.0 == 0 => {}
             Record::LevelRaised { level } if *level <= self.level() => {
-                return Err(self.does_not_fit(format!("the level cannot become {level}")));
+                return Err(self.does_not_fit(format!("the feature level cannot change to {level}")));
             }
             Record::LevelRaised { level } => self.raised_level = Some(*level),
             Record::AccessAltered { change } => {
@@ -107,18 +107,18 @@ impl MetadataImage {
             Record::Moved(step) => self.apply_moves(step, next_version)?,
             Record::PredecessorsForgotten => self.predecessors = Arc::default(),
             Record::BucketOwnerSet { .. } if self.level() < FeatureLevel::TIERS => {
-                return Err(self.does_not_fit("the feature level has no bucket".to_owned()));
+                return Err(self.does_not_fit("the feature level does not support a bucket".to_owned()));
             }
             Record::BucketOwnerSet { owner } => self.bucket_owner = Some(*owner),
             Record::GroupConfigured { group } => self.apply_group(group)?,
             Record::TiersChanged { tiers } => self.apply_tiers(tiers)?,
             Record::BatchLimitsSet { node, .. } if !self.members.contains_key(node) => {
-                return Err(self.does_not_fit(format!("node {node} is no member")));
+                return Err(self.does_not_fit(format!("node {node} is not a member")));
             }
             Record::BatchLimitsSet { node, limits } => Arc::make_mut(&mut self.batch_limits).set(*node, *limits),
             Record::SetsCreated { sets } => {
                 if !sets.iter().all(|set| self.is_sound(set)) {
-                    return Err(self.does_not_fit("a replica set has nodes that are no members".to_owned()));
+                    return Err(self.does_not_fit("a replica set includes nodes that are not members".to_owned()));
                 }
                 Arc::make_mut(&mut self.sets).extend_from_slice(sets);
             }
@@ -322,7 +322,7 @@ impl MetadataImage {
         leader_epoch: LeaderEpoch,
     ) -> Result<Vec<Partition>, MetadataError> {
         if leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
-            return Err(self.does_not_fit(format!("no partition starts at leader epoch {leader_epoch}")));
+            return Err(self.does_not_fit(format!("a partition cannot start at leader epoch {leader_epoch}")));
         }
         let mut partitions = Vec::with_capacity(placements.len());
         for (placement, next_partition_id) in placements.iter().zip(self.next_partition_id..) {

@@ -46,8 +46,8 @@ impl MetadataImage {
         } else if nodes.iter().collect::<BTreeSet<_>>().len() < nodes.len() {
             "a broker appears more than once".to_owned()
         } else if !matches!(nodes.len(), 1 | 3 | 5) {
-            "it needs 1, 3 or 5, because a majority of them must have each record; a list of 2 or 4 needs one more \
-             node in the cluster"
+            "a partition needs 1, 3 or 5 replicas, because writes are committed by a majority; a list of 2 or 4 is \
+             rounded up, which needs one more node in the cluster"
                 .to_owned()
         } else {
             return Ok(());
@@ -64,7 +64,13 @@ impl MetadataImage {
         for nodes in replicas {
             self.check_new_assignment(nodes)?;
             if nodes.len() != replicas[0].len() {
-                return Err(refusal(nodes, format!("the first partition has {}", replicas[0].len())));
+                return Err(refusal(
+                    nodes,
+                    format!(
+                        "all partitions need the same number of replicas, and the first partition has {}",
+                        replicas[0].len()
+                    ),
+                ));
             }
         }
         self.check_set_count(std::iter::empty())?;
@@ -113,7 +119,11 @@ impl MetadataImage {
         let all: BTreeSet<_> = self.sets_by_place().into_keys().chain(places).collect();
         let shards: usize = self.members.values().map(|member| usize::from(member.registration.shards())).sum();
         let limit = limits::SHARD_SET_COUNT_MAX * shards;
-        if all.len() <= limit { Ok(()) } else { Err(MetadataError::LimitReached { what: "lists of replicas", limit }) }
+        if all.len() <= limit {
+            Ok(())
+        } else {
+            Err(MetadataError::LimitReached { what: "distinct replica lists", limit })
+        }
     }
 }
 

@@ -98,7 +98,7 @@ impl MetadataImage {
 
     pub(super) fn apply_group(&mut self, group: &ConfiguredGroup) -> Result<(), MetadataError> {
         if self.level() < FeatureLevel::QUEUES {
-            return Err(self.does_not_fit("the feature level has no settings of groups".to_owned()));
+            return Err(self.does_not_fit("the feature level does not support group settings".to_owned()));
         }
         if self.is_new(group) && self.groups.size() >= limits::with_reserve(CONFIGURED_GROUP_COUNT_MAX) {
             return Err(self.does_not_fit("too many groups have settings".to_owned()));

@@ -64,7 +64,7 @@ impl MetadataImage {
     /// Names the factor of a topic. That ends the moves and the pins of its partitions, which have an older wish.
     pub(super) fn apply_factor(&mut self, topic_id: TopicId, factor: u16) -> Result<(), MetadataError> {
         if self.topic(topic_id).is_none() || !matches!(factor, 1 | 3 | 5) {
-            return Err(self.does_not_fit(format!("topic {topic_id} cannot get the factor {factor}")));
+            return Err(self.does_not_fit(format!("topic {topic_id} cannot have replication factor {factor}")));
         }
         let topic = Arc::make_mut(self.topics.get_mut(&topic_id).expect("it was found"));
         (topic.replication_factor, topic.has_default_factor) = (factor, false);

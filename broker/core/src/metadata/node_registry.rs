@@ -131,10 +131,10 @@ impl MetadataImage {
         let others = self.staying().count() - 1;
         let wanted = self.partitions().map(|(topic, _, partition)| (self.replicas_wanted(topic, partition), topic));
         let detail = match wanted.max_by_key(|(copies, _)| *copies) {
-            _ if others == 0 => "no other node would stay".to_owned(),
+            _ if others == 0 => "no other node would remain".to_owned(),
             Some((copies, topic)) if copies > others => format!(
-                "topic {} has {copies} replicas, and only {others} other nodes would stay; add a node first, or lower \
-                 the factor with `ouzel topic alter`",
+                "topic {} has {copies} replicas, but only {others} other nodes would remain; add a node first, or \
+                 lower the replication factor with `ouzel topic alter`",
                 topic.name
             ),
             _ => return Ok(()),
@@ -144,7 +144,7 @@ impl MetadataImage {
 
     pub(super) fn propose_removal(&self, node: NodeId) -> Result<Record, MetadataError> {
         if !self.is_removable(node) {
-            return Err(MetadataError::NodeNeeded { node, detail: "it is not drained for its removal".to_owned() });
+            return Err(MetadataError::NodeNeeded { node, detail: "it has not been drained for removal".to_owned() });
         }
         Ok(Record::NodeRemoved { node })
     }
@@ -155,7 +155,7 @@ impl MetadataImage {
 
     pub(super) fn apply_traits(&mut self, node: NodeId, traits: NodeTraits) -> Result<(), MetadataError> {
         if !self.members.contains_key(&node) {
-            return Err(self.does_not_fit(format!("node {node} is no member")));
+            return Err(self.does_not_fit(format!("node {node} is not a member")));
         }
         Arc::make_mut(&mut self.node_registry).traits.insert(node, traits);
         Ok(())

@@ -271,7 +271,7 @@ impl MetadataImage {
     /// Checks that the metadata has room for the long lists of a topic, which had `old_bytes` of them so far.
     fn check_long_lists(&self, holder: &Holder, old_bytes: usize, config: &TopicConfig) -> Result<(), MetadataError> {
         let added = config.long_list_bytes().saturating_sub(old_bytes);
-        let limit = (limits::LONG_LIST_BYTES_MAX, "bytes in lists of throttled replicas");
+        let limit = (limits::LONG_LIST_BYTES_MAX, "bytes in throttled replica lists");
         self.shares.check(holder, added, limit, |share| share.long_list_bytes)
     }
 

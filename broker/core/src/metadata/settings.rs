@@ -51,8 +51,8 @@ impl fmt::Display for DifferingSetting {
         let Self { key, of_node, of_cluster } = self;
         write!(
             f,
-            "{key}={of_node} of this node has no effect: the cluster has {of_cluster}; give the node that value, or \
-             change it with `ouzel cluster config`"
+            "{key}={of_node} on this node has no effect: the cluster uses {of_cluster}; set the same value on the \
+             node, or change the cluster's with `ouzel cluster config`"
         )
     }
 }

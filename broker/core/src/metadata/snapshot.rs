@@ -236,7 +236,7 @@ fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), 
     node_registry.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
     node_registry.traits.extend(reader.read::<Vec<(NodeId, NodeTraits)>>("traits")?);
     if !node_registry.traits.keys().all(|node| image.members.contains_key(node)) {
-        return Err(malformed(reader, "a node with traits is no member"));
+        return Err(malformed(reader, "a node with traits is not a member"));
     }
     for (set, version) in reader.read::<Vec<_>>("changes of sets")? {
         image.moves.set_changes.insert_mut(set, version);
@@ -290,7 +290,7 @@ fn set_batch_limits(
     all: Vec<(NodeId, BatchLimits)>,
 ) -> Result<(), MetadataError> {
     if !all.is_sorted_by(|a, b| a.0 < b.0) || !all.iter().all(|(node, _)| image.members.contains_key(node)) {
-        return Err(malformed(reader, "the batch limits are out of order, or not those of members"));
+        return Err(malformed(reader, "the batch limits are out of order or belong to nodes that are not members"));
     }
     all.into_iter().for_each(|(node, limits)| Arc::make_mut(&mut image.batch_limits).set(node, limits));
     Ok(())

@@ -32,11 +32,11 @@ pub(super) fn explain(image: &MetadataImage, usage: &Usage, moves: Vec<PlannedMo
         let from = image.replicas(partition);
         let to = &planned.nodes;
         let reason = match planned.cause {
-            Cause::Reassignment => "a client has named the nodes".to_owned(),
+            Cause::Reassignment => "a client requested this assignment".to_owned(),
             Cause::Factor => format!("the topic needs {}", counted(to.len(), "replica")),
-            Cause::Drain => "a node of the partition leaves".to_owned(),
-            Cause::Racks => "the replicas can be in more racks".to_owned(),
-            Cause::Cores { slot } => format!("the shards have unequal numbers of partitions; slot {slot} has fewer"),
+            Cause::Drain => "one of its nodes is being drained".to_owned(),
+            Cause::Racks => "the replicas can be spread over more racks".to_owned(),
+            Cause::Cores { slot } => format!("partitions are spread unevenly over the shards; slot {slot} has fewer"),
             Cause::Balance => of_counts(&counts, topic, from, to),
             Cause::Disks => of_disks(usage, from, to),
         };
@@ -65,7 +65,7 @@ fn of_counts(counts: &Counts, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> 
     let of_topic = &counts[&Some(topic.topic_id)][aspect as usize];
     let of_cluster = &counts[&None][aspect as usize];
     format!(
-        "node {giver} has {} of this topic and {} of all user topics; node {taker} has {} and {}",
+        "node {giver} has {} in this topic and {} across all user topics; node {taker} has {} and {}",
         counted(of_topic.of(giver), noun),
         of_cluster.of(giver),
         of_topic.of(taker),
@@ -76,7 +76,9 @@ fn of_counts(counts: &Counts, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> 
 fn of_disks(usage: &Usage, from: &[NodeId], to: &[NodeId]) -> String {
     let (giver, taker) = replaced(from, to).expect("a swap for the disks changes a node");
     let [given, taken] = [giver, taker].map(|node| human_bytes(usage.disks[&node].stored_bytes));
-    format!("node {giver} stores {given} and node {taker} {taken}, so a large and a small partition swap")
+    format!(
+        "node {giver} stores {given} and node {taker} stores {taken}, so they swap a large partition for a small one"
+    )
 }
 
 /// Returns the first node that loses its replica, and the first one that gets a replica.

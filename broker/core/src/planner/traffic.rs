@@ -31,9 +31,9 @@ const CHECK_COST: usize = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum TrafficObstacle {
-    #[error("node {0} has not responded in time; try again")]
+    #[error("node {0} did not respond in time; try again")]
     Silent(NodeId),
-    #[error("node {0} has not measured for a whole balance.window.ms yet, or has an older binary")]
+    #[error("node {0} has not measured traffic for a full balance.window.ms yet, or runs an older binary")]
     Unmeasured(NodeId),
     #[error("node {0} is in maintenance")]
     Maintenance(NodeId),
@@ -191,7 +191,9 @@ fn explain(image: &MetadataImage, loads: &Loads<'_>, step: &Step<'_>) -> [String
     let rates = [mean(&loads.of(server)), mean(&loads.overloaded[&server]), loads.of_partition(busy.partition_id)];
     let [load, share, own] = rates.map(|rate| human_bytes(rate as u64));
     [
-        format!("{server} has {load}/s of traffic, and its share is {share}/s; this partition's clients cause {own}/s"),
-        format!("swaps with the busy partition {}-{index}, so that the counts stay even", topic.name),
+        format!(
+            "{server} has {load}/s of traffic, but its fair share is {share}/s; this partition accounts for {own}/s"
+        ),
+        format!("swaps with the busy partition {}-{index} to keep partition counts even", topic.name),
     ]
 }

@@ -97,14 +97,18 @@ const LONG_MAX: i64 = i64::MAX;
 const FOR_EVER: &str = "9223372036854775807";
 
 const NO_COPY_LAG: &str = "remote.storage.chunk.bytes and the local retention decide when records are uploaded";
-const NO_FLUSHES: &str = "ouzel.durability decides when the log is synced; by default, before every acknowledgement";
-const NO_THROTTLES: &str = "this version does not throttle single replicas";
-const NO_CONVERSION: &str = "as in Kafka since 4.0, records are not converted to older formats";
+const NO_FLUSHES: &str =
+    "ouzel.durability controls when the log is fsynced, which by default is before every acknowledgement";
+const NO_THROTTLES: &str = "this version does not throttle individual replicas";
+const NO_CONVERSION: &str = "as in Kafka 4.0 and later, records are not converted to older formats";
 
 /// All settings, ordered by name.
 pub(super) static SETTINGS: &[TopicSetting] = &[
     TopicSetting::new("cleanup.policy", "delete", Domain::Words(&["delete", "compact"]))
-        .about("For old records: delete removes them by age and size, compact keeps the latest of each key, no policy keeps all.")
+        .about(
+            "delete removes old records by age and size, and compact keeps the latest record for each key. With \
+             neither, all records are kept.",
+        )
         .of_broker("log.cleanup.policy")
         .does(|rules, value| {
             let has = |policy| value.text.split(',').any(|part| part == policy);
@@ -112,11 +116,11 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
             rules.compaction = has("compact").then_some(rules.compaction_rules);
         }),
     TopicSetting::new("compression.gzip.level", "-1", Domain::Number(-1, 9))
-        .about("Level of gzip if compression.type is gzip.")
+        .about("Compression level to use if compression.type is gzip.")
         .of_broker("compression.gzip.level")
         .does(|rules, value| rules.gzip_level = value.number as i32),
     TopicSetting::new("compression.lz4.level", "9", Domain::Number(1, 17))
-        .about("Level of lz4 if compression.type is lz4.")
+        .about("Compression level to use if compression.type is lz4.")
         .without_effect("ouzel's lz4 has only one level")
         .of_broker("compression.lz4.level"),
     TopicSetting::new(
@@ -124,7 +128,7 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         "producer",
         Domain::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
     )
-    .about("How batches are compressed: producer stores them as they were sent, the others compress them again.")
+    .about("How batches are compressed: producer stores them as they were sent, and any other value recompresses them.")
     .of_broker("compression.type")
     .does(|rules, value| {
         rules.codec = match &*value.text {
@@ -137,11 +141,11 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         };
     }),
     TopicSetting::new("compression.zstd.level", "3", Domain::Number(-131_072, 22))
-        .about("Level of zstd if compression.type is zstd.")
+        .about("Compression level to use if compression.type is zstd.")
         .of_broker("compression.zstd.level")
         .does(|rules, value| rules.zstd_level = value.number as i32),
     TopicSetting::new("delete.retention.ms", "86400000", Domain::Time(0, LONG_MAX))
-        .about("How long tombstones and markers stay in a compacted topic, in milliseconds.")
+        .about("How long a compacted topic keeps tombstones and transaction markers, in milliseconds.")
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
     TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)
@@ -149,58 +153,54 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .does(|rules, value| rules.takes_dead_letters = value.number == 1),
     TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
         .about("Delay before Kafka deletes a segment file, in milliseconds.")
-        .without_effect("ouzel deletes segment files at once; reads in progress still complete")
+        .without_effect("ouzel deletes segment files immediately; reads in progress still complete")
         .of_broker("log.segment.delete.delay.ms"),
     TopicSetting::new("flush.messages", FOR_EVER, Domain::Number(1, LONG_MAX))
-        .about("Number of records between two fsyncs of Kafka. Here ouzel.durability decides.")
+        .about("Number of records between fsyncs in Kafka. Use ouzel.durability instead.")
         .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.messages"),
     TopicSetting::new("flush.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
-        .about("Time between two fsyncs of Kafka, in milliseconds. Here ouzel.durability decides.")
+        .about("Time between fsyncs in Kafka, in milliseconds. Use ouzel.durability instead.")
         .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.ms"),
     TopicSetting::new("follower.replication.throttled.replicas", "", Domain::List)
         .about("Replicas whose replication Kafka throttles on followers.")
         .without_effect(NO_THROTTLES),
     TopicSetting::new("index.interval.bytes", "4096", Domain::Bytes(0, INT_MAX))
-        .about("Bytes between two entries of Kafka's index.")
+        .about("Bytes between index entries in Kafka.")
         .without_effect("ouzel's index has its own interval")
         .of_broker("log.index.interval.bytes"),
     TopicSetting::new("internal.segment.bytes", "1073741824", Domain::Bytes(i32::MIN as i64, INT_MAX))
         .about("Size of a segment in Kafka's own tests, in bytes.")
-        .without_effect("segment.bytes is the size of a segment")
+        .without_effect("use segment.bytes to set the segment size")
         .unlisted(),
     TopicSetting::new("leader.replication.throttled.replicas", "", Domain::List)
         .about("Replicas whose replication Kafka throttles on leaders.")
         .without_effect(NO_THROTTLES),
     TopicSetting::new("local.retention.bytes", "-2", Domain::Bytes(-2, LONG_MAX))
-        .about("Size of the local log of a topic with remote storage, in bytes; -2 for retention.bytes.")
+        .about("How much of a tiered partition is kept on local disk, in bytes; -2 for retention.bytes.")
         .does(|rules, value| rules.tiering.local_bytes = LocalLimit::of(value))
         .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.bytes"),
     TopicSetting::new("local.retention.ms", "-2", Domain::Time(-2, LONG_MAX))
-        .about("Age of local records of a topic with remote storage, in milliseconds; -2 for retention.ms.")
+        .about("How long a tiered topic keeps records on local disk, in milliseconds; -2 for retention.ms.")
         .does(|rules, value| rules.tiering.local_ms = LocalLimit::of(value))
         .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.ms"),
     TopicSetting::new("max.compaction.lag.ms", FOR_EVER, Domain::Time(1, LONG_MAX))
-        .about("Longest time that a record of a compacted topic may stay uncompacted, in milliseconds.")
+        .about("Maximum time that a record in a compacted topic stays uncompacted, in milliseconds.")
         .of_broker("log.cleaner.max.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_max = value.count()))
         .warns(warnings::below_shortest_lag),
     TopicSetting::new("max.decompressed.message.bytes", "2147483639", Domain::Bytes(1, INT_MAX))
         .about("Largest record after decompression in Kafka, in bytes. ouzel limits each batch to 128 MiB.")
-        .without_effect("ouzel limits each decompressed batch to 128 MiB, and has no limit for single records")
+        .without_effect("ouzel limits each decompressed batch to 128 MiB, and has no per-record limit")
         .of_broker("max.decompressed.message.bytes"),
-    TopicSetting::new(
-        "max.message.bytes",
-        "1048588",
-        Domain::Bytes(0, INT_MAX),
-    )
-    .about("The largest batch that is accepted, in bytes.")
-    .of_broker("message.max.bytes")
-    .does(|rules, value| rules.message_bytes_max = (value.number as u32).min(limits::MESSAGE_BYTES_MAX_MAX))
-    .warns(warnings::above_largest_batch),
+    TopicSetting::new("max.message.bytes", "1048588", Domain::Bytes(0, INT_MAX))
+        .about("The largest batch that is accepted, in bytes.")
+        .of_broker("message.max.bytes")
+        .does(|rules, value| rules.message_bytes_max = (value.number as u32).min(limits::MESSAGE_BYTES_MAX_MAX))
+        .warns(warnings::above_largest_batch),
     TopicSetting::new("message.downconversion.enable", "true", Domain::Switch)
         .about("Whether Kafka 3 converts records for old consumers.")
         .without_effect(NO_CONVERSION)
@@ -226,20 +226,20 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.message.timestamp.type")
         .does(|rules, value| rules.is_log_append_time = value.text == "LogAppendTime"),
     TopicSetting::new("min.cleanable.dirty.ratio", "0.5", Domain::Ratio)
-        .about("Minimum uncompacted share of a log at which compaction starts.")
+        .about("Fraction of a log that must be uncompacted before compaction starts.")
         .of_broker("log.cleaner.min.cleanable.ratio")
         .does(|rules, value| rules.change_compaction(|rules| rules.dirty_ratio_min_ppm = value.number as u32)),
     TopicSetting::new("min.compaction.lag.ms", "0", Domain::Time(0, LONG_MAX))
-        .about("Shortest time that a record of a compacted topic stays uncompacted, in milliseconds.")
+        .about("Minimum time that a record in a compacted topic stays uncompacted, in milliseconds.")
         .of_broker("log.cleaner.min.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_min = value.count())),
     TopicSetting::new("min.insync.replicas", "1", Domain::Number(1, INT_MAX))
-        .about("Replicas that must have a batch before acks=all is acknowledged. A majority always must.")
+        .about("How many replicas must have a batch for acks=all. A majority is always required.")
         .of_broker("min.insync.replicas")
         .does(|rules, value| rules.in_sync_min = value.count() as usize)
         .warns(warnings::above_replication_factor),
     TopicSetting::new(ACCEPT_LOSS, "false", Domain::Switch)
-        .about("Whether records that are damaged on all replicas are given up, so that the repair can end.")
+        .about("Whether a repair may discard records that are damaged on all replicas.")
         .does(|rules, value| rules.accepts_loss = value.number == 1)
         .unlisted(),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
@@ -249,12 +249,12 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         })
         .warns(warnings::written_with_replicas),
     TopicSetting::new("ouzel.flush.interval.ms", "10", Domain::Time(1, limits::FLUSH_INTERVAL_MS_MAX as i64))
-        .about("With ouzel.durability=written: the longest time from the response to the fsync, in milliseconds.")
+        .about("Maximum time from acknowledgement to fsync with ouzel.durability=written, in milliseconds.")
         .does(|rules, value| rules.flush_interval_ms = value.number as u32)
         .warns(warnings::written_with_replicas),
     TopicSetting::new("preallocate", "false", Domain::Switch)
-        .about("Whether Kafka allocates segment files in full.")
-        .without_effect("ouzel allocates segment files in steps, ahead of the records")
+        .about("Whether Kafka preallocates whole segment files.")
+        .without_effect("ouzel preallocates segment files incrementally")
         .of_broker("log.preallocate"),
     TopicSetting::new("remote.copy.lag.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
         .about("Bytes that stay local before they are copied to remote storage.")
@@ -277,11 +277,11 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .does(|rules, value| rules.tiering.is_enabled = value.number == 1)
         .warns(warnings::without_tiers),
     TopicSetting::new("retention.bytes", "-1", Domain::Bytes(i64::MIN, LONG_MAX))
-        .about("Size of a partition beyond which its oldest segments are deleted, in bytes; -1 for no limit.")
+        .about("How large a partition can grow before old segments are deleted, in bytes; -1 for no limit.")
         .of_broker("log.retention.bytes")
         .does(|rules, value| rules.retention_bytes = value.bound()),
     TopicSetting::new("retention.ms", "604800000", Domain::Time(-1, LONG_MAX))
-        .about("Age of records beyond which their segment is deleted, in milliseconds; -1 for no limit.")
+        .about("How long records are kept before their segment is deleted, in milliseconds; -1 for no limit.")
         .of_broker("log.retention.ms")
         .does(|rules, value| rules.retention_ms = value.bound()),
     TopicSetting::new(
@@ -305,7 +305,7 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .of_broker("log.roll.ms")
         .does(|rules, value| rules.segment_ms = value.count()),
     TopicSetting::new("unclean.leader.election.enable", "false", Domain::Switch)
-        .about("Whether a replica that lacks acknowledged records may lead.")
+        .about("Whether a replica that is missing acknowledged records may become the leader.")
         .of_broker("unclean.leader.election.enable")
         .without_effect("acknowledged records are never discarded; a partition waits for a majority of its replicas"),
 ];

@@ -88,7 +88,7 @@ impl Domain {
             Self::Word(words) => words.join(" or "),
             Self::Words(words) => format!("a list of {}, which may be empty", words.join(" and ")),
             Self::List => format!("a list of at most {CONFIG_LIST_BYTES_MAX} bytes"),
-            Self::Text => format!("a text of at most {CONFIG_TEXT_BYTES_MAX} bytes"),
+            Self::Text => format!("a string of at most {CONFIG_TEXT_BYTES_MAX} bytes"),
             Self::Checked(expected, _) => expected.to_owned(),
         }
     }

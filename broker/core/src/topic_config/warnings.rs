@@ -49,7 +49,7 @@ impl WarningContext {
 
 pub(super) fn above_largest_batch(value: &Value, _: WarningContext) -> Option<String> {
     (value.number > MESSAGE_BYTES_MAX_MAX.into())
-        .then(|| format!("is above ouzel's own limit: a batch of more than {MESSAGE_BYTES_MAX_MAX} bytes is refused"))
+        .then(|| format!("is above ouzel's own limit: batches larger than {MESSAGE_BYTES_MAX_MAX} bytes are rejected"))
 }
 
 pub(super) fn below_shortest_lag(value: &Value, topic: WarningContext) -> Option<String> {
@@ -60,7 +60,7 @@ pub(super) fn below_shortest_lag(value: &Value, topic: WarningContext) -> Option
 
 pub(super) fn above_replication_factor(value: &Value, topic: WarningContext) -> Option<String> {
     let factor = topic.replication_factor.filter(|factor| value.number > i64::from(*factor))?;
-    Some(format!("is above the replication factor, and counts as {factor}"))
+    Some(format!("is above the replication factor, so it is treated as {factor}"))
 }
 
 pub(super) fn written_with_replicas(_: &Value, topic: WarningContext) -> Option<String> {

@@ -49,7 +49,7 @@ impl ConsumerGroup {
             let decoded_bytes = decoded_topic_bytes(metadata) + decoded_partition_bytes(metadata, &state.assignment);
             got += decoded_bytes;
             if got > UPGRADE_BYTES_MAX {
-                let what = "for a change of its protocol while it has members, a classic group";
+                let what = "cannot migrate the group to the consumer protocol while it has members: its metadata";
                 return Err(GroupError::TooLarge { what, got, max: UPGRADE_BYTES_MAX });
             }
             ctx.room.grow_members(MemoryRequester::Resident, decoded_bytes)?;

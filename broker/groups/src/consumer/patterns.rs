@@ -67,7 +67,7 @@ impl ConsumerGroup {
                 other => self.matched(other).len(),
             });
             let got = counts.sum::<usize>() + if is_new_reader { count } else { 0 };
-            check_count("topics that the patterns of all members match", got, PATTERN_MATCH_COUNT_MAX)?;
+            check_count("topics matched by the members' patterns", got, PATTERN_MATCH_COUNT_MAX)?;
         }
         Ok(resolved.map(|resolved| (Arc::clone(pattern), resolved)))
     }

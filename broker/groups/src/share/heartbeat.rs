@@ -246,7 +246,7 @@ fn check_length(what: &'static str, text: &str, max: usize) -> Result<(), GroupE
 }
 
 fn check_subscribed_count(count: usize) -> Result<(), GroupError> {
-    let what = "subscriptions of members to topics in one share group";
+    let what = "topic subscriptions in one share group";
     let limit = SHARE_SUBSCRIBED_COUNT_MAX;
     if count > limit { Err(GroupError::LimitReached { what, limit }) } else { Ok(()) }
 }

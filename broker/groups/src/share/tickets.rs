@@ -17,11 +17,11 @@ use crate::room::{MemoryHeadroom, MemoryRequester};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum TicketError {
-    #[error("a later load, store, reset or deletion has overtaken the call")]
+    #[error("the request was superseded by a later load, store, reset or deletion")]
     Fenced,
-    #[error("the state contradicts itself")]
+    #[error("the share partition state is inconsistent")]
     Unsound,
-    #[error("the node has no memory left for a larger state")]
+    #[error("the node has no memory left for more share partition state")]
     MemoryFull,
 }
 

@@ -62,7 +62,7 @@ impl Block {
         let mut batch_bytes = 0;
         for (header, batch) in batches(&bytes).map_while(Result::ok) {
             let follows = header.base_offset >= end && header.end_offset() > entry.offsets.start;
-            ensure(follows, "the batches of a block are out of order")?;
+            ensure(follows, "the batches in a block are out of order")?;
             end = header.end_offset();
             batch_bytes += batch.len();
         }

@@ -9,7 +9,7 @@ use crate::bucket_error::{BucketError, BucketFault};
 
 /// A failed read of a chunk.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("the chunk {object} with the offsets {} to {} {fault}", offsets.start, offsets.end.0.saturating_sub(1))]
+#[error("the chunk {object} with offsets {} to {} {fault}", offsets.start, offsets.end.0.saturating_sub(1))]
 pub struct ChunkError {
     /// The name of the object.
     pub object: String,
@@ -23,15 +23,15 @@ pub struct ChunkError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum ChunkFault {
-    #[error("was not read: {0}")]
+    #[error("could not be read: {0}")]
     Bucket(BucketError),
     #[error("is missing")]
     Missing,
     #[error("is too short")]
     Short,
-    #[error("is damaged: its bytes from position {position} on do not match their checksum")]
+    #[error("is damaged: checksum mismatch in the data starting at byte {position}")]
     Checksum { position: u32 },
-    #[error("has version {got} of the format, which needs a newer ouzel")]
+    #[error("has format version {got}, which needs a newer ouzel")]
     Version { got: u16 },
     #[error("is damaged: {0}")]
     Malformed(DecodeError),

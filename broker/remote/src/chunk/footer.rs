@@ -62,7 +62,7 @@ impl Footer {
             got => return Err(ChunkFault::Version { got }),
         }
         let identity: (PartitionId, ChunkId) = reader.read("identity")?;
-        ensure(identity == (partition, chunk.id), "it has the footer of another chunk")?;
+        ensure(identity == (partition, chunk.id), "its footer belongs to another chunk")?;
 
         let footer = Self { blocks: read_blocks(&mut reader, chunk)?, manifest: read_manifest(&mut reader, chunk)? };
         reader.finish()?;

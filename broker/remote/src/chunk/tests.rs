@@ -229,5 +229,5 @@ fn the_object_of_another_chunk_with_the_same_offsets_is_damage() {
     let reader = fixture.reader();
     let other = ChunkEntry { id: ChunkId(7), ..fixture.chunks[0] };
     fixture.bucket.insert(reader.name(&other), fixture.bucket.object(reader.name(&fixture.chunks[0])).unwrap());
-    assert!(done(reader.verify(&other)).unwrap_err().to_string().ends_with("it has the footer of another chunk"));
+    assert!(done(reader.verify(&other)).unwrap_err().to_string().ends_with("its footer belongs to another chunk"));
 }

@@ -54,7 +54,10 @@ fn of_node(state: &ShardState) -> Vec<Finding> {
         let needs_one = || interval_ms > 0 || image.tiers().any(|(_, tier)| !tier.is_empty());
         let had_one = image.bucket_owner().is_some() || !image.predecessors().is_empty();
         return Vec::from_iter((had_one && needs_one()).then(|| Finding {
-            what: format!("node {} has no bucket, but its cluster has backups or tiered records", state.node),
+            what: format!(
+                "node {} has no bucket configured, but the cluster has backups or tiered records",
+                state.node
+            ),
             advice: "start it with remote.storage.url, or see docs/guides/tiered-storage.md".to_owned(),
         }));
     };
@@ -65,17 +68,20 @@ fn of_node(state: &ShardState) -> Vec<Finding> {
     if state.replica(SetId::METADATA).is_none() || state.topics.leaders().leader(SetId::METADATA) == Some(state.node) {
         warnings.extend(of_backups(&state.backups.status(), state.backups.overtaken_count.get(), interval_ms, now_ms));
         warnings.extend(image.predecessors().iter().map(|old| Finding {
-            what: format!("the cluster still reads chunks of cluster {old}"),
-            advice: "keep that folder of the bucket until the cluster has copied them".to_owned(),
+            what: format!("the cluster still reads chunks from cluster {old}"),
+            advice: "keep the old cluster's folder in the bucket until the chunks have been copied".to_owned(),
         }));
         warnings.extend(state.backups.takeover_failure.borrow().iter().map(|reason| Finding {
-            what: format!("the cluster cannot copy the chunks of an earlier one: {reason}"),
-            advice: "it tries again every minute".to_owned(),
+            what: format!("the cluster cannot copy chunks from the cluster it was restored from: {reason}"),
+            advice: "the copy is retried every minute".to_owned(),
         }));
-        warnings.extend(state.backups.deletion_failure.borrow().iter().map(|reason| Finding {
-            what: format!("unused objects were not deleted from the bucket: {reason}"),
-            advice: "the next search tries again; remove a damaged backup by hand, or let it expire".to_owned(),
-        }));
+        warnings.extend(
+            state.backups.deletion_failure.borrow().iter().map(|reason| Finding {
+                what: format!("unused objects could not be deleted from the bucket: {reason}"),
+                advice: "the next cleanup will try again; if a backup is damaged, delete it by hand or let it expire"
+                    .to_owned(),
+            }),
+        );
     }
     warnings
 }
@@ -83,11 +89,11 @@ fn of_node(state: &ShardState) -> Vec<Finding> {
 fn of_access(node: NodeId, status: &BucketStatus, now_ms: i64) -> Vec<Finding> {
     let outage = status.fault.as_ref().map(|Outage { error, since_ms, .. }| {
         let age = human_age(now_ms.abs_diff(*since_ms));
-        let what = format!("node {node} cannot use the bucket, for {age} now: {error}");
+        let what = format!("node {node} cannot use the bucket (failing for {age}): {error}");
         Finding { what, advice: error.fault.remedy().to_owned() }
     });
     let refusal = status.access.problem().map(|(reason, advice)| Finding {
-        what: format!("node {node} does not write to the bucket: {reason}"),
+        what: format!("node {node} is not writing to the bucket: {reason}"),
         advice,
     });
     outage.into_iter().chain(refusal).collect()
@@ -99,17 +105,20 @@ fn of_backups(status: &BackupStatus, overtaken_count: u32, interval_ms: u64, now
     let late = is_late.then(|| Finding {
         what: match age_ms {
             Some(age_ms) => format!("the last backup is {} old", human_age(age_ms)),
-            None => "no backup is known".to_owned(),
+            None => "no backup has been found yet".to_owned(),
         },
-        advice: "`ouzel backup create` makes one, or names the obstacle".to_owned(),
+        advice: "run `ouzel backup create` to take one now, or to see why it fails".to_owned(),
     });
     let failed = status.failure.as_ref().map(|reason| Finding {
-        what: format!("a backup has failed: {reason}"),
-        advice: "the earlier backups are kept; `ouzel backup create` tries again at once".to_owned(),
+        what: format!("a backup failed: {reason}"),
+        advice: "earlier backups are kept; run `ouzel backup create` to retry now".to_owned(),
     });
     let overtaken = overtaken_warning("the last backup", overtaken_count).map(|what| Finding {
         what,
-        advice: "`ouzel backup verify` names them; make a backup while their clients delete nothing".to_owned(),
+        advice:
+            "`ouzel backup verify` lists the partitions; take another backup while no client is deleting records from \
+             them"
+                .to_owned(),
     });
     late.into_iter().chain(failed).chain(overtaken).collect()
 }
@@ -144,7 +153,7 @@ mod tests {
             (Some(7_000), 1_000, Some("the last backup is 3s old")),
             (Some(0), 0, None),
             (None, 0, None),
-            (None, 60_000, Some("no backup is known")),
+            (None, 60_000, Some("no backup has been found yet")),
         ] {
             let found = of_backups(&BackupStatus { newest_ms, failure: None }, 0, interval_ms, now_ms);
             assert_eq!(found.first().map(|finding| finding.what.as_str()), expected, "{newest_ms:?}, {interval_ms}");

@@ -71,8 +71,8 @@ pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
     match state.security.certificate_expiry() {
         Some(CertificateExpiry::Past) => report.faults.push(Fault::CertificateExpired),
         Some(soon @ CertificateExpiry::Soon) => warnings.push(Finding {
-            what: format!("a certificate of node {} {soon}", state.node),
-            advice: "replace tls.cert.file, and the node loads it".to_owned(),
+            what: format!("a certificate on node {} {soon}", state.node),
+            advice: "replace tls.cert.file, which the node reloads automatically".to_owned(),
         }),
         None => {}
     }

@@ -8,11 +8,11 @@ use ouzel_protocol::units::human_bytes;
 
 use crate::shard::set_aside::is_kept;
 
-const WAITING_ADVICE: &str = "the node deletes these files once it has caught up and has verified every remaining \
-    replica of their partitions, so start the nodes that are down; it keeps them for you if one of those may have lost \
-    records";
-const KEPT_ADVICE: &str = "these files may have records that no other node has: on that node, `ouzel inspect DIR` lists \
-    them for a data directory, and `ouzel inspect --records DIR` reads one of them; then remove the directories kept-*";
+const WAITING_ADVICE: &str = "start any nodes that are down; the node deletes these files once it has caught up and \
+    verified all remaining replicas of the affected partitions, unless one of those replicas may have lost records";
+const KEPT_ADVICE: &str = "these files may contain records that no other node has; on that node, list them with \
+    `ouzel inspect DIR` on the data directory, read one with `ouzel inspect --records DIR`, and delete the kept-* \
+    directories when you are done";
 
 /// Returns one warning for each prefix that these directories have.
 pub(super) fn warnings(node: NodeId, sizes: Vec<(PathBuf, u64)>) -> impl Iterator<Item = Finding> {

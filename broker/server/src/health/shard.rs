@@ -66,13 +66,13 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     if !leaders.is_started {
-        return Some("no majority of the cluster has confirmed this start yet".to_owned());
+        return Some("waiting for a majority of the cluster to confirm that this node has started".to_owned());
     }
     if let Some(due) = forming::nodes_due(state) {
         return Some(format!("only {} of {due} nodes have joined", image.members().len()));
     }
     if state.owes_declared_topics() {
-        return Some("the declared topics are not created yet".to_owned());
+        return Some("the declared topics have not been created yet".to_owned());
     }
     let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);
     let behind = sets_here(state, &image)

@@ -16,7 +16,8 @@ pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
         let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.obstacle()?);
         Some(Finding {
             what,
-            advice: "it keeps trying all replicas; see docs/guides/stuck-operations.md if that lasts".to_owned(),
+            advice: "it keeps retrying with every replica; see docs/guides/stuck-operations.md if this persists"
+                .to_owned(),
         })
     });
 
@@ -25,7 +26,7 @@ pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
 
     let of_queues = state.share_partitions.stalled(WARNING_COUNT_MAX).into_iter().map(|(group, obstacle)| Finding {
         what: format!("group {} is stalled on node {}: {obstacle}", group.as_str().escape_debug(), state.node),
-        advice: "its jobs wait, and the node keeps trying; see docs/guides/queues.md".to_owned(),
+        advice: "its jobs are on hold while the node retries; see docs/guides/queues.md".to_owned(),
     });
     of_replicas.take(WARNING_COUNT_MAX).chain(of_repairs.take(WARNING_COUNT_MAX)).chain(of_queues).collect()
 }

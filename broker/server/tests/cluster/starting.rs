@@ -74,7 +74,7 @@ async fn all_nodes_obey_the_settings_of_the_bootstrap_node_until_somebody_change
     nodes.start_all();
     assert_eq!(until("a topic", || Some(first_use(&nodes, 1, "a").1).filter(|count| *count > 0)), 4);
     let admin = connect(&nodes, 1).await.admin();
-    let differing = "auto.create.topics.enable=false of this node has no effect";
+    let differing = "auto.create.topics.enable=false on this node has no effect";
     assert!(!support::log::lines_with(differing).is_empty());
     let resource = DescribeConfigsResource {
         resource_type: resource_type::BROKER,

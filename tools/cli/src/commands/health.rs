@@ -31,10 +31,10 @@ pub(crate) struct HealthArgs {
     /// Also require that all nodes are up and all replicas are in sync
     #[arg(long)]
     cluster: bool,
-    /// Only require that the node serves clients; this needs no majority of its cluster
+    /// Only require that the node is serving clients, even if most of the cluster is down
     #[arg(long, conflicts_with = "cluster")]
     local: bool,
-    /// Ask again for this long before failing
+    /// Keep retrying for this long before failing
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     wait: u32,
 }

@@ -91,7 +91,7 @@ fn a_node_without_a_majority_has_started_but_is_not_ready() {
     let alone = Node(ouzel(&words_of_node).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"));
     until_ok(admins[0], "GET /ready?local");
     let ready = http(admins[0], "GET /ready", "");
-    assert!(ready.starts_with("HTTP/1.1 503") && ready.contains("no majority"), "{ready}");
+    assert!(ready.starts_with("HTTP/1.1 503") && ready.contains("waiting for a majority"), "{ready}");
     drop(alone);
 
     let _trial = RunningCommand::start(&words);

@@ -51,7 +51,7 @@ fn a_value_that_the_cluster_hides_is_reported_while_the_node_runs_and_before_its
     let directory = directory();
     let own = ["--shards", "1", "--set", "num.partitions=2"];
     let broker = Broker::start(directory.path(), &own);
-    let warning = "warning: num.partitions=2 of this node has no effect: the cluster has 6";
+    let warning = "warning: num.partitions=2 on this node has no effect: the cluster uses 6";
     assert!(stderr_of(&broker.run(&["cluster", "config", "num.partitions=6"])).starts_with(warning));
     assert_eq!(broker.json(&["cluster", "config"])["num.partitions"]["value"], "6");
     assert_refused(&broker.run(&["cluster", "config", "group.max.size=5"]), &["cannot be set"]);

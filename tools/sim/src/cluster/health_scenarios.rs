@@ -17,9 +17,9 @@ fn no_node_says_that_the_cluster_is_healthy_from_the_first_moment_of_a_fault() {
     type InjectFault = fn(&mut Cluster);
     let faults: [(InjectFault, &str); 5] = [
         (|cluster| cluster.world.kill(cluster.machines[STRUCK]), "node 1 "),
-        (|cluster| cluster.world.freeze(cluster.machines[STRUCK]), "node 1 does not respond"),
+        (|cluster| cluster.world.freeze(cluster.machines[STRUCK]), "node 1 is not responding"),
         (|cluster| cluster.world.cut_link(cluster.machines[STRUCK], cluster.machines[2]), "node 2"),
-        (|cluster| cluster.world.stall_disk(cluster.machines[STRUCK], Duration::from_secs(5)), "node 1 hangs"),
+        (|cluster| cluster.world.stall_disk(cluster.machines[STRUCK], Duration::from_secs(5)), "node 1 is hanging"),
         (|cluster| cluster.world.disk(cluster.machines[STRUCK]).set_capacity(0), "node 1 is full"),
     ];
     for (strike, words) in faults {

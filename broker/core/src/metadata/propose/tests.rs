@@ -223,7 +223,7 @@ fn impossible_commands_are_refused_with_the_reason() {
         (alter(Some(3), Vec::new()), "expected 4 to 10000"),
         (alter(Some(0), Vec::new()), "partition count 0"),
         (alter(None, vec![(text("colour"), Some(text("red")))]), "unknown topic config"),
-        (settings("log.dirs", "/tmp"), "cannot be set while the cluster runs"),
+        (settings("log.dirs", "/tmp"), "cannot be set while the cluster is running"),
         (settings("num.partitions", "0"), "from 1 to 10000"),
         (settings("log.retention.ms", "soon"), "a time like"),
         (Command::NodeStarted { node: NODE, incarnation: Incarnation(1), shards: 1 }, "already recorded"),

@@ -123,7 +123,7 @@ fn a_source_whose_disk_hangs_costs_only_one_freeze() {
 
         let cluster = &mut fixture.cluster;
         assert!(!cluster.world.run_until(Duration::from_secs(8), || is_frozen(&cluster.nodes)), "a second seal");
-        await_finding(cluster, "node 1 has not stored the last step");
+        await_finding(cluster, "node 1 has not stored the latest step");
 
         fixture.until_cut_over();
         fixture.finish();

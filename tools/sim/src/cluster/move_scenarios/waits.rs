@@ -88,7 +88,7 @@ fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
                 shard(&fixture.cluster.nodes, 0, 0).image().move_of(fixture.first.id).is_some(),
                 "the throttle holds"
             );
-            await_finding(&mut fixture.cluster, "nodes with a throttle: 2");
+            await_finding(&mut fixture.cluster, "throttled nodes: 2");
 
             if is_raised {
                 throttle(&mut fixture, 2, 1 << 20)
@@ -173,7 +173,7 @@ fn a_removal_waits_until_enough_nodes_run_for_its_replicas() {
         fixture.run_ms(1_000);
         depart(&mut fixture, 3, Decommission::Removal);
         fixture.run_ms(2_000);
-        await_finding(&mut fixture.cluster, "node 3 is being removed, and has replicas");
+        await_finding(&mut fixture.cluster, "node 3 is being removed and still has replicas");
 
         fixture.cluster.start(2);
         until_removed(&mut fixture, 3);
@@ -187,7 +187,7 @@ fn a_removal_waits_for_a_dead_voter_until_that_is_removed_too() {
         fixture.kill(2);
         fixture.run_ms(3_000);
         depart(&mut fixture, 4, Decommission::Removal);
-        await_finding(&mut fixture.cluster, "node 4 is being removed, and keeps its vote");
+        await_finding(&mut fixture.cluster, "node 4 is being removed, but stays in the metadata quorum");
 
         depart(&mut fixture, 2, Decommission::Removal);
         [2, 4].into_iter().for_each(|node| until_removed(&mut fixture, node));

@@ -113,7 +113,7 @@ fn a_damaged_only_replica_moves_once_its_loss_is_accepted() {
         change(cluster, reassign(&[0, 1, 2]));
         cluster.world.run_for(Duration::from_secs(10));
         assert!(is_moving(cluster), "no record is given up without the operator");
-        await_finding(cluster, "1 cannot go on");
+        await_finding(cluster, "1 blocked");
         await_finding(cluster, "node 0 cannot repair partition 0 of Plain: no node has an intact replica");
         let damage = cluster.nodes.of(0).shards()[0].store().damaged_ranges().remove(0);
 
