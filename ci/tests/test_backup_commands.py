@@ -76,7 +76,7 @@ def test_a_node_that_knows_no_backup_warns_from_its_start(testbed, bucket):
 def test_a_verification_names_the_token_that_a_restore_needs(testbed, bucket):
     token, other = (logins.create_token(testbed.binary, testbed.path(name)) for name in ("token", "other"))
     node = testbed.ouzel(settings=bucket.settings, extra=["--token-file", token])
-    assert "denies access" in ouzel(node, "backup create", status=1)
+    assert "denied access" in ouzel(node, "backup create", status=1)
     ouzel(node, f"backup create --token-file {token}")
     fingerprint = as_json(node, f"backup list --from {bucket.url}")["backups"][-1]["token"]
 

@@ -7,6 +7,7 @@ mod access_admin;
 mod accumulator;
 mod address;
 mod admin;
+mod admin_ports;
 mod archive;
 mod backoff;
 mod client;
@@ -72,6 +73,7 @@ pub mod wire {
 pub use access_admin::UserDescription;
 pub use address::{Address, Bootstrap};
 pub use admin::{Admin, NewTopic, TopicChange};
+pub use admin_ports::AdminPorts;
 pub use client::Client;
 pub use cluster_settings::ClusterSetting;
 pub use config::{Acks, ClientConfig, ConsumerConfig, OutOfRange, Partitions, ProducerConfig, StartAt};

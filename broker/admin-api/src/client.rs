@@ -35,7 +35,7 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// Nobody listens at the address, or the name has no address.
-    #[error("cannot reach the admin port of a broker at {address}")]
+    #[error("cannot reach the admin port at {address}")]
     Connect { address: String, source: std::io::Error },
     /// The server accepts the connection, but does not respond in time.
     #[error("{address} did not respond within {seconds} s")]
@@ -47,13 +47,16 @@ pub enum HttpError {
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: String, reason: String },
     /// The broker requires TLS or a login, or it refuses the login, or the user lacks a permission.
-    #[error("{address} denies access: {reason}")]
+    #[error("{address} denied access: {reason}")]
     Denied { address: String, status: StatusCode, reason: String },
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
-    #[error("{address} refuses {path} ({status}): {said}")]
+    #[error("{address} rejected {path} ({status}): {said}")]
     Refused { address: String, path: String, status: StatusCode, said: String },
+    /// The node is not a member of the cluster given to [`Http::for_cluster`], and has ignored the request.
+    #[error("the admin port at {address} belongs to a different cluster")]
+    OtherCluster { address: String },
     /// None of several addresses responds.
-    #[error("no admin port responds: {}", .reasons.join("; "))]
+    #[error("none of the cluster's admin ports is reachable: {}", .reasons.join("; "))]
     NoneResponds { reasons: Vec<String> },
     /// A change has got no response.
     #[error("{source}; the change may have been made, so check that before you repeat it")]
@@ -61,20 +64,29 @@ pub enum HttpError {
 }
 
 impl HttpError {
-    /// Returns whether the node has given no response.
-    fn is_silence(&self) -> bool {
-        matches!(self, Self::Connect { .. } | Self::Late { .. } | Self::Broken { .. })
+    /// Returns whether no node of the cluster responded.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(
+            self,
+            Self::Connect { .. }
+                | Self::Late { .. }
+                | Self::Broken { .. }
+                | Self::OtherCluster { .. }
+                | Self::NoneResponds { .. }
+        )
     }
 
     /// Returns whether the node may be down, starting or stopping.
     fn is_outage(&self) -> bool {
-        self.is_silence()
+        self.is_unreachable()
             || matches!(self, Self::Tls { .. } | Self::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. })
     }
 }
 
 /// The path of the status of the cluster.
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
+/// The request header with the id of the intended cluster. Nodes of any other cluster respond with 421.
+pub const CLUSTER_HEADER: &str = "x-ouzel-cluster";
 
 /// A client of the admin port of one node at a time.
 #[derive(Debug)]
@@ -84,6 +96,7 @@ pub struct Http {
     /// The addresses of other nodes.
     spares: Vec<String>,
     security: ClientSecurity,
+    cluster_id: Option<HeaderValue>,
     connection: Option<Connection>,
 }
 
@@ -100,7 +113,13 @@ impl Http {
     pub fn new(addresses: &str) -> Http {
         let mut addresses = addresses.split(',').map(str::to_owned);
         let address = addresses.next().unwrap_or_default();
-        Http { address, spares: addresses.collect(), security: ClientSecurity::default(), connection: None }
+        Http {
+            address,
+            spares: addresses.collect(),
+            security: ClientSecurity::default(),
+            cluster_id: None,
+            connection: None,
+        }
     }
 
     /// Returns the address to which the last request went.
@@ -114,10 +133,18 @@ impl Http {
         Http { security: security.clone(), connection: None, ..self }
     }
 
-    /// Returns a client of another admin port, with the same TLS and login.
+    /// Restricts all requests to one cluster, and skips the addresses that lead to another one.
+    #[must_use]
+    pub fn for_cluster(self, cluster_id: &str) -> Http {
+        // An id that cannot be sent must not match any cluster.
+        let cluster_id = HeaderValue::from_str(cluster_id).unwrap_or(HeaderValue::from_static("invalid"));
+        Http { cluster_id: Some(cluster_id), ..self }
+    }
+
+    /// Returns a client for another admin port of the same cluster, with the same TLS settings and credentials.
     #[must_use]
     pub fn at(&self, address: &str) -> Http {
-        Http::new(address).with_security(&self.security)
+        Http { cluster_id: self.cluster_id.clone(), ..Http::new(address).with_security(&self.security) }
     }
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
@@ -171,14 +198,14 @@ impl Http {
         let mut reasons = Vec::new();
         loop {
             if let Some(address) = untried.next() {
-                let mut port = Http::new(address).with_security(&without_login);
+                let mut port = self.at(address).with_security(&without_login);
                 probes.spawn(async move { (port.send("/ready", None).await, port.address) });
             }
 
             let Ok(ended) = tokio::time::timeout(NEXT_ADDRESS_AFTER, probes.join_next()).await else { continue };
             match ended.map(|probe| probe.expect("a probe does not panic")) {
                 Some((Ok(_), address)) => return Ok(address),
-                Some((Err(error), _)) if error.is_silence() => reasons.push(error.to_string()),
+                Some((Err(error), _)) if error.is_unreachable() => reasons.push(error.to_string()),
                 Some((Err(_), address)) => unready = unready.or(Some(address)),
                 None => return unready.ok_or(HttpError::NoneResponds { reasons }),
             }
@@ -193,6 +220,9 @@ impl Http {
             *request.body_mut() = Full::new(json);
             request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
+        }
+        if let Some(cluster_id) = &self.cluster_id {
+            request.headers_mut().insert(CLUSTER_HEADER, cluster_id.clone());
         }
         *request.uri_mut() = path.parse().expect("our own paths are paths");
         let Some(login) = self.login().cloned() else { return self.send_once(&request).await };
@@ -291,14 +321,17 @@ impl Http {
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
         let said = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
         let reason = match (status, self.login(), said) {
+            (StatusCode::MISDIRECTED_REQUEST, _, _) => {
+                return HttpError::OtherCluster { address: self.address.clone() };
+            }
             (StatusCode::UNAUTHORIZED, Some(_), _) => {
-                "authentication has failed; check --token-file, or --user and its password".to_owned()
+                "authentication failed; check --token-file, or --user and its password".to_owned()
             }
             (StatusCode::UNAUTHORIZED | StatusCode::UPGRADE_REQUIRED, _, _) => {
-                "it requires TLS and authentication; give --token-file, or --user and --ca-file".to_owned()
+                "it requires TLS and authentication; pass --token-file, or --user and --ca-file".to_owned()
             }
             (StatusCode::FORBIDDEN, _, Ok(said)) => {
-                format!("{}; give --token-file, or a --user that has the permission", said.trim_end_matches('.'))
+                format!("{}; pass --token-file, or a --user that has the permission", said.trim_end_matches('.'))
             }
             (_, _, said) => {
                 let said = said.unwrap_or_else(|_| "it is not an admin port of this version".to_string());
@@ -420,11 +453,11 @@ mod tests {
             ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "closed the connection"),
             ("SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
             ("HTTP/1.1 503 No\r\nContent-Length: 31\r\n\r\n{\"what\":\"no\",\"why\":\"it starts\"}", "no: it starts"),
-            ("HTTP/1.1 401 No\r\nContent-Length: 2\r\n\r\nhi", "give --token-file, or --user"),
-            ("HTTP/1.1 426 No\r\nContent-Length: 2\r\n\r\nhi", "give --token-file, or --user"),
+            ("HTTP/1.1 401 No\r\nContent-Length: 2\r\n\r\nhi", "pass --token-file, or --user"),
+            ("HTTP/1.1 426 No\r\nContent-Length: 2\r\n\r\nhi", "pass --token-file, or --user"),
             (
                 "HTTP/1.1 403 No\r\nContent-Length: 28\r\n\r\n{\"what\":\"no\",\"why\":\"no ACL\"}",
-                "no ACL; give --token-file",
+                "no ACL; pass --token-file",
             ),
             ("HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nhi", "not an admin port"),
         ] {

@@ -17,6 +17,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use ouzel_admin_api::client::CLUSTER_HEADER;
 use ouzel_broker_core::ListenerProtocol;
 
 use super::Admin;
@@ -64,6 +65,27 @@ pub(super) async fn own_pages(
     let listed = admin.host_names.iter().map(String::as_str);
     let names: Vec<&str> = configured.into_iter().chain(advertised).chain(listed).collect();
     check(request.method(), request.headers(), &names)?;
+    Ok(next.run(request).await)
+}
+
+/// Rejects a request that names another cluster in [`CLUSTER_HEADER`]. The same address, such as 127.0.0.1:9191, can
+/// lead to different clusters from different hosts, so only the node that receives the request can check this.
+pub(super) async fn own_cluster(
+    State(admin): State<Arc<Admin>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, HttpError> {
+    let Some(expected) = request.headers().get(CLUSTER_HEADER).cloned() else { return Ok(next.run(request).await) };
+
+    let own_id = admin.calls().view().await.map(|view| view.image.cluster_id());
+    // A node that is starting or stuck cannot tell its id. It may still report on itself, but must not make changes.
+    if own_id.is_err() && request.method().is_safe() {
+        return Ok(next.run(request).await);
+    }
+    if own_id?.is_none_or(|id| expected != id.to_string()) {
+        let why = "this node is not a member of the cluster in the X-Ouzel-Cluster header";
+        return Err(HttpError::of(StatusCode::MISDIRECTED_REQUEST, "the request is for another cluster", why));
+    }
     Ok(next.run(request).await)
 }
 

@@ -70,7 +70,7 @@ pub use log_level::{LogLevel, offer_log_level};
 pub use presets::preset;
 pub use remote::token_security;
 pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};
-pub use security::TRIAL_CLIENT_NAME;
+pub use security::PROBE_CLIENT_NAME;
 use shards::ShardCalls;
 pub use transactions::{UNFINISHED_PHASES, is_unfinished};
 

@@ -18,9 +18,9 @@ use super::gate::HttpClient;
 use super::remote::CLIENT_NAME;
 use super::responses::{HandlerResult, HttpError, Json, JsonBody, first_rows};
 
-/// The client id with which `ouzel profile export` tries to authenticate. That client never returns, so no new CA waits
-/// for it.
-pub const TRIAL_CLIENT_NAME: &str = "ouzel-profile-export";
+/// The client id of the short connections with which the CLI tests credentials or discovers admin ports. They do not
+/// stand for an application, so they hold up neither a new CA nor enforcement.
+pub const PROBE_CLIENT_NAME: &str = "ouzel-probe";
 
 /// Longest test of a new CA, in seconds.
 const CA_TEST_S_MAX: u32 = 24 * 3600;
@@ -122,7 +122,9 @@ impl Status {
     fn violations(&self) -> impl Iterator<Item = (NodeId, &Violation)> {
         let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref()?.0)));
         let all = reports.flat_map(|(node, report)| report.violations.iter().map(move |one| (node, one)));
-        all.filter(|(_, violation)| !violation.client_id.starts_with(CLIENT_NAME))
+        all.filter(|(_, violation)| {
+            !violation.client_id.starts_with(CLIENT_NAME) && violation.client_id != PROBE_CLIENT_NAME
+        })
     }
 
     /// Returns the tokens of each node that has any.
@@ -145,7 +147,7 @@ impl Status {
             [&client.principal, &client.host, &client.client_id]
         }
         let noted = || self.details().flat_map(|details| &details.ca_clients);
-        let clients = || noted().filter(|client| client.client_id != TRIAL_CLIENT_NAME);
+        let clients = || noted().filter(|client| client.client_id != PROBE_CLIENT_NAME);
         let trusting = || clients().filter(|client| client.trusts_new_ca);
         let ready: BTreeSet<_> = trusting().filter(|client| !client.is_earlier).map(key).collect();
         let ever_ready: BTreeSet<_> = trusting().map(key).collect();

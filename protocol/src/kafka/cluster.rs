@@ -9,11 +9,21 @@ use super::error::KafkaError;
 use super::metadata::AUTHORIZED_OPERATIONS_NONE;
 use super::table::structures;
 
+/// The kinds of listeners that DescribeCluster can ask for (KIP-919).
+pub mod endpoint_type {
+    /// The listeners for clients.
+    pub const BROKERS: i8 = 1;
+    /// The listeners of Kafka's controllers, which ouzel does not have.
+    pub const CONTROLLERS: i8 = 2;
+    /// ouzel's admin ports. The number is our own, and far from the ones that Kafka may assign next.
+    pub const ADMIN_PORTS: i8 = 91;
+}
+
 structures! {
     /// The parts of the cluster to describe.
     DescribeClusterRequest {
         include_cluster_authorized_operations: bool => 0..;
-        /// 1 for brokers, 2 for controllers.
+        /// One of the constants in [`endpoint_type`].
         endpoint_type: i8 => 1.., default 1;
         include_fenced_brokers: bool => 2..;
     }

@@ -3,16 +3,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::connection::Connection;
 use crate::net::addresses::BoundListener;
 use crate::net::loopback::towards;
 
-pub(crate) fn advertised_host(connection: &Connection) -> String {
-    host_of(connection.listener(), connection.peer)
-}
-
 /// Returns the host that a client at `peer` is told for a listener.
-fn host_of(listener: &BoundListener, peer: SocketAddr) -> String {
+pub(super) fn host_of(listener: &BoundListener, peer: SocketAddr) -> String {
     match &listener.endpoint.host {
         Some(host) => host.clone(),
         None => reached_at(listener.bound.ip(), peer).to_string(),

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use ouzel_broker_core::{Endpoint, Registration};
+use ouzel_broker_core::{Endpoint, ListenerProtocol, Registration};
 use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::timeout_at;
 
 use crate::connection::Connection;
-use crate::connection::advertised_host::advertised_host;
+use crate::connection::advertised_host::host_of;
+use crate::net::addresses::BoundListener;
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
 
@@ -33,23 +34,44 @@ pub(crate) struct AdvertisedNode {
 /// Returns the nodes that run and have the listener of this connection, ordered by id. A node that is cut off from the
 /// majority cannot know which nodes run. It names all of them, so that its clients can find the majority.
 pub(crate) fn advertised_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
-    nodes_where(connection, Leaders::is_live)
+    nodes_where(connection, connection.listener(), Leaders::is_live)
 }
 
 /// Returns the nodes of [`advertised_nodes`], and those that have just departed. If one response moves a partition and
 /// omits its old leader, librdkafka forgets the new leader for up to a second.
 pub(crate) fn advertised_and_departed_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
-    nodes_where(connection, |leaders, node| leaders.is_live(node) || leaders.departed.contains(&node))
+    nodes_where(connection, connection.listener(), |leaders, node| {
+        leaders.is_live(node) || leaders.departed.contains(&node)
+    })
 }
 
 /// Returns all nodes of the cluster that have the listener of this connection, whether they run or not.
 pub(crate) fn registered_nodes(connection: &Connection) -> Vec<AdvertisedNode> {
-    nodes_where(connection, |_, _| true)
+    nodes_where(connection, connection.listener(), |_, _| true)
 }
 
-fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> bool) -> Vec<AdvertisedNode> {
+/// Returns the admin ports of the running nodes, or nothing if this node has no admin port.
+pub(crate) fn admin_ports(connection: &Connection) -> Vec<AdvertisedNode> {
+    let mut listeners = connection.state.addresses.listeners.iter();
+    let Some(mut admin) = listeners.find(|own| own.endpoint.protocol == ListenerProtocol::Admin).cloned() else {
+        return Vec::new();
+    };
+
+    // Without a token, the admin port stays on loopback even if the node advertises a public name. That name would
+    // not work for anyone, whereas the bound address works on the node's host and through an SSH tunnel.
+    if admin.bound.ip().is_loopback() && admin.endpoint.port == admin.bound.port() {
+        admin.endpoint.host = Some(admin.bound.ip().to_string());
+    }
+    nodes_where(connection, &admin, Leaders::is_live)
+}
+
+fn nodes_where(
+    connection: &Connection,
+    listener: &BoundListener,
+    is_advertised: fn(&Leaders, NodeId) -> bool,
+) -> Vec<AdvertisedNode> {
     let state = &connection.state;
-    let own = &connection.listener().endpoint;
+    let own = &listener.endpoint;
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     let advertised = |id, host, endpoint: &Endpoint| AdvertisedNode {
@@ -69,7 +91,7 @@ fn nodes_where(connection: &Connection, is_advertised: fn(&Leaders, NodeId) -> b
     let peers =
         image.members().iter().filter(|(id, _)| **id != state.node && (is_cut_off || is_advertised(&leaders, **id)));
     let mut nodes: Vec<_> = peers.filter_map(|(id, member)| peer(*id, &member.registration)).collect();
-    nodes.push(advertised(state.node, advertised_host(connection), own));
+    nodes.push(advertised(state.node, host_of(listener, connection.peer), own));
     nodes.sort_unstable_by_key(|node| node.id);
     nodes
 }

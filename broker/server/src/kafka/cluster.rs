@@ -3,6 +3,7 @@
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Command, Decommission};
 use ouzel_protocol::NodeId;
+use ouzel_protocol::kafka::endpoint_type::{ADMIN_PORTS, BROKERS, CONTROLLERS};
 use ouzel_protocol::kafka::{
     ClusterBroker, DescribeClusterRequest, DescribeClusterResponse, KafkaError, UnregisterBrokerRequest,
     UnregisterBrokerResponse,
@@ -10,19 +11,15 @@ use ouzel_protocol::kafka::{
 
 use super::metadata;
 use super::refusal::{change_all, error_code, error_message};
-use crate::connection::advertised_nodes::{advertised_nodes, registered_nodes};
+use crate::connection::advertised_nodes::{admin_ports, advertised_nodes, registered_nodes};
 use crate::kafka::connection::KafkaConnection;
 use crate::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
-
-/// Endpoint types that a request can ask for.
-const BROKERS: i8 = 1;
-const CONTROLLERS: i8 = 2;
 
 pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, permit: ResponsePermit) -> HandlerResult {
     let body: DescribeClusterRequest = request.message()?;
     let state = &connection.state;
     let refused = match body.endpoint_type {
-        BROKERS => None,
+        BROKERS | ADMIN_PORTS => None,
         CONTROLLERS => {
             Some((KafkaError::MISMATCHED_ENDPOINT_TYPE, "The request was sent to an endpoint of the wrong type."))
         }
@@ -39,9 +36,12 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, per
     }
     let cluster_id = state.cluster_id().to_string();
     let nodes = advertised_nodes(connection);
-    // A node that does not run is fenced, in Kafka's terms.
-    let registered = body.include_fenced_brokers.then(|| registered_nodes(connection));
-    let brokers = registered.as_ref().unwrap_or(&nodes).iter().map(|advertised| ClusterBroker {
+    let listed = match body.endpoint_type {
+        ADMIN_PORTS => Some(admin_ports(connection)),
+        // A node that does not run is fenced, in Kafka's terms.
+        _ => body.include_fenced_brokers.then(|| registered_nodes(connection)),
+    };
+    let brokers = listed.as_ref().unwrap_or(&nodes).iter().map(|advertised| ClusterBroker {
         broker_id: metadata::node(advertised.id),
         host: &advertised.host,
         port: advertised.port.into(),
@@ -49,6 +49,7 @@ pub(super) fn describe(connection: &KafkaConnection, request: &KafkaRequest, per
         is_fenced: nodes.binary_search_by_key(&advertised.id, |node| node.id).is_err(),
     });
     let response = DescribeClusterResponse {
+        endpoint_type: body.endpoint_type,
         cluster_id: &cluster_id,
         controller_id: metadata::controller(state, &nodes),
         brokers: brokers.collect(),

@@ -96,7 +96,7 @@ fn only_an_administrator_changes_the_log_level() {
         |line: &str| secured.run(&format!("{line} --user alice --password-file alice.pass --ca-file ca.pem"));
     stdout_of(&secured.run_with_token("acl add --user alice --preset reader --topic orders"));
     assert_refused(&secured.run("cluster log-level debug"), &["--token-file"]);
-    assert_refused(&as_alice("cluster log-level debug"), &["denies access", "alter"]);
+    assert_refused(&as_alice("cluster log-level debug"), &["denied access", "alter"]);
     assert!(!stdout_of(&as_alice("cluster log-level")).contains("debug"));
     assert!(stdout_of(&secured.run_with_token("cluster log-level warn")).contains("warn"));
 }

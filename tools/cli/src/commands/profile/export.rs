@@ -225,7 +225,7 @@ async fn check(settings: &ClientSettings, tls: Option<Tls>, reached: &str, host:
         login.map(|(user, password)| Login::password(user.as_str(), password).with_mechanism(settings.mechanism));
     let log_in = async |address: &str, tls| {
         let config = client_config(ClientSecurity::default().tls(tls).login(login.clone()));
-        let config = config.name(ouzel_admin::TRIAL_CLIENT_NAME.to_owned());
+        let config = config.name(ouzel_admin::PROBE_CLIENT_NAME.to_owned());
         let client = Client::connect(address.to_owned(), config.operation_timeout(REACH_WAIT));
         client.await.map(drop)
     };

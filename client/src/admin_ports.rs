@@ -1,0 +1,42 @@
+//! Discovers a cluster's admin ports through its brokers, so that tools need only a bootstrap address.
+
+use ouzel_protocol::kafka::{DescribeClusterRequest, DescribeClusterResponse, endpoint_type};
+
+use crate::address::Address;
+use crate::admin::Admin;
+use crate::control::version;
+use crate::error::ClientError;
+
+/// The addresses at which a cluster serves its HTTP API, metrics and console.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AdminPorts {
+    /// The id of the cluster.
+    pub cluster_id: String,
+    /// One address per running node, starting with the node that responded. Empty if that node has no admin port.
+    pub addresses: Vec<Address>,
+}
+
+impl Admin {
+    /// Returns the admin ports as the nodes advertise them, which does not mean that this host can reach them. Needs
+    /// no ACL, and also works while the cluster has no majority. Cancel-safe.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn admin_ports(&self) -> Result<AdminPorts, ClientError> {
+        self.cluster().retried(|| self.ask_for_admin_ports()).await
+    }
+
+    async fn ask_for_admin_ports(&self) -> Result<AdminPorts, ClientError> {
+        let connection = self.cluster().any_connection().await?;
+        let request = DescribeClusterRequest { endpoint_type: endpoint_type::ADMIN_PORTS, ..Default::default() };
+        let response = self.cluster().ask_at(&connection, version::DESCRIBE_CLUSTER, &request).await?;
+        let described: DescribeClusterResponse<'_> = response.decode()?;
+        response.check(described.error_code, described.error_message)?;
+
+        let mut nodes: Vec<_> = described.brokers.iter().collect();
+        nodes.sort_by_key(|node| u32::try_from(node.broker_id) != Ok(connection.hello().node.0));
+        let addresses = nodes.iter().filter_map(|node| Some(Address::new(node.host, node.port.try_into().ok()?)));
+        Ok(AdminPorts { cluster_id: described.cluster_id.to_owned(), addresses: addresses.collect() })
+    }
+}
