@@ -105,11 +105,11 @@ pub struct VerifyArgs {
 /// Flags all loads share.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Bootstrap brokers with their native or Kafka ports [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9192]
+    /// Brokers to connect to [env: OUZEL_BOOTSTRAP] [default: the active profile, or the broker on this host]
     // clap does not read `OUZEL_BOOTSTRAP`: the variable may be set together with `--embedded`, but the flag may not.
     #[arg(short, long, value_name = "HOST:PORT", conflicts_with = "embedded")]
     pub bootstrap: Option<String>,
-    /// Take the brokers from this profile [env: OUZEL_PROFILE]
+    /// Use the brokers and credentials saved in this profile [env: OUZEL_PROFILE]
     #[arg(long, value_name = "PROFILE", conflicts_with = "embedded")]
     pub profile: Option<String>,
     /// TLS and the login of the generator. The caller sets this field from its own flags.
@@ -118,9 +118,9 @@ pub struct LoadArgs {
     /// The token of a broker that the run starts. Without it, that broker inherits `OUZEL_TOKEN_FILE`.
     #[arg(skip)]
     pub token_file: Option<PathBuf>,
-    /// Admin port of that broker, for the counters of its storage [env: OUZEL_ADMIN] [default: none, without them]
+    /// Also report the storage counters of the node with this admin port [env: OUZEL_ADMIN]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "embedded")]
-    pub(crate) admin: Option<String>,
+    pub admin: Option<String>,
     /// Start a broker for the run, in a temporary directory and on free ports
     #[arg(long)]
     pub embedded: bool,
@@ -188,12 +188,6 @@ impl LoadArgs {
     /// Returns the bootstrap addresses. If the flag is missing, the command line fills them in before the run.
     pub(crate) fn bootstrap(&self) -> String {
         self.bootstrap.clone().unwrap_or_default()
-    }
-
-    /// Returns the admin port: the flag, else `OUZEL_ADMIN`. There is no default, because it could be the port of
-    /// another broker.
-    pub(crate) fn admin(&self) -> Option<String> {
-        self.admin.clone().or_else(|| std::env::var("OUZEL_ADMIN").ok())
     }
 
     /// Returns the settings of the broker that is started for the run, if there is one.

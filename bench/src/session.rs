@@ -47,7 +47,7 @@ impl Session {
         let security = args.security.clone();
         let admin = connect(&bootstrap, &security).await?;
         let topic = Topic::open(&admin, args).await?;
-        let admin_port = embedded.as_ref().map_or_else(|| args.admin(), |own| own.admin().map(str::to_owned));
+        let admin_port = embedded.as_ref().map_or_else(|| args.admin.clone(), |own| own.admin().map(str::to_owned));
         let status = admin_port.map(|address| Http::new(&address).with_security(&security));
         Ok(Session { embedded, admin, topic, broker_pid, bootstrap, status, security })
     }

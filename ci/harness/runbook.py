@@ -73,7 +73,7 @@ class Section:
             self.prelude.append(line)
 
         home = os.path.dirname(node.directory)
-        environment = {**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native, "XDG_CONFIG_HOME": home}
+        environment = {**os.environ, "OUZEL_BOOTSTRAP": node.native, "XDG_CONFIG_HOME": home}
         done = subprocess.run(["bash", "-eo", "pipefail", "-c", "\n".join(script)], text=True, timeout=COMMAND_WITHIN_S, cwd=home,
                               env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         if status not in (None, done.returncode):

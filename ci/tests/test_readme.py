@@ -77,7 +77,7 @@ class Shell:
         assert ready, f"the broker did not become ready, it said: {said or 'nothing'}"
         if is_taken:
             self.admin = ready[2]
-            self.environment |= {"OUZEL_BOOTSTRAP": ready[1], "OUZEL_ADMIN": self.admin}
+            self.environment |= {"OUZEL_BOOTSTRAP": ready[1]}
 
     def run(self, commands):
         command.prepared("install_programs", "curl:curl")

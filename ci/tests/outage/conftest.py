@@ -29,6 +29,6 @@ def cluster(request, testbed, ouzel):
     cluster = testbed.cluster(getattr(request, "param", 3), settings=SETTINGS)
 
     first = cluster.nodes[0]
-    ouzel("profile set all --import -", text=ouzel(f"profile export --for cli -b {first.bootstrap} --admin {first.admin}").stdout)
+    ouzel("profile set all --import -", text=ouzel(f"profile export --for cli -b {first.bootstrap}").stdout)
     ouzel("profile use all")
     return cluster

@@ -206,6 +206,8 @@ mod tests {
         for words in [
             &["topic", "describe", "orders"][..],
             &["topic", "list"],
+            &["top"],
+            &["cluster", "status"],
             &["group", "list"],
             &["produce", "orders"],
             &["consume", "orders"],
@@ -219,8 +221,6 @@ mod tests {
         }
         for words in [
             &["serve"][..],
-            &["top"],
-            &["cluster", "status"],
             &["inspect", "D"],
             &["config"],
             &["doctor"],

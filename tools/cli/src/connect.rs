@@ -1,30 +1,32 @@
-//! Connects a command to a broker: the flags that name the broker, a runtime for the command's short life, and a client
-//! that gives up sooner than a service would. Never retries by itself. Runs on the CLI's main thread.
+//! Connects a command to the brokers or the admin port of the selected cluster. The clients here give up sooner than a
+//! service would, because a person is waiting.
 
 use std::ffi::OsString;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
-use ouzel_admin_api::client::Http;
-use ouzel_client::{Client, ClientConfig, ClientError, ClientSecurity};
+use ouzel_admin_api::client::{Http, HttpError};
+use ouzel_client::{AdminPorts, Client, ClientConfig, ClientError, ClientSecurity};
 use serde::de::DeserializeOwned;
 
 use crate::login::LoginArgs;
-use crate::profile::{Port, Target};
 use crate::refusal::LOGIN_FLAGS;
+use crate::target::{LOCAL_ADMIN, SelectedCluster, Source, Target};
 
 /// Timeout of an operation: after this time, an error helps a person more than further waiting.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long to wait for the brokers when the admin address is already known, and they only have to confirm it.
+const CROSS_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The brokers that a command asks.
+/// The flags that select a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BrokerArgs {
-    /// Brokers with their Kafka or native ports, separated by commas; a host alone has the port 9092 [env:
-    /// OUZEL_BOOTSTRAP] [default: the profile in use, or 127.0.0.1:9192]
+    /// Brokers to connect to, separated by commas; Kafka and native ports both work, and the port defaults to 9092
+    /// [env: OUZEL_BOOTSTRAP] [default: the active profile, or the broker on this host]
     #[arg(short, long, global = true, value_name = "HOST:PORT")]
     pub(crate) bootstrap: Option<String>,
-    /// Take the brokers and the credentials from this profile [env: OUZEL_PROFILE]
+    /// Use the brokers and credentials saved in this profile [env: OUZEL_PROFILE]
     #[arg(long, global = true, value_name = "PROFILE")]
     pub(crate) profile: Option<String>,
     #[command(flatten)]
@@ -32,39 +34,31 @@ pub(crate) struct BrokerArgs {
 }
 
 impl BrokerArgs {
-    pub(crate) fn target(&self) -> anyhow::Result<Target> {
-        Port::BOOTSTRAP.choose(self.bootstrap.as_deref(), self.profile.as_deref(), &self.login)
+    pub(crate) fn target(&self) -> Result<Target> {
+        SelectedCluster::resolve(self.bootstrap.as_deref(), None, self.profile.as_deref(), &self.login)?.brokers()
     }
 }
 
-/// The admin port that a command reads.
+/// The flags that select a cluster, for commands that use its admin port.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// Admin ports, separated by commas; the first node that is ready responds [env: OUZEL_ADMIN] [default: the profile
-    /// in use, or 127.0.0.1:9191]
-    #[arg(long, value_name = "HOST:PORT")]
-    admin: Option<String>,
-    /// Take the admin port and the credentials from this profile [env: OUZEL_PROFILE]
-    #[arg(long, value_name = "PROFILE")]
-    profile: Option<String>,
     #[command(flatten)]
-    login: LoginArgs,
+    pub(crate) broker: BrokerArgs,
+    /// Admin ports to use instead of the ones that the brokers advertise, such as the end of an SSH tunnel [env:
+    /// OUZEL_ADMIN]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) admin: Option<String>,
 }
 
 impl AdminArgs {
-    /// Returns the address of the port, and the settings for TLS and the login.
-    pub(crate) fn choose(&self) -> anyhow::Result<(String, ClientSecurity)> {
-        let target = self.target()?;
-        Ok((target.address, target.login.security()?))
+    pub(crate) fn cluster(&self) -> Result<SelectedCluster> {
+        let BrokerArgs { bootstrap, profile, login } = &self.broker;
+        SelectedCluster::resolve(bootstrap.as_deref(), self.admin.as_deref(), profile.as_deref(), login)
     }
 
-    pub(crate) fn target(&self) -> anyhow::Result<Target> {
-        Port::ADMIN.choose(self.admin.as_deref(), self.profile.as_deref(), &self.login)
-    }
-
-    /// Returns a client of the port.
-    pub(crate) fn http(&self) -> anyhow::Result<Http> {
-        self.choose().map(|(address, security)| admin_port(&address, &security))
+    /// Returns a client for the admin ports of the selected cluster.
+    pub(crate) async fn http(&self) -> Result<Http> {
+        connect_admin(&self.cluster()?).await
     }
 }
 
@@ -87,15 +81,76 @@ pub(crate) async fn connect_from(broker: &BrokerArgs, rack: Option<String>) -> R
     connect_to(&broker.target()?, rack).await
 }
 
-/// Connects to a target that is chosen already.
+/// Connects to brokers that have already been selected.
 pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<Client> {
-    let Target { address, source, login } = target;
-    let mut config = client_config(login.security()?);
+    let mut config = client_config(target.login.security()?);
     config.rack = rack;
+    let client = open(target, config).await?;
+
+    // With only `OUZEL_ADMIN` set, the broker on this host is a guess, which that admin port can disprove.
+    if let Some(admin) = &target.admin
+        && target.is_default()
+    {
+        let cluster_id = client.admin().cluster_id().await?;
+        for address in admin.split(',') {
+            let response = Http::new(address).for_cluster(&cluster_id).get("/ready?local").await;
+            ensure!(
+                !matches!(response, Err(HttpError::OtherCluster { .. })),
+                "OUZEL_ADMIN ({admin}) points to a different cluster than the broker on this host; set \
+                 OUZEL_BOOTSTRAP too, or unset OUZEL_ADMIN"
+            );
+        }
+    }
+    Ok(client)
+}
+
+/// Returns an authenticating client for the cluster's admin ports.
+pub(crate) async fn connect_admin(cluster: &SelectedCluster) -> Result<Http> {
+    let security = cluster.login.security()?;
+    Ok(find_admin(cluster).await?.with_security(&security))
+}
+
+/// Returns a client for the cluster's admin ports, without TLS or credentials. If the cluster has a bootstrap address,
+/// the client is restricted to the cluster that responds there.
+pub(crate) async fn find_admin(cluster: &SelectedCluster) -> Result<Http> {
+    if cluster.bootstrap.is_none() {
+        return Ok(Http::new(cluster.admin.as_deref().unwrap_or(LOCAL_ADMIN)));
+    }
+
+    let target = cluster.brokers()?;
+    let discovery = Box::pin(discover(&target));
+    let found = match &cluster.admin {
+        None => discovery.await?,
+        Some(admin) => match tokio::time::timeout(CROSS_CHECK_TIMEOUT, discovery).await {
+            Ok(Ok(found)) => found,
+            // A node that is recovering or stuck responds only on its admin port, which is when operators need it most.
+            _ => return Ok(Http::new(admin)),
+        },
+    };
+
+    // A flag or a variable may single out one node, whereas a profile always stands for the whole cluster.
+    let mut addresses = Vec::from_iter(cluster.admin.clone());
+    if addresses.is_empty() || matches!(cluster.source, Source::Profile(_)) {
+        addresses.extend(found.addresses.iter().map(ToString::to_string));
+    }
+    if addresses.is_empty() {
+        bail!("the broker at {target} has no admin port, which this command needs; start it with --admin HOST:PORT");
+    }
+    Ok(Http::new(&addresses.join(",")).for_cluster(&found.cluster_id))
+}
+
+async fn discover(target: &Target) -> Result<AdminPorts> {
+    let config = client_config(target.login.security()?).name(ouzel_admin::PROBE_CLIENT_NAME.to_owned());
+    Ok(open(target, config).await?.admin().admin_ports().await?)
+}
+
+async fn open(target: &Target, config: ClientConfig) -> Result<Client> {
+    let Target { address, login, .. } = target;
+    let source = target.source.of_bootstrap();
     Client::connect(address.clone(), config).await.map_err(|error| match error {
-        ClientError::Connect { address, reason } => anyhow!(
-            "cannot connect to {address} (from {source}): {reason}; start a broker with `ouzel serve`, or name \
-             another with --bootstrap"
+        ClientError::Connect { reason, .. } => anyhow!(
+            "cannot connect to {target}: {reason}; start a broker with `ouzel serve`, or specify another one with \
+             --bootstrap"
         ),
         ClientError::Tls { .. } => match &login.token_file {
             Some(path) => anyhow!("{error}; check --ca-file, or the token in {}", path.display()),
@@ -114,14 +169,9 @@ pub(crate) fn client_config(security: ClientSecurity) -> ClientConfig {
         .operation_timeout(OPERATION_TIMEOUT)
 }
 
-/// Returns a client of an admin port. It connects with its first request.
-pub(crate) fn admin_port(address: &str, security: &ClientSecurity) -> Http {
-    Http::new(address).with_security(security)
-}
-
 /// Parses a response of the admin port.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
-    serde_json::from_slice(body).context("the broker has a different version")
+    serde_json::from_slice(body).context("cannot parse the response; the broker may be running a different version")
 }
 
 /// Returns the flags that can help after a login has failed with these settings.
@@ -131,7 +181,7 @@ fn login_remedy(login: &LoginArgs) -> String {
         None if has_trust => "authenticate with --user and --password-file, or with --token-file".to_owned(),
         None => LOGIN_FLAGS.to_owned(),
         Some(summary) if has_trust => {
-            format!("authentication was with {summary}; check --password-file or --token-file")
+            format!("tried to authenticate with {summary}; check --password-file or --token-file")
         }
         Some(_) => "a broker with a token also needs --ca-file, or --tls for a public CA".to_owned(),
     }

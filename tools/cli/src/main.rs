@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `args` | Lists the commands, and defines the flags that all of them take. |
 //! | `commands` | Has one module for each command, with its arguments. The modules below are shared by commands. |
-//! | `profile`, `login`, `connect` | Choose a broker and a login, and connect. |
+//! | `target`, `profile`, `login`, `connect` | Select a cluster and its credentials, and connect. |
 //! | `config` | Combines flags, environment and file into the settings of a broker. |
 //! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
 #![forbid(unsafe_code)]
@@ -33,6 +33,7 @@ mod record_json;
 mod refusal;
 mod selection;
 mod shell;
+mod target;
 mod units;
 mod urls;
 

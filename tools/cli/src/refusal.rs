@@ -61,8 +61,16 @@ fn said_once(error: &anyhow::Error) -> String {
             said = format!("{said}: {cause}");
         }
     }
-    if matches!(error.downcast_ref(), Some(HttpError::Connect { .. })) {
-        said.push_str("; name that port with --admin, because OUZEL_BOOTSTRAP does not apply to it");
+    match error.downcast_ref() {
+        Some(HttpError::Connect { .. } | HttpError::NoneResponds { .. }) => said.push_str(
+            "; check that the broker is running and that -b points to it, or use --admin if you reach its admin port \
+             through a tunnel or a port mapping",
+        ),
+        Some(HttpError::OtherCluster { .. }) => said.push_str(
+            "; if you set --admin or OUZEL_ADMIN, remove it so that the bootstrap address alone selects the cluster, \
+             and otherwise pass the right admin port with --admin",
+        ),
+        _ => {}
     }
     said
 }

@@ -20,7 +20,7 @@ use serde_json::json;
 use self::progress_line::watched;
 use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, table};
-use crate::profile::Port;
+use crate::target::{SelectedCluster, Source};
 
 /// `ouzel bench`.
 #[derive(Debug, Args)]
@@ -68,7 +68,12 @@ fn choose_brokers(command: &mut BenchCommand, login: &LoginArgs) -> Result<()> {
         let login = embedded_login(login)?;
         (load.security, load.token_file) = (login.security()?, login.token_file);
     } else {
-        let target = Port::BOOTSTRAP.choose(load.bootstrap.as_deref(), load.profile.as_deref(), login)?;
+        let target =
+            SelectedCluster::resolve(load.bootstrap.as_deref(), None, load.profile.as_deref(), login)?.brokers()?;
+        // The storage counters describe a single node, whereas a profile stands for a whole cluster.
+        if load.admin.is_none() && !matches!(target.source, Source::Profile(_)) {
+            load.admin = target.admin;
+        }
         (load.security, load.bootstrap) = (target.login.security()?, Some(target.address));
     }
     Ok(())

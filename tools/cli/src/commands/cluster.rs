@@ -38,7 +38,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Runs `ouzel cluster status`. Fails unless the cluster is healthy.
 pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     // No wait helps against an unknown profile.
-    args.port.target()?;
+    args.port.cluster()?;
 
     let deadline = Instant::now() + Duration::from_secs(args.wait.into());
     let (body, cluster) = block_on(async {
@@ -62,7 +62,7 @@ pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
 
 async fn ask(args: &AdminArgs) -> Result<(Bytes, ClusterStatus)> {
     // The login is chosen each time, because the token appears only with the first secure start of a node.
-    let mut port = args.http()?;
+    let mut port = args.http().await?;
     let body = match port.get(CLUSTER_PATH).await {
         // A node that starts or stops explains itself better there.
         Err(error @ HttpError::Refused { .. }) => Err(port.get("/ready").await.err().unwrap_or(error)),

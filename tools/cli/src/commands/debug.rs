@@ -20,7 +20,7 @@ use tempfile::NamedTempFile;
 use self::args::BundleArgs;
 use self::parts::Parts;
 use self::secrets::Secrets;
-use crate::connect::block_on;
+use crate::connect::{block_on, connect_admin};
 use crate::output::{print_json, print_line, print_note};
 use crate::units::rfc_3339;
 
@@ -35,11 +35,9 @@ pub(crate) fn run(args: &BundleArgs, json: bool) -> Result<()> {
 
     let mut secrets = Secrets::new(std::env::vars_os())?;
     let mut parts = Parts::default();
-    match args.port.target().and_then(|target| Ok((target.login.security()?, target))) {
-        Ok((security, target)) => {
-            secrets.add_login(&target.login);
-            parts = block_on(nodes::collect(&target.address, &security))?;
-        }
+    let cluster = args.port.cluster().inspect(|cluster| secrets.add_login(&cluster.login));
+    match cluster.and_then(|cluster| block_on(connect_admin(&cluster))) {
+        Ok(port) => parts = block_on(nodes::collect(port))?,
         Err(error) => parts.miss("nodes", &error),
     }
     block_on(host::collect(args, &mut parts, &mut secrets))?;

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use ouzel_admin_api::client::{CLUSTER_PATH, Http};
+use ouzel_admin_api::client::CLUSTER_PATH;
 use ouzel_admin_api::{ClusterHealth, ClusterStatus};
 use serde_json::json;
 
-use crate::connect::{AdminArgs, block_on, parse};
+use crate::connect::{AdminArgs, block_on, find_admin, parse};
 use crate::output::{print_json, print_line};
 
 /// Pause between two requests of `--wait`.
@@ -23,7 +23,7 @@ Only --cluster needs authentication.
 
 Examples:
   ouzel health
-  ouzel health --admin 10.0.0.7:9191 --wait 60
+  ouzel health -b a.lan --wait 60
   ouzel health --cluster")]
 pub(crate) struct HealthArgs {
     #[command(flatten)]
@@ -56,9 +56,16 @@ pub(crate) fn run(args: &HealthArgs, json: bool) -> Result<()> {
 
 async fn ask(args: &HealthArgs) -> Result<()> {
     // Probes need neither TLS nor a login, so the check also works for a user who cannot read the token.
-    Http::new(&args.port.target()?.address).get(if args.local { "/ready?local" } else { "/ready" }).await?;
+    let cluster = args.port.cluster()?;
+    let mut port = find_admin(&cluster).await?;
+    if cluster.admin.is_none() {
+        // The question is about the node at the bootstrap address, so its peers must not answer for it.
+        port = port.at(port.address());
+    }
+
+    port.get(if args.local { "/ready?local" } else { "/ready" }).await?;
     if args.cluster {
-        let body = args.port.http()?.get(CLUSTER_PATH).await?;
+        let body = port.with_security(&cluster.login.security()?).get(CLUSTER_PATH).await?;
         let ClusterHealth { is_well, verdict, .. } = parse::<ClusterStatus>(&body)?.health;
         ensure!(is_well, "the node is ready, but its cluster is {verdict}; see `ouzel cluster status`");
     }

@@ -15,7 +15,8 @@ use ouzel_toolkit::numbers::grouped;
 use crate::connect::BrokerArgs;
 use crate::output::{print_json, print_line, print_note};
 use crate::printable::printable;
-use crate::profile::{self, Port};
+use crate::profile;
+use crate::target::{KAFKA_PORT, with_port};
 use crate::units::human_bytes;
 
 /// Findings of one kind in the text. JSON has all.
@@ -81,7 +82,7 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
 fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
     let (stored, login) = args.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
     let named = args.source.clone().or(stored).context("the profile of Kafka has no address; add --source")?;
-    let bootstrap = Port::BOOTSTRAP.completed(&named);
+    let bootstrap = with_port(&named, KAFKA_PORT);
     let security = login.security().context("the profile of Kafka has no usable credentials")?;
     Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
 }
@@ -89,7 +90,11 @@ fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
 fn ouzel(broker: &BrokerArgs) -> Result<Target> {
     let chosen = broker.target()?;
     let bootstrap = chosen.kafka_address().to_owned();
-    Ok(Target { name: format!("ouzel (from {})", chosen.source), bootstrap, security: chosen.login.security()? })
+    Ok(Target {
+        name: format!("ouzel (from {})", chosen.source.of_bootstrap()),
+        bootstrap,
+        security: chosen.login.security()?,
+    })
 }
 
 fn progress(step: Step) -> String {

@@ -12,7 +12,8 @@ use ouzel_client::Address;
 use self::export::ExportArgs;
 use crate::login::{InlinePassword, LoginArgs};
 use crate::output::{print_json, print_line, table};
-use crate::profile::{Port, Profile, Profiles, read_toml};
+use crate::profile::{Profile, Profiles, read_toml};
+use crate::target::{ADMIN_PORT, KAFKA_PORT, with_port};
 
 /// The flags of `ouzel profile set`, of which it needs at least one.
 const CHANGES: &str = "bootstrap admin import no_login token_file login_user password_file mechanism bearer_file \
@@ -21,12 +22,12 @@ const CHANGES: &str = "bootstrap admin import no_login token_file login_user pas
 /// `ouzel profile ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProfileCommand {
-    /// List the profiles, and mark the one in use
+    /// List the profiles and show which one is active
     #[command(after_help = "Example:\n  ouzel profile list")]
     List,
-    /// Create a profile, or change its addresses or its credentials
+    /// Create a profile, or change its addresses or credentials
     #[command(after_help = "Examples:\n  \
-                            ouzel profile set prod --bootstrap a.lan:9092,b.lan:9092 --admin a.lan:9191\n  \
+                            ouzel profile set prod --bootstrap a.lan:9092,b.lan:9092\n  \
                             ouzel profile set prod --user alice --password-file alice.pass --ca-file ca.pem\n  \
                             ouzel profile set prod --import prod.toml")]
     #[command(alias = "create", group = ArgGroup::new("change").required(true).multiple(true).args(CHANGES.split(' ')))]
@@ -34,30 +35,30 @@ pub(crate) enum ProfileCommand {
         /// Name of the profile
         #[arg(value_name = "PROFILE")]
         name: String,
-        /// Brokers with their Kafka or native ports, separated by commas
+        /// Brokers to connect to, separated by commas; Kafka and native ports both work
         #[arg(short, long, value_name = "HOST:PORT", value_parser = parse_addresses)]
         bootstrap: Option<String>,
-        /// Admin ports of the nodes, separated by commas
+        /// Admin ports to try before the ones that the brokers advertise; changing --bootstrap clears them
         #[arg(long, value_name = "HOST:PORT", value_parser = parse_admin)]
         admin: Option<String>,
-        /// Replace the profile by the output of `ouzel profile export --for cli`; - is stdin
+        /// Replace the profile with the output of `ouzel profile export --for cli`; use - for stdin
         #[arg(long, value_name = "FILE")]
         import: Option<PathBuf>,
-        /// Forget the credentials and the settings of TLS
+        /// Remove the saved credentials and TLS settings
         #[arg(long)]
         no_login: bool,
         #[command(flatten)]
         login: Box<LoginArgs>,
     },
-    /// Print the settings with which a client connects to a cluster
+    /// Print a ready-to-use client configuration for the cluster
     Export(Box<ExportArgs>),
-    /// Use a profile for all commands that name no broker
+    /// Make a profile the default for all commands
     #[command(after_help = "Examples:\n  ouzel profile use prod\n  ouzel profile use --none")]
     Use {
         /// Name of the profile
         #[arg(value_name = "PROFILE", required_unless_present = "none")]
         name: Option<String>,
-        /// Use the broker on this host again
+        /// Go back to using the broker on this host
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
@@ -86,6 +87,10 @@ pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
             // The check also keeps a token that was given in place of a path out of the file.
             login.keyring()?;
             profile.login = login.with_absolute_paths()?.or(kept);
+            // The saved admin ports may belong to the cluster that the profile pointed to until now.
+            if profile.bootstrap.is_some() && bootstrap.is_some() && bootstrap != profile.bootstrap {
+                profile.admin = None;
+            }
             profile.bootstrap = bootstrap.or(profile.bootstrap.take());
             profile.admin = admin.or(profile.admin.take());
         }
@@ -111,15 +116,15 @@ pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
         let in_use = (file.current.as_ref() == Some(&name)).then(|| "yes".to_owned());
         [Some(name), in_use, bootstrap, admin, login.summary()].map(|cell| cell.unwrap_or("-".to_owned())).to_vec()
     });
-    print_line(&table(&["profile", "in use", "bootstrap", "admin", "login"], &[], rows))
+    print_line(&table(&["profile", "active", "bootstrap", "admin", "login"], &[], rows))
 }
 
 fn parse_addresses(text: &str) -> Result<String, &'static str> {
-    parse_list(&Port::BOOTSTRAP.completed(text))
+    parse_list(&with_port(text, KAFKA_PORT))
 }
 
 fn parse_admin(text: &str) -> Result<String, &'static str> {
-    parse_list(&Port::ADMIN.completed(text))
+    parse_list(&with_port(text, ADMIN_PORT))
 }
 
 fn parse_list(text: &str) -> Result<String, &'static str> {

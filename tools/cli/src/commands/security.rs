@@ -13,7 +13,7 @@ use ouzel_security::Keyring;
 use serde_json::{Value, json};
 
 use crate::commands::token::{copy_step, print_steps};
-use crate::connect::{AdminArgs, admin_port, block_on, parse};
+use crate::connect::{AdminArgs, block_on, connect_admin, parse};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
 use crate::units::human_age;
@@ -80,9 +80,9 @@ pub(crate) struct ReplaceCaArgs {
 pub(crate) fn run(command: &SecurityCommand, json: bool) -> Result<()> {
     block_on(async {
         match command {
-            SecurityCommand::Status(port) => status(&mut port.http()?, json).await,
+            SecurityCommand::Status(port) => status(&mut port.http().await?, json).await,
             SecurityCommand::Enforce { force, keep_passwords, port } => {
-                enforce(&mut port.http()?, *force, *keep_passwords, json).await
+                enforce(&mut port.http().await?, *force, *keep_passwords, json).await
             }
             SecurityCommand::ReplaceCa(args) => Box::pin(replace_ca(args, json)).await,
         }
@@ -147,9 +147,9 @@ async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
 
 /// Lets the nodes show the new CA for a while. Returns the clients that have not accepted it.
 async fn test_ca(args: &ReplaceCaArgs, keyring: &Keyring) -> Result<Vec<UnreadyClient>> {
-    let mut target = args.port.target()?;
-    target.login.token_file.get_or_insert_with(|| args.file.clone());
-    let mut http = admin_port(&target.address, &target.login.security()?);
+    let mut cluster = args.port.cluster()?;
+    cluster.login.token_file.get_or_insert_with(|| args.file.clone());
+    let mut http = connect_admin(&cluster).await?;
     let has_file = |node: &NodeSecurity| {
         node.tokens == [keyring.newest().fingerprint()] && node.ca == Some(keyring.ca().fingerprint())
     };

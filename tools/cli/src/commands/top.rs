@@ -36,7 +36,7 @@ use anyhow::Result;
 use clap::Args;
 
 use self::sampler::Sampler;
-use crate::connect::{AdminArgs, admin_port};
+use crate::connect::{AdminArgs, block_on};
 
 /// `ouzel top`.
 #[derive(Debug, Args)]
@@ -63,8 +63,9 @@ pub(crate) struct TopArgs {
 /// Shows a broker: live, or once if that is requested or stdout is not a terminal.
 pub(crate) fn run(args: &TopArgs, is_json: bool) -> Result<()> {
     let interval = Duration::from_millis(args.interval_ms);
-    let (address, security) = args.port.choose()?;
-    let sampler = Sampler::new(admin_port(&address, &security));
+    let port = block_on(args.port.http())?;
+    let address = port.address().to_owned();
+    let sampler = Sampler::new(port);
     if args.once || is_json || !std::io::stdout().is_terminal() {
         once::run(sampler, interval, is_json)
     } else {

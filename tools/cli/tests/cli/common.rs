@@ -155,9 +155,7 @@ impl Broker {
 
     /// Runs a command against this broker.
     pub(crate) fn run(&self, words: &[&str]) -> Output {
-        let asks_admin = words[0] == "cluster" && words.get(1) != Some(&"config");
-        let port = if asks_admin { ["--admin", &self.admin] } else { ["--bootstrap", &self.native] };
-        run(&[words, &port].concat())
+        run(&[words, &["--bootstrap", &self.native]].concat())
     }
 
     /// Runs a command that must succeed and returns its stdout.

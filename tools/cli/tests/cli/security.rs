@@ -51,7 +51,7 @@ impl Secured {
     fn command(&self, line: &str) -> Command {
         let mut command = ouzel(&line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.home.path()).env("XDG_CONFIG_HOME", self.home.path());
-        command.env("OUZEL_BOOTSTRAP", &self.broker.native).env("OUZEL_ADMIN", &self.broker.admin);
+        command.env("OUZEL_BOOTSTRAP", &self.broker.native);
         command
     }
 
@@ -108,8 +108,8 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
     for (line, words) in [
         ("topic list", &["TLS", "--token-file"][..]),
         ("cluster status", &["--token-file"]),
-        ("cluster status --admin 127.0.0.1:1", &["--admin", "OUZEL_BOOTSTRAP"]),
-        ("security status --admin 127.0.0.1:1", &["--admin", "OUZEL_BOOTSTRAP"]),
+        ("cluster status --admin 127.0.0.1:1", &["--admin", "-b "]),
+        ("security status --admin 127.0.0.1:1", &["--admin", "-b "]),
         ("topic list --ca-file ca.pem", &["--user"]),
         ("topic list --user alice --ca-file ca.pem", &["--password-file"]),
         ("topic list --user alice --password-file alice.pass", &["--ca-file"]),

@@ -17,7 +17,7 @@ const PATH: &str = "/api/v1/backups";
 
 pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
     let begun = Instant::now();
-    let mut http = args.port.http()?;
+    let mut http = args.port.http().await?;
     let mut backup: RequestedBackup = parse(&http.post(PATH, &NewBackup { full: args.full }).await?)?;
     // Only this node knows the request.
     http = http.at(http.address());

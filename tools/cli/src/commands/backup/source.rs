@@ -23,7 +23,7 @@ impl Source {
             return Ok(Self { bucket: args.bucket.open(&url)?, url, cluster: args.cluster });
         }
 
-        let body = args.port.http()?.get("/api/v1/bucket").await;
+        let body = args.port.http().await?.get("/api/v1/bucket").await;
         let api::Bucket { url, endpoint, region, cluster_id, .. } =
             parse(&body.context("cannot get the bucket from a running cluster (use --from to specify it)")?)?;
         let given = args.bucket.clone();

@@ -59,7 +59,7 @@ pub(super) async fn run(args: &VerifyArgs, json: bool) -> Result<()> {
 }
 
 async fn check(source: &Source, listed: ListedBackup, args: &VerifyArgs, mut progress: Progress) -> Result<Report> {
-    let keyring = args.source.port.target()?.login.keyring()?;
+    let keyring = args.source.port.cluster()?.login.keyring()?;
     let backup = match listed.read(&source.bucket).await {
         Ok(backup) => backup,
         Err(CatalogError::Bucket(error)) => return Err(source.failure(&error)),

@@ -14,7 +14,7 @@ use super::progress_line::watched;
 use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
-use crate::profile::Port;
+use crate::target::SelectedCluster;
 
 /// Runs the workloads, and prints their results. Fails after that if a record was lost or refused.
 pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
@@ -34,7 +34,7 @@ pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
 
 fn targets(args: &RunArgs, login: &LoginArgs) -> Result<Vec<Target>> {
     let target = |name: Option<&str>, bootstrap: Option<&str>, profile: Option<&str>, login: &LoginArgs| {
-        let chosen = Port::BOOTSTRAP.choose(bootstrap, profile, login)?;
+        let chosen = SelectedCluster::resolve(bootstrap, None, profile, login)?.brokers()?;
         let bootstrap = chosen.kafka_address().to_owned();
         Ok(Target { name: name.unwrap_or(&bootstrap).to_owned(), bootstrap, security: chosen.login.security()? })
     };

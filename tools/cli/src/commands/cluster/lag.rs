@@ -26,8 +26,8 @@ pub(crate) fn queues(args: &AdminArgs, json: bool) -> Result<()> {
 }
 
 fn ask(args: &AdminArgs) -> Result<GroupSummaries> {
-    let mut port = args.http()?;
-    let mut listed: GroupSummaries = parse(&block_on(async { Ok(port.get("/api/v1/cluster/groups").await?) })?)?;
+    let mut listed: GroupSummaries =
+        parse(&block_on(async { Ok(args.http().await?.get("/api/v1/cluster/groups").await?) })?)?;
     listed.groups.sort_by_key(|group| Reverse(group.lag));
     Ok(listed)
 }

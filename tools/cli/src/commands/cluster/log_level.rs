@@ -13,10 +13,10 @@ use crate::output::{print_json, print_line, table};
 
 /// Prints the level of each selected node after the change. A node that fails does not keep the others from changing.
 pub(crate) fn run(args: &LogLevelArgs, json: bool) -> Result<()> {
-    let mut port = args.port.http()?;
     let mut levels = Vec::new();
     let mut failures = Vec::new();
     block_on(async {
+        let mut port = args.port.http().await?;
         let mut nodes = Node::all(&mut port).await?;
         if let Some(missing) = args.nodes.iter().find(|id| nodes.iter().all(|node| node.id != **id)) {
             bail!("node {missing} is not in the cluster; see `ouzel cluster status`");

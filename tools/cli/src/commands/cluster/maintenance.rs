@@ -34,7 +34,7 @@ pub(crate) fn run(args: &MaintenanceArgs, json: bool) -> Result<()> {
 async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
     let node = args.node;
     let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
-    let mut http = args.port.http()?;
+    let mut http = args.port.http().await?;
     let mut now: Maintenance = parse(&http.post(&path, &MaintenanceChange { maintenance: !args.end }).await?)?;
 
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());

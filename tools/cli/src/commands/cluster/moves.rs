@@ -40,7 +40,7 @@ pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
 /// Runs `ouzel cluster shrink`.
 pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
     block_on(async {
-        let mut http = args.port.http()?;
+        let mut http = args.port.http().await?;
         let own = http.node().await?.node;
         ensure!(
             own < args.from_id,
@@ -73,7 +73,7 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
 /// Runs `ouzel cluster balance`.
 pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
     block_on(async {
-        let mut http = args.port.http()?;
+        let mut http = args.port.http().await?;
         let request = Balance { dry_run: args.dry_run };
         let body = http.post(BALANCE, &request).await?;
         let plan: BalancePlan = parse(&body)?;
@@ -104,7 +104,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
 
 /// Runs `ouzel cluster moves`.
 pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
-    let body = block_on(async { Ok(port.http()?.get(MOVES).await?) })?;
+    let body = block_on(async { Ok(port.http().await?.get(MOVES).await?) })?;
     if json {
         return print_json(&parse::<Value>(&body)?);
     }
@@ -129,7 +129,7 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
 
 /// Runs `ouzel cluster upgrade`.
 pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
-    let post = async { Ok(port.http()?.post("/api/v1/cluster/upgrade", &json!({})).await?) };
+    let post = async { Ok(port.http().await?.post("/api/v1/cluster/upgrade", &json!({})).await?) };
     let levels: Upgrade = parse(&block_on(post)?)?;
     match (levels.level_before, levels.level) {
         _ if json => print_json(&levels),
@@ -140,7 +140,7 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
 
 async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<()> {
     let id = args.node;
-    let mut http = args.port.http()?;
+    let mut http = args.port.http().await?;
     let before: Moves = parse(&http.get(MOVES).await?)?;
     let advises_rotation = way == Decommission::Removal && !args.cancel && has_token(&mut http).await;
     let body = set_decommission(&mut http, id, (!args.cancel).then_some(way)).await?;

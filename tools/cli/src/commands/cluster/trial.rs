@@ -22,11 +22,11 @@ use super::args::TryArgs;
 use super::child::{ChildNode, Port};
 use super::replication::{metadata_leader, state_of};
 use crate::commands::profile::export;
-use crate::connect::{admin_port, block_on, connect_to, parse};
+use crate::connect::{block_on, connect_to, parse};
 use crate::login::LoginArgs;
 use crate::output::{listed, print_json, print_line, print_note, table};
-use crate::profile::Target;
 use crate::shell::shell_word;
+use crate::target::{Source, Target};
 
 const TOPIC: &str = "demo";
 /// The files of a secure cluster: its token, and the settings and the CA for kcat.
@@ -57,7 +57,7 @@ pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let security = LoginArgs::of_token(token_file.clone()).security()?;
     let ids = (0..).take_while(|id| *id < args.nodes || ChildNode::exists(directory, *id));
     let nodes = ids.map(|id| ChildNode::new(directory, id, token_file.clone())).collect::<Result<Vec<_>>>()?;
-    let ports = nodes.iter().map(|node| admin_port(&node.address(Port::Admin), &security)).collect();
+    let ports = nodes.iter().map(|node| Http::new(&node.address(Port::Admin)).with_security(&security)).collect();
     let mut trial = LocalCluster { args, directory, token_file, nodes, ports };
     block_on(async {
         let mut interrupt = signal(SignalKind::interrupt())?;
@@ -208,7 +208,7 @@ impl LocalCluster<'_> {
     /// Returns the nodes as a target. The login of the environment is meant for a real cluster.
     fn target(&self, port: Port) -> Target {
         let login = LoginArgs::of_token(self.token_file.clone());
-        Target { address: self.addresses(port), source: "the trial".to_owned(), login }
+        Target { address: self.addresses(port), admin: None, source: Source::Flags, login }
     }
 
     /// Returns the cluster as one node sees it; `None` if that node does not respond.
@@ -250,16 +250,16 @@ impl LocalCluster<'_> {
         if let Some(token) = &self.token_file {
             let settings = shell_word(&token.with_file_name(KCAT_FILE).to_string_lossy());
             (scheme, kcat) = ("https", format!(" -F {settings}"));
-            login = format!(" OUZEL_ADMIN={admin} OUZEL_TOKEN_FILE={}", shell_word(&token.to_string_lossy()));
+            login = format!(" OUZEL_TOKEN_FILE={}", shell_word(&token.to_string_lossy()));
             more = format!(
                 "
-  ouzel security status --admin {admin}
+  ouzel security status
   ouzel user create alice > alice.pass
   ouzel acl add --user alice --preset producer --topic {TOPIC}
   echo hello | ouzel produce {TOPIC} --user alice --password-file alice.pass
 
-The user of the console is admin, and its password is in {settings}.
-A browser warns of the certificate: add an exception for this site, and do not import {AUTHORITY_FILE}."
+Log in to the console as admin, with the password in {settings}.
+Your browser will warn about the certificate. Add an exception for this site rather than importing {AUTHORITY_FILE}."
             );
         }
         format!(
@@ -271,7 +271,7 @@ A browser warns of the certificate: add an exception for this site, and do not i
 
   export OUZEL_BOOTSTRAP={native}{login}
   ouzel topic describe {TOPIC}
-  ouzel cluster status --admin {admin}{more}
+  ouzel cluster status{more}
 
 Kill node 1 with `kill -9 {kill}`. It starts again after {seconds} s and catches up.
 The console is at {scheme}://{admin}/#/cluster

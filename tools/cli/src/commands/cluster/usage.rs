@@ -14,9 +14,8 @@ const TOPICS_PATH: &str = "/api/v1/cluster/usage/topics";
 
 /// Prints the tables of the cluster and of each node that has reported, or the topics.
 pub(crate) fn run(args: &UsageArgs, json: bool) -> Result<()> {
-    let mut port = args.port.http()?;
     let path = if args.topics { TOPICS_PATH } else { USAGE_PATH };
-    let body = block_on(async { Ok(port.get(path).await?) })?;
+    let body = block_on(async { Ok(args.port.http().await?.get(path).await?) })?;
     if json {
         return print_json(&serde_json::from_slice::<Value>(&body)?);
     }

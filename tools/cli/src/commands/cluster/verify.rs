@@ -39,7 +39,7 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
 
 /// Begins a verification, and returns its last report, also as JSON.
 async fn final_report(args: &VerifyArgs, json: bool) -> Result<(Verification, Value)> {
-    let mut http = args.port.http()?;
+    let mut http = args.port.http().await?;
     let request = NewVerification { topic: args.topic.clone(), repair: args.repair, remote: args.remote };
     let mut body = http.post(PATH, &request).await?;
     // Only this node knows the verification.

@@ -2,11 +2,9 @@
 
 use anyhow::Result;
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
-use ouzel_client::ClientSecurity;
 
 use super::parts::Parts;
 use crate::commands::cluster::nodes::{LOG_PATH, Node};
-use crate::connect::admin_port;
 
 /// File names and paths. Those that need other nodes come last, because a late response ends the requests to a node.
 const OF_NODE: [(&str, &str); 11] = [
@@ -30,9 +28,8 @@ const OF_CLUSTER: [(&str, &str); 4] = [
     ("transactions.json", "/api/v1/transactions"),
 ];
 
-/// Reads the node at `address`, and all nodes that it lists.
-pub(super) async fn collect(address: &str, security: &ClientSecurity) -> Result<Parts> {
-    let mut port = admin_port(address, security);
+/// Reads the node at `port`, and all nodes that it lists.
+pub(super) async fn collect(mut port: Http) -> Result<Parts> {
     let nodes = match Node::all(&mut port).await {
         Ok(nodes) => nodes,
         Err(error) => {
@@ -43,7 +40,7 @@ pub(super) async fn collect(address: &str, security: &ClientSecurity) -> Result<
             return Ok(parts);
         }
     };
-    let tasks: Vec<_> = nodes.into_iter().map(|node| tokio::spawn(of_node(node, port.at(address)))).collect();
+    let tasks: Vec<_> = nodes.into_iter().map(|node| tokio::spawn(of_node(node, port.at(port.address())))).collect();
     let mut parts = read(&mut port, "cluster", &OF_CLUSTER).await;
     for task in tasks {
         parts.append(task.await?);

@@ -1,7 +1,6 @@
 //! `ouzel profile export`: finds the addresses, the CA and the login for a client. It prints them only after a
 //! login with them has worked. Runs on the CLI's main thread.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,39 +17,38 @@ use ouzel_security::{Secret, Token, pem, tls};
 use serde_json::json;
 
 use super::formats::ClientSettings;
-use crate::connect::{BrokerArgs, admin_port, block_on, client_config, connect_to};
+use crate::connect::{BrokerArgs, block_on, client_config, connect_admin, connect_to};
 use crate::login::{LoginArgs, local_token};
 use crate::output::{print_line, print_note, print_secret};
-use crate::profile::{Port, Target};
+use crate::target::{ADMIN_PORT, LOCAL_KAFKA, SelectedCluster, Target, with_port};
 
-/// The Kafka port of a node on this host.
-const KAFKA_DEFAULT: &str = "127.0.0.1:9092";
 /// Time after which an advertised address counts as unreachable from this host.
 const REACH_WAIT: Duration = Duration::from_secs(5);
 
 /// `ouzel profile export`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Needs no other flag on the host of a node, in its working directory. The output has a password.
+In a node's working directory, --for is the only flag that you need. For a secure cluster, the output contains a
+password.
 
 Examples:
   ouzel profile export --for librdkafka > kcat.conf && kcat -F kcat.conf -L
   ouzel profile export --for java --as alice --as-password-file alice.pass > client.properties
   ouzel profile export --for cli -b a.lan:9092 --token-file token > prod.toml")]
 pub(crate) struct ExportArgs {
-    /// Kind of the client
+    /// Client to print the configuration for
     #[arg(long = "for", value_enum, value_name = "CLIENT")]
     format: Format,
-    /// User of the client [default: the user that this command authenticates as; admin with a token]
+    /// User that the client logs in as [default: the current user, or admin if you use the token]
     #[arg(long = "as", value_name = "USER")]
     as_user: Option<String>,
-    /// File with the password of the client's user [default for admin: the password that follows from the token]
+    /// File containing that user's password [default for admin: the password derived from the token]
     #[arg(long, value_name = "FILE")]
     as_password_file: Option<PathBuf>,
-    /// File to which the CA is written for librdkafka, whose settings name it by its path
+    /// Where to write the CA for librdkafka, whose configuration refers to it by path
     #[arg(long, value_name = "FILE", default_value = "ouzel-ca.pem")]
     authority_file: PathBuf,
-    /// Admin port, to find the Kafka ports if --bootstrap is a native port [env: OUZEL_ADMIN]
+    /// Admin ports to use instead of the ones that the brokers advertise; --for cli saves them in the profile
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
     #[command(flatten)]
@@ -93,15 +91,12 @@ pub(super) fn run(args: &ExportArgs, json: bool) -> Result<()> {
         print_note(&format!("wrote the CA to {}; a client on another host needs a copy", path.display()));
     }
     if !settings.is_tls {
-        print_note("these settings have no TLS, so they fail once security is enforced; --token-file adds it");
+        print_note("these settings do not use TLS, so they will fail once security is enforced; add --token-file");
     }
     if settings.login.is_some_and(|(user, _)| user == ADMIN_USER) {
         print_note(
-            "these settings are those of the superuser admin; for an application, see `ouzel user create` and --as",
+            "these settings log in as the superuser admin; for an application, see `ouzel user create` and --as",
         );
-    }
-    if args.format == Format::Cli && settings.admin.is_none() {
-        print_note("these settings have no admin port, which `ouzel cluster` and `ouzel top` need; see --admin");
     }
     if args.format == Format::Cli {
         print_note("store these settings with `ouzel profile set NAME --import FILE`");
@@ -134,10 +129,12 @@ async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<Clien
     }
     let login = target.login.clone();
     let (user, passwords) = credentials(args, &login)?;
-    let (kafka, admin) = match addresses(args, &target).await {
+    let admin = args.admin.as_deref().map(|list| with_port(list, ADMIN_PORT));
+    target.admin = admin.clone().or(target.admin);
+    let kafka = match kafka_addresses(&target).await {
         Err(error) if target.is_default() => {
-            KAFKA_DEFAULT.clone_into(&mut target.address);
-            addresses(args, &target).await.map_err(|_| error)?
+            LOCAL_KAFKA.clone_into(&mut target.address);
+            kafka_addresses(&target).await.map_err(|_| error)?
         }
         found => found?,
     };
@@ -167,13 +164,13 @@ async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<Clien
     // A refused login means that TLS has worked.
     if let Some(error) = failures.iter().find(|error| matches!(error, ClientError::Login { .. })) {
         bail!(
-            "the exported credentials would fail: {error}; name a user and its password with --as and \
+            "the exported credentials would fail: {error}; specify a user and its password with --as and \
              --as-password-file"
         );
     }
     Err(match failures.swap_remove(0) {
         error @ ClientError::Tls { .. } => anyhow!(
-            "the exported settings would fail: {error}; if the nodes have certificates of your own, name their \
+            "the exported settings would fail: {error}; if the nodes use your own certificates, pass their \
              CA with --ca-file"
         ),
         error => anyhow!(error).context("the exported settings would fail"),
@@ -188,7 +185,7 @@ fn credentials(args: &ExportArgs, login: &LoginArgs) -> Result<(Option<String>, 
     let Some(user) = args.as_user.clone().or(login.user.clone()).or(admin) else {
         ensure!(
             login.summary().is_none(),
-            "only credentials with a password are exported; add --as and --as-password-file"
+            "only password credentials can be exported; add --as and --as-password-file"
         );
         return Ok((None, Vec::new()));
     };
@@ -199,7 +196,7 @@ fn credentials(args: &ExportArgs, login: &LoginArgs) -> Result<(Option<String>, 
         (None, Some(keyring)) if user == ADMIN_USER => {
             keyring.tokens().iter().rev().map(Token::admin_password).collect()
         }
-        _ => bail!("the cluster cannot tell the password of user {user}; name its file with --as-password-file"),
+        _ => bail!("the password of user {user} cannot be read from the cluster; pass it with --as-password-file"),
     };
     Ok((Some(user), passwords))
 }
@@ -235,54 +232,44 @@ async fn check(settings: &ClientSettings, tls: Option<Tls>, reached: &str, host:
         Err(_) => {}
     }
     log_in(reached, tls.map(|tls| tls.with_server_name(host))).await?;
-    print_note(&format!("warning: this host cannot reach {}; check --advertise of the nodes", settings.bootstrap));
+    print_note(&format!("warning: this host cannot reach {}; check the nodes' --advertise", settings.bootstrap));
     Ok(())
 }
 
-/// Returns the advertised Kafka addresses of the nodes, of which there is at least one, and the admin addresses.
-async fn addresses(args: &ExportArgs, target: &Target) -> Result<(Vec<Address>, Option<String>)> {
-    let admin = connect_to(target, None).await?.admin();
-    let nodes = admin.metadata(Some(Vec::new())).await?.nodes;
-    ensure!(!nodes.is_empty(), "the broker lists no node");
+/// Returns the advertised Kafka addresses of the nodes, of which there is at least one.
+async fn kafka_addresses(target: &Target) -> Result<Vec<Address>> {
+    let nodes = connect_to(target, None).await?.admin().metadata(Some(Vec::new())).await?.nodes;
+    ensure!(!nodes.is_empty(), "the broker did not list any nodes");
     // A Kafka listener has no ports for its shards.
-    let is_kafka = nodes.iter().all(|node| node.shard_ports.is_empty());
-    let listed = async {
-        let port = Port::ADMIN.choose(args.admin.as_deref(), args.broker.profile.as_deref(), &LoginArgs::default())?;
-        // The login must not go to a port that may belong to another cluster.
-        ensure!(!port.is_default() || target.is_default(), "nothing names the admin port");
-        let body = admin_port(&port.address, &target.login.security()?).get(CLUSTER_PATH).await?;
-        let status: ClusterStatus = serde_json::from_slice(&body)?;
-        ensure!(status.cluster_id == Some(admin.cluster_id().await?), "{} belongs to another cluster", port.address);
-        of_status(&status, &nodes).context("a node has no Kafka listener")
-    };
-    if is_kafka {
-        let admin = if args.format == Format::Cli { listed.await.ok().and_then(|(_, admin)| admin) } else { None };
-        return Ok((nodes.iter().map(|node| Address::new(node.host.as_str(), node.port)).collect(), admin));
+    if nodes.iter().all(|node| node.shard_ports.is_empty()) {
+        return Ok(nodes.iter().map(|node| Address::new(node.host.as_str(), node.port)).collect());
     }
+
+    let cluster = SelectedCluster {
+        bootstrap: Some(target.address.clone()),
+        admin: target.admin.clone(),
+        source: target.source.clone(),
+        login: target.login.clone(),
+    };
+    let listed = async {
+        let body = connect_admin(&cluster).await?.get(CLUSTER_PATH).await?;
+        of_status(&serde_json::from_slice(&body)?, &nodes).context("a node has no Kafka listener")
+    };
     listed.await.map_err(|error| {
         anyhow!(
-            "{} is a native port, and the Kafka ports are unknown: {error}; name a Kafka port with --bootstrap, or the \
-             admin port with --admin",
+            "{} is a native port, and looking up the Kafka ports failed: {error}; pass a Kafka port to --bootstrap",
             target.address
         )
     })
 }
 
-/// Returns the Kafka addresses of all nodes, and their admin addresses if clients can reach them.
-fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<(Vec<Address>, Option<String>)> {
+/// Returns the Kafka addresses of all nodes.
+fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<Vec<Address>> {
     let own = status.own()?;
     let parsed = |address: &Option<String>| Address::parse(address.as_deref()?).ok();
     let host = advertised.iter().find(|node| own.node == node.node.0)?.host.as_str();
     let listener = own.listeners.iter().find(|listener| listener.protocol == "kafka")?;
     let mut kafka = vec![Address::new(listener.host.as_deref().unwrap_or(host), listener.port)];
     kafka.extend(status.nodes.iter().skip(1).filter_map(|node| parsed(&node.kafka)));
-    let is_loopback = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let is_reachable = |admin: &Address| !is_loopback(&admin.host) || is_loopback(host);
-
-    let admin = parsed(&own.addresses.admin).filter(is_reachable).map(|own| {
-        let others = status.nodes.iter().skip(1).filter_map(|node| parsed(&node.admin)).filter(is_reachable);
-        let all = [Address::new(host, own.port)].into_iter().chain(others);
-        all.map(|address| address.to_string()).collect::<Vec<_>>().join(",")
-    });
-    Some((kafka, admin))
+    Some(kafka)
 }

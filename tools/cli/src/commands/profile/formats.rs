@@ -32,7 +32,7 @@ impl ClientSettings {
             let password = password.expose();
             ensure!(
                 password.trim() == password && !password.contains(char::is_control),
-                "a file of kcat cannot hold the password of {user}, because of its white space; choose another one"
+                "a kcat config file cannot hold the whitespace in the password of {user}; choose another password"
             );
             lines.extend([format!("sasl.username={user}"), format!("sasl.password={password}")]);
         }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::common::{Broker, OUZEL, assert_refused, directory, ouzel, stdout_of};
+use crate::common::{Broker, OUZEL, assert_refused, commands, directory, ouzel, run, stdout_of, words};
 
 #[test]
 fn flags_win_over_variables_and_variables_over_the_profile_in_use() {
@@ -24,7 +24,7 @@ fn flags_win_over_variables_and_variables_over_the_profile_in_use() {
     assert!(home.path().join(".config/ouzel/profiles.toml").exists());
 
     assert_refused(&run("topic list", &[]), &["127.0.0.1:1", "profile away"]);
-    assert_refused(&run("cluster status", &[]), &["profile away", "--admin"]);
+    assert_refused(&run("cluster status", &[]), &["127.0.0.1:1", "profile away"]);
     assert_refused(&run("profile use typo", &[]), &["typo"]);
     stdout_of(&run("topic list", &[("OUZEL_PROFILE", "here")]));
     stdout_of(&run("topic list", &[("OUZEL_PROFILE", "away"), ("OUZEL_BOOTSTRAP", kafka)]));
@@ -33,6 +33,60 @@ fn flags_win_over_variables_and_variables_over_the_profile_in_use() {
     }
     assert!(profile("delete away")["current"].is_null());
     broker.stop();
+}
+
+#[test]
+fn no_mix_of_settings_sends_commands_to_two_clusters() {
+    let [home, prod_dir, test_dir] = [directory(), directory(), directory()];
+    let prod = Broker::start(prod_dir.path(), &["--shards", "1", "--node-id", "1"]);
+    let test = Broker::start(test_dir.path(), &["--shards", "1", "--node-id", "2"]);
+    prod.stdout(&words("topic create on-node-1"));
+    test.stdout(&words("topic create on-node-2"));
+    let run = |line: &str, variables: &[(&str, &String)]| {
+        let mut command = ouzel(&words(line.trim_end()));
+        command.env("XDG_CONFIG_HOME", home.path()).envs(variables.to_vec()).output().expect("runs")
+    };
+    stdout_of(&run(&format!("profile set prod -b {} --admin {}", prod.kafka, prod.admin), &[]));
+    stdout_of(&run(&format!("profile set moved -b {} --admin {}", prod.kafka, prod.admin), &[]));
+    stdout_of(&run(&format!("profile set moved -b {}", test.kafka), &[]));
+    stdout_of(&run("profile use prod", &[]));
+
+    let test_flag = format!("-b {}", test.native);
+    for (flags, variables, node) in [
+        ("", vec![], 1),
+        ("", vec![("OUZEL_BOOTSTRAP", &test.kafka)], 2),
+        (&test_flag, vec![("OUZEL_BOOTSTRAP", &prod.kafka), ("OUZEL_ADMIN", &prod.admin)], 2),
+        ("--profile prod", vec![("OUZEL_BOOTSTRAP", &test.kafka), ("OUZEL_ADMIN", &test.admin)], 1),
+        ("--profile moved", vec![], 2),
+    ] {
+        let topics = stdout_of(&run(&format!("topic list {flags}"), &variables));
+        assert!(topics.contains(&format!("on-node-{node}")), "{flags} {variables:?}: {topics}");
+        stdout_of(&run(&format!("cluster log-level --node {node} {flags}"), &variables));
+    }
+
+    let conflicting = [("OUZEL_BOOTSTRAP", &test.kafka), ("OUZEL_ADMIN", &prod.admin)];
+    for command in ["cluster status", "cluster upgrade", "health"] {
+        assert_refused(&run(command, &conflicting), &["different cluster", "OUZEL_ADMIN"]);
+    }
+    assert_refused(&run("topic list", &[("OUZEL_ADMIN", &test.admin)]), &["OUZEL_ADMIN", "profile prod"]);
+}
+
+#[test]
+fn an_advertised_admin_port_that_leads_to_another_cluster_is_not_used() {
+    let [other_dir, own_dir] = [directory(), directory()];
+    let other = Broker::start(other_dir.path(), &["--shards", "1"]);
+    let own = Broker::start(own_dir.path(), &["--shards", "1", "--advertise", &format!("admin={}", other.admin)]);
+
+    assert_refused(&own.run(&words("cluster upgrade")), &[&other.admin, "different cluster", "--admin"]);
+    own.stdout(&["cluster", "upgrade", "--admin", &own.admin]);
+}
+
+#[test]
+fn every_command_that_takes_a_profile_takes_a_bootstrap_address() {
+    for command in commands() {
+        let help = stdout_of(&run(&words(&format!("{} -h", command.join(" ")))));
+        assert!(!help.contains("--profile <") || help.contains("-b, --bootstrap"), "{command:?}");
+    }
 }
 
 #[test]
