@@ -4,6 +4,7 @@
 
 mod batch;
 mod identity;
+mod last_error;
 mod outcomes;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -16,6 +17,7 @@ use ouzel_protocol::{BatchBuilder, PartitionIndex};
 pub(crate) use batch::{Batch, Dispatch, InFlightBatch};
 use identity::{Identities, SequenceCounter};
 
+use self::last_error::LastError;
 use crate::address::Address;
 use crate::backoff::Backoff;
 use crate::config::{Acks, ProducerConfig};
@@ -56,6 +58,8 @@ struct Queue {
     /// The result of the batch in flight, for [`Accumulator::outstanding`].
     away: Option<Arc<Completion>>,
     numbering: SequenceCounter,
+    /// Cleared when a batch is acknowledged. Boxed, because most partitions never have one.
+    last_error: Option<Box<LastError>>,
 }
 
 /// The state of the first batch in a queue.
@@ -299,7 +303,6 @@ impl Accumulator {
             reserved_bytes: open.reserved_bytes,
             deadline: open.opened + delivery_timeout,
             attempts: 0,
-            last_error: None,
         });
         if queue.state == QueueState::Idle {
             queue.state = QueueState::Ready;
@@ -459,12 +462,18 @@ impl Accumulator {
     }
 
     fn delivery_timeout(&self, key: QueueKey, batch: &Batch) -> ClientError {
-        let last = batch.last_error.as_ref();
+        let opened = batch.deadline - self.config.delivery_timeout;
+        let queue = &self.topics[key.topic].queues[key.partition.0 as usize];
+        let last = match (&queue.last_error, &self.statistics.obstacle) {
+            (Some(last), _) if last.at >= opened => last.to_string(),
+            (_, Some(error)) if self.identities.is_missing() => format!("cannot get a producer id: {error}"),
+            _ => "the batch expired before it could be sent".to_owned(),
+        };
         ClientError::DeliveryTimeout {
             topic: self.topics[key.topic].name.to_string(),
             partition: key.partition,
             after: self.config.delivery_timeout,
-            last: last.map_or_else(|| "it was never sent".to_owned(), ClientError::to_string),
+            last,
         }
     }
 

@@ -106,8 +106,8 @@ pub enum ClientError {
         "topic {topic} partition {partition}: offset {offset} is not in the log; call `seek`, or set `out_of_range`"
     )]
     OffsetOutOfRange { topic: String, partition: PartitionIndex, offset: Offset },
-    /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last` is the error
-    /// of the last attempt.
+    /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last` is the
+    /// partition's most recent error, except that an attempt without a response does not replace an earlier error.
     #[error("topic {topic} partition {partition}: not delivered within {after:?}; last: {last}")]
     DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
     /// The broker has not confirmed the outcome of a job: its lock has expired, or its connection or its leader has

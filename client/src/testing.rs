@@ -28,11 +28,12 @@ use crate::address::Address;
 use crate::config::ClientConfig;
 use crate::inbound::next_frame;
 
-/// Returns a configuration with short waits, so that expected failures happen soon.
+/// Returns a configuration with short backoffs, and with enough time to connect on a busy machine.
 pub(crate) fn config() -> ClientConfig {
     ClientConfig {
         backoff_min: Duration::from_millis(1),
         backoff_max: Duration::from_millis(5),
+        connect_timeout: Duration::from_secs(60),
         ..ClientConfig::default()
     }
 }
@@ -143,6 +144,8 @@ pub(crate) enum Fault {
     CloseBefore,
     /// Appends the batches, then closes the connection without a response.
     CloseAfter,
+    /// Never responds.
+    Ignore,
     /// Forgets every producer, then responds as usual.
     ForgetProducers,
 }
@@ -397,6 +400,9 @@ fn respond(header: &FrameHeader, body: Bytes, shard: u16, state: &mut State) -> 
         Api::Produce => {
             let request = ProduceRequest::decode(body).unwrap();
             let fault = state.faults.pop_front();
+            if matches!(fault, Some(Fault::Ignore)) {
+                return Reaction::Nothing;
+            }
             if matches!(fault, Some(Fault::CloseBefore)) {
                 return Reaction::Close;
             }

@@ -11,7 +11,6 @@ use ouzel_protocol::{BatchBuilder, BatchError, PartitionIndex, ProducerStamp, To
 use super::QueueKey;
 use crate::address::Address;
 use crate::delivery::Completion;
-use crate::error::ClientError;
 
 /// A closed batch, which takes no more records.
 #[derive(Debug)]
@@ -31,7 +30,6 @@ pub(crate) struct Batch {
     pub(super) is_transactional: bool,
     pub(super) deadline: Instant,
     pub(super) attempts: u32,
-    pub(super) last_error: Option<ClientError>,
 }
 
 impl Batch {

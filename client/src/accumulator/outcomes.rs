@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerIdentity};
 
+use super::last_error::{LastError, is_unanswered};
 use super::{Accumulator, Batch, InFlightBatch, QueueKey, QueueState, SPARE_BUILDERS};
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
@@ -22,12 +23,19 @@ impl Accumulator {
         self.queue(key).state = QueueState::Idle;
         let result = self.judge_sequence(key, &mut batch, result);
         match result {
+            // The delivery timeout cut this attempt short, whether or not there are retries left.
+            Err(error) if is_unanswered(&error) && batch.deadline <= now => {
+                self.statistics.obstacle = Some(self.note_error(key, &batch, error, now).clone());
+                let error = self.delivery_timeout(key, &batch);
+                self.give_up(key, batch, error);
+                self.ready_if_waiting(key);
+            }
             Err(error) if is_worth_a_retry(&error, &batch) && batch.attempts < self.config.retries => {
                 tracing::debug!(topic = %sending.topic, partition = %key.partition, %error, attempts = batch.attempts, "produce failed, trying again");
                 batch.attempts += 1;
                 self.statistics.retries += 1;
                 self.statistics.obstacle = Some(error.clone());
-                batch.last_error = Some(error);
+                self.note_error(key, &batch, error, now);
                 let at = now + self.backoff.delay(batch.attempts, jitter);
                 if batch.deadline <= at {
                     let error = self.delivery_timeout(key, &batch);
@@ -45,10 +53,24 @@ impl Accumulator {
                 self.ready_if_waiting(key);
             }
             result => {
+                self.queue(key).last_error = None;
                 self.settle(batch, result);
                 self.ready_if_waiting(key);
             }
         }
+    }
+
+    /// Records a failed attempt, and returns the error that now best explains why the batch is not delivered.
+    fn note_error(&mut self, key: QueueKey, batch: &Batch, error: ClientError, now: Instant) -> &ClientError {
+        let opened = batch.deadline - self.config.delivery_timeout;
+        let slot = &mut self.queue(key).last_error;
+        let last = match slot.take() {
+            Some(last) if last.at >= opened && is_unanswered(&error) => {
+                LastError { has_unanswered_retry: true, ..*last }
+            }
+            _ => LastError { error, at: now, has_unanswered_retry: false },
+        };
+        &slot.insert(Box::new(last)).error
     }
 
     /// Interprets an error code about the sequence of the batch.

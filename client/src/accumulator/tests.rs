@@ -363,8 +363,9 @@ fn batches_wait_for_a_producer_id_until_their_delivery_timeout() {
     accumulator.close_all();
     assert!(accumulator.take_ready(start).is_empty());
     assert!(accumulator.asks_for_identity() && !accumulator.asks_for_identity(), "asked once");
+    accumulator.obstructed(overloaded().unwrap_err());
     assert!(accumulator.take_ready(start + timeout).is_empty());
-    assert!(matches!(accumulator.take_error(), Some(ClientError::DeliveryTimeout { .. })));
+    assert_eq!(timeout_reason(&mut accumulator), format!("cannot get a producer id: {}", overloaded().unwrap_err()));
     assert!(!accumulator.wants_identity());
     accumulator.not_identified();
     push(&mut accumulator, 0, b"2", start);
@@ -397,4 +398,48 @@ fn the_status_names_the_reason_for_retries_until_a_record_is_acknowledged() {
     let statistics = accumulator.statistics();
     assert!(statistics.obstacle.is_none());
     assert_eq!((statistics.acknowledged, statistics.failed), (2, 0));
+}
+
+/// Sends the next batch at `sent`, and fails it at `failed`.
+fn fail_attempt(accumulator: &mut Accumulator, sent: Instant, failed: Instant, error: &ClientError) {
+    accumulator.advance(sent);
+    let mut dispatch = accumulator.take_ready(sent).remove(0);
+    accumulator.returned(dispatch.batches.remove(0), Err(error.clone()), failed, 1.0);
+    accumulator.request_done(&dispatch.owner);
+}
+
+fn timeout_reason(accumulator: &mut Accumulator) -> String {
+    match accumulator.take_error() {
+        Some(ClientError::DeliveryTimeout { last, .. }) => last,
+        other => panic!("expected a delivery timeout, got {other:?}"),
+    }
+}
+
+#[test]
+fn an_attempt_that_is_cut_short_does_not_hide_the_brokers_error() {
+    let start = Instant::now();
+    let at = |seconds: u32| start + seconds * SECOND;
+    let refused = overloaded().unwrap_err();
+    let expected = format!("{refused} (a later attempt got no response)");
+    let timed_out = ClientError::Timeout { what: "produce", address: Address::new("b", 9193), after: Duration::ZERO };
+    let lost = ClientError::ConnectionLost { address: Address::new("b", 9193), reason: "another timeout".to_owned() };
+
+    for (cut_short, retries) in [(&timed_out, 100), (&timed_out, 1), (&lost, 100)] {
+        let mut accumulator = accumulator(ProducerConfig { delivery_timeout: 10 * SECOND, retries, ..config() }, 1);
+        for opened in [0, 1] {
+            push(&mut accumulator, 0, b"a", at(opened));
+            accumulator.close_all();
+        }
+        fail_attempt(&mut accumulator, at(1), at(2), &refused);
+        fail_attempt(&mut accumulator, at(9), at(10), cut_short);
+        assert_eq!(timeout_reason(&mut accumulator), expected);
+        assert_eq!(accumulator.statistics().obstacle.unwrap().code(), Some(ErrorCode::Overloaded));
+
+        fail_attempt(&mut accumulator, at(10), at(11), cut_short);
+        assert_eq!(timeout_reason(&mut accumulator), expected, "the second batch waited behind the first");
+
+        push(&mut accumulator, 0, b"a", at(20));
+        fail_attempt(&mut accumulator, at(21), at(30), cut_short);
+        assert_eq!(timeout_reason(&mut accumulator), cut_short.to_string(), "the refusal is older than this batch");
+    }
 }

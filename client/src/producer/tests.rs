@@ -231,13 +231,25 @@ async fn a_buffer_smaller_than_the_load_slows_the_caller_and_loses_nothing() {
 
 #[tokio::test]
 async fn a_delivery_timeout_names_the_last_error() {
-    let broker = MiniBroker::start(&[("t", 1)]);
-    broker.misbehave((0..100_000).map(|_| Fault::Refuse(ErrorCode::Overloaded)));
-    let settings = ProducerConfig { delivery_timeout: Duration::from_millis(50), ..quick() };
-    let (_, producer) = producer(&broker, settings).await;
-    let error = producer.send(Record::to("t").value(b"a")).await.unwrap_err();
-    assert!(matches!(error, ClientError::DeliveryTimeout { .. }), "{error}");
-    assert!(error.to_string().contains("is overloaded"), "{error}");
+    let refusal = Fault::Refuse(ErrorCode::Overloaded);
+    for later in [refusal, Fault::Ignore] {
+        let mut delivery_timeout = Duration::from_millis(50);
+        let error = loop {
+            let broker = MiniBroker::start(&[("t", 1)]);
+            broker.misbehave([refusal].into_iter().chain(std::iter::repeat_n(later, 100_000)));
+            let (_, producer) = producer(&broker, ProducerConfig { delivery_timeout, ..quick() }).await;
+            let error = producer.send(Record::to("t").value(b"a")).await.unwrap_err();
+            assert!(matches!(error, ClientError::DeliveryTimeout { .. }), "{error}");
+
+            // A retry proves that the producer saw the refusal. A busy machine may need longer to get that far.
+            if broker.requests("produce") > 1 {
+                break error;
+            }
+            delivery_timeout *= 2;
+            assert!(delivery_timeout < Duration::from_secs(60), "the producer never retried: {error}");
+        };
+        assert!(error.to_string().contains(&ErrorCode::Overloaded.to_string()), "{error}");
+    }
 }
 
 #[tokio::test]
