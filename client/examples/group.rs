@@ -22,7 +22,7 @@ async fn main() -> Result<(), ClientError> {
     }
     let statistics = consumer.statistics();
     println!("{} records, lag {}", statistics.records, statistics.lag());
-    // Commits, gives the partitions back, and leaves the group.
+    // Commits and leaves the group. After an early return, the consumer still leaves, but does not commit.
     consumer.close().await?;
     Ok(())
 }

@@ -4,6 +4,7 @@
 mod refresh;
 
 use std::collections::{HashMap, HashSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct Cluster {
     recovering: Arc<tokio::sync::Notify>,
     /// The coordinators that were looked up, by the type of the key and the group or transactional id.
     pub(crate) coordinators: Mutex<HashMap<(i8, String), Address>>,
+    /// Set when a leave request times out during shutdown, so that the remaining members don't each wait in turn.
+    pub(crate) has_leave_timed_out: AtomicBool,
 }
 
 /// The connection to one address, or its failures.
@@ -58,6 +61,7 @@ impl Cluster {
             refreshing: tokio::sync::Mutex::default(),
             recovering: Arc::default(),
             coordinators: Mutex::default(),
+            has_leave_timed_out: AtomicBool::new(false),
             config,
         });
         cluster.refresh(0).await?;
@@ -67,6 +71,13 @@ impl Cluster {
             cluster.config.metadata_refresh_interval,
         ));
         Ok(cluster)
+    }
+
+    /// Connects to the same cluster from the current runtime, without sharing any connection with `self`.
+    pub(crate) async fn reconnect(&self) -> Result<Arc<Cluster>, ClientError> {
+        let mut addresses = self.bootstrap.clone();
+        addresses.extend(self.image().public_addresses().cloned());
+        Cluster::connect(addresses, self.config.clone()).await
     }
 
     /// Returns the current routing table.

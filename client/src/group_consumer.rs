@@ -43,8 +43,13 @@ pub(crate) use transactions::ConsumedOffsets;
 /// Heartbeats continue in the background while the program processes records. Partitions are assigned and revoked only
 /// within calls for records. A program that makes no such call for
 /// [`poll_interval_max`](GroupConsumerConfig#structfield.poll_interval_max) leaves the group until its next call.
-/// Restarts of a broker and moves of the group only cause a wait. A consumer that is dropped without
-/// [`close`](Self::close) leaves the group without a commit.
+/// Restarts of a broker and moves of the group only cause a wait.
+///
+/// # Dropping
+/// Call [`close`](Self::close) to commit before you leave. A dropped consumer leaves its group in the background
+/// without committing, so the records since the last commit are delivered again. If the runtime shuts down first, for
+/// example because `main` returned, the shutdown waits up to 2 seconds for the consumer to leave. Either way, a static
+/// member keeps its partitions until its session times out.
 ///
 /// # As a `Stream`
 /// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. Each poll is a call for records. If
@@ -99,7 +104,7 @@ impl GroupConsumer {
         GroupConsumer {
             news: shared.news(),
             is_unsettled: true,
-            heartbeats: tokio::spawn(heartbeats::run(Arc::clone(&shared), config.clone())),
+            heartbeats: heartbeats::spawn(&shared, config.clone()),
             shared,
             consumer,
             listener: None,

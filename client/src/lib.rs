@@ -48,6 +48,7 @@ mod replicas;
 mod security;
 mod sender;
 mod setters;
+mod shutdown;
 mod statistics;
 mod stream;
 #[cfg(feature = "test-broker")]

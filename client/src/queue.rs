@@ -37,6 +37,7 @@ use crate::config::invalid;
 use crate::error::ClientError;
 use crate::group_calls::check_group_id;
 use crate::group_consumer::Assignment;
+use crate::shutdown::spawn_member;
 
 /// A worker of a share group. Any number of workers read the same partition, and each record is a [`Job`] that is
 /// locked for one of them. Each job is delivered at least once.
@@ -78,13 +79,14 @@ impl Queue {
         }
 
         let patience = cluster.config.operation_timeout;
-        let member = Member::join(cluster, group, topics).await?;
+        let member = Member::join(Arc::clone(&cluster), group, topics).await?;
         let mut assignment = member.assignment();
         let plan = watch::Sender::new(Plan::default());
         // Each arrival responds to a call for jobs, which bounds the channel.
         let (inbox, arrivals) = mpsc::unbounded_channel();
         let (open, closed) = oneshot::channel();
-        let task = tokio::spawn(run(member, plan.clone(), inbox, closed));
+        let leave = Member::reconnect_and_leave(Arc::clone(&member.identity));
+        let task = spawn_member(cluster, run(member, plan.clone(), inbox, closed), leave);
 
         // The coordinator fixes the start of a partition before it assigns the partition.
         let _ = timeout(patience, assignment.wait_for(|assignment| !assignment.is_empty())).await;
@@ -112,8 +114,11 @@ impl Queue {
         Ok(jobs)
     }
 
-    /// Sends the last acknowledgements, releases all other jobs, and leaves the group. Dropping the queue does the
-    /// same, but a program that then exits may end before the requests are sent.
+    /// Sends the last acknowledgements, releases all other jobs, and leaves the group.
+    ///
+    /// Dropping the queue does the same in the background. If the runtime shuts down first, for example because `main`
+    /// returned, the shutdown waits up to 2 seconds for the worker to leave, and the broker releases its jobs. Unsent
+    /// acknowledgements are lost in that case, so those jobs are delivered again.
     pub async fn close(self) {
         drop(self.open);
         // If the task panicked, the panic was already reported.
@@ -183,7 +188,8 @@ async fn run(
     }
 
     plan.send_modify(|plan| plan.is_closed = true);
-    links.join_all().await;
+    // `join_all` would panic if the runtime is shutting down and has cancelled a link.
+    while links.join_next().await.is_some() {}
     member.leave().await;
 }
 

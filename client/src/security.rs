@@ -136,6 +136,7 @@ impl Login {
 
     /// Logs in with a JWT of an identity provider (OAUTHBEARER). Needs TLS. The client calls `token` on its runtime for
     /// every new connection, so the function must return a token that is still valid, and must not block for long.
+    /// If a group member has to leave while that runtime shuts down, `token` is called from another thread.
     #[must_use]
     pub fn bearer(token: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Login {
         let credential = Credential::Bearer(Arc::new(token));

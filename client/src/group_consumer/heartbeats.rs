@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
 use super::membership::{FailureAction, Membership};
 use crate::cluster::Cluster;
 use crate::error::ClientError;
 use crate::group_config::GroupConsumerConfig;
+use crate::shutdown::spawn_member;
 
 /// Longest time between two checks whether the program is stuck.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,8 +76,13 @@ impl Shared {
     }
 }
 
+/// Starts the background task.
+pub(crate) fn spawn(shared: &Arc<Shared>, config: GroupConsumerConfig) -> JoinHandle<()> {
+    spawn_member(Arc::clone(&shared.cluster), run(Arc::clone(shared), config), reconnect_and_leave(Arc::clone(shared)))
+}
+
 /// Sends heartbeats until the member is closed, and then leaves the group.
-pub(crate) async fn run(shared: Arc<Shared>, config: GroupConsumerConfig) {
+async fn run(shared: Arc<Shared>, config: GroupConsumerConfig) {
     let mut poll_timer = PollTimer { calls: 0, since: Instant::now() };
     let mut commit_at = config.auto_commit_interval.map(|interval| Instant::now() + interval);
     let mut heartbeat_at = Some(Instant::now());
@@ -177,6 +184,12 @@ async fn say_farewell(shared: &Shared) {
         // The broker then ends the membership after the session timeout.
         tracing::debug!(%error, "a member's leave request failed");
     }
+}
+
+async fn reconnect_and_leave(shared: Arc<Shared>) -> Result<(), ClientError> {
+    let Some(farewell) = shared.membership().farewell() else { return Ok(()) };
+    let cluster = shared.cluster.reconnect().await?;
+    cluster.group_heartbeat(&farewell).await.map(drop)
 }
 
 /// The time since the program last called for records.

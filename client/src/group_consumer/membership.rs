@@ -216,9 +216,9 @@ impl Membership {
     /// for good.
     pub(crate) fn farewell(&self) -> Option<Heartbeat> {
         let is_static = self.config.instance_id.is_some();
-        // A client that never joined has nothing to leave. If the response to its join is in flight, the broker ends
-        // the membership after the session timeout.
-        let may_be_member = matches!(self.phase, Phase::Member);
+        // Once the join is sent, the broker may count us as a member even though we have not seen its response.
+        let has_sent_join = matches!(self.phase, Phase::Joining) && self.reported.is_some();
+        let may_be_member = has_sent_join || matches!(self.phase, Phase::Member);
         may_be_member.then(|| Heartbeat {
             group_id: self.config.group.clone(),
             member_id: self.member_id.clone(),
@@ -428,6 +428,7 @@ mod tests {
         for (instance_id, epoch) in [(None, MemberEpoch::LEAVE), (Some("i"), MemberEpoch::LEAVE_FOR_A_WHILE)] {
             let mut member = member(instance_id);
             member.heartbeat();
+            assert_eq!(member.farewell().map(|request| request.member_epoch), Some(epoch), "the join is in flight");
             member.on_response(response(3, None));
             assert_eq!(member.farewell().map(|request| request.member_epoch), Some(epoch));
             member.lapse();

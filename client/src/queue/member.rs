@@ -39,18 +39,22 @@ impl Member {
     pub(super) async fn join(cluster: Arc<Cluster>, group: &str, topics: Vec<String>) -> Result<Member, ClientError> {
         let mut retries = cluster.retries();
         let member_id = format!("{:032x}", rand::random::<u128>());
-        let mut member = Member {
-            identity: Arc::new(Identity { cluster, group: group.to_owned(), member_id }),
+        let mut member = Member::new(Identity { cluster, group: group.to_owned(), member_id }, topics);
+        while let Err(error) = member.heartbeat().await {
+            retries.pause(error).await?;
+        }
+        Ok(member)
+    }
+
+    fn new(identity: Identity, topics: Vec<String>) -> Member {
+        Member {
+            identity: Arc::new(identity),
             topics,
             epoch: MemberEpoch::JOIN,
             interval: Duration::ZERO,
             assignment: watch::Sender::default(),
             needs_assignment: true,
-        };
-        while let Err(error) = member.heartbeat().await {
-            retries.pause(error).await?;
         }
-        Ok(member)
     }
 
     /// Returns a receiver of the assignments.
@@ -88,6 +92,17 @@ impl Member {
         if let Err(error) = self.heartbeat().await {
             tracing::debug!(group = %self.identity.group, %error, "a member's leave request failed");
         }
+    }
+
+    /// Leaves the group over a new connection. Acknowledgements cannot be sent this way, because locks belong to the
+    /// connection that acquired them, and the broker releases them when it closes.
+    pub(super) async fn reconnect_and_leave(identity: Arc<Identity>) -> Result<(), ClientError> {
+        let cluster = identity.cluster.reconnect().await?;
+        let identity = Identity { cluster, group: identity.group.clone(), member_id: identity.member_id.clone() };
+        let mut member = Member::new(identity, Vec::new());
+        member.epoch = MemberEpoch::LEAVE;
+        member.needs_assignment = false;
+        member.heartbeat().await
     }
 
     async fn heartbeat(&mut self) -> Result<(), ClientError> {

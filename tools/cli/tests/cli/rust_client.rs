@@ -1,5 +1,6 @@
 //! The Rust client as a program uses it, against the broker of `TestBroker`.
 
+mod exits;
 mod groups;
 mod queues;
 mod sinks;
