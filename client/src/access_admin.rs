@@ -226,5 +226,5 @@ impl Admin {
 }
 
 fn parse_acl(response: &ControlResponse, row: &AclCreation<'_>) -> Result<AclBinding, ClientError> {
-    row.parse().ok_or_else(|| response.bad(format!("an ACL has an unknown number: {row:?}")))
+    row.parse().ok_or_else(|| response.bad(format!("an ACL contains an unknown code: {row:?}")))
 }

@@ -120,7 +120,7 @@ impl Cluster {
                 slot.failures = slot.failures.saturating_add(1);
                 let wait = self.config.backoff().random_delay(slot.failures);
                 slot.failed = Some((Instant::now() + wait, error.clone()));
-                tracing::debug!(%address, %error, failures = slot.failures, "connecting failed");
+                tracing::debug!(%address, %error, failures = slot.failures, "could not connect");
                 Err(error)
             }
         }
@@ -298,7 +298,7 @@ impl Cluster {
             let response = self.ask_at(&connection, version::LIST_OFFSETS, &request).await?;
             let found = response.only(&response.decode::<ListOffsetsResponse<'_>>()?.topics)?.partitions;
             if found.len() != indices.len() {
-                return Err(response.bad(format!("{} results for {}", found.len(), indices.len())));
+                return Err(response.bad(format!("got {} results for {} partitions", found.len(), indices.len())));
             }
             // The results of the response have the order of the request.
             for (index, found) in indices.into_iter().zip(&found) {
@@ -370,7 +370,7 @@ async fn keep_young(cluster: Weak<Cluster>, recovering: Arc<tokio::sync::Notify>
         let Some(cluster) = cluster.upgrade() else { return };
         let seen = cluster.image().generation;
         if let Err(error) = cluster.refresh(seen).await {
-            tracing::debug!(%error, "metadata not refreshed");
+            tracing::debug!(%error, "metadata refresh failed");
         }
     }
 }

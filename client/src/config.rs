@@ -201,7 +201,7 @@ impl ProducerConfig {
             return Err(invalid("batch_bytes", "expected 1 byte to 64 MiB"));
         }
         if self.buffer_bytes < self.batch_bytes || self.buffer_bytes > u32::MAX as usize {
-            return Err(invalid("buffer_bytes", "expected batch_bytes to 4 GiB"));
+            return Err(invalid("buffer_bytes", "must be between batch_bytes and 4 GiB"));
         }
         if !self.compression.is_built_in() {
             return Err(invalid("compression", CodecError::Absent { codec: self.compression }.to_string()));
@@ -210,7 +210,7 @@ impl ProducerConfig {
             return Err(invalid("requests_in_flight", "expected at least 1"));
         }
         if self.delivery_timeout.is_zero() {
-            return Err(invalid("delivery_timeout", "expected more than zero"));
+            return Err(invalid("delivery_timeout", "must be greater than zero"));
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use crate::missing_part::MissingPart;
 #[non_exhaustive]
 pub enum ClientError {
     /// No connection could be made. The broker does not run there, or the network prevents it.
-    #[error("cannot connect to {address}: {reason}; check that the broker runs and that the address is right")]
+    #[error("cannot connect to {address}: {reason}; check that the broker is running and that the address is correct")]
     Connect { address: Address, reason: String },
     /// One side does not accept the other's certificate, or the peer does not speak TLS.
     #[error("TLS with {address} failed: {reason}")]
@@ -32,7 +32,7 @@ pub enum ClientError {
     #[error("{what} at {address} timed out after {after:?}")]
     Timeout { what: &'static str, address: Address, after: Duration },
     /// A request was given up, because other nodes have taken over from its node. It may or may not have been executed.
-    #[error("a node does not respond, and other nodes have taken over from it")]
+    #[error("the request was abandoned because its node stopped responding and other nodes took over")]
     Abandoned,
     /// A list of groups or of transactional ids lacks a part, because nodes are down.
     #[error("{missing}")]
@@ -86,10 +86,10 @@ pub enum ClientError {
     #[error("topic {topic} partition {partition} offset {offset}: damaged batch: {source}")]
     Corrupt { topic: String, partition: PartitionIndex, offset: Offset, source: Cause },
     /// A batch is compressed with a codec whose cargo feature is off. Reading stopped at `offset`.
-    #[error("topic {topic} partition {partition} offset {offset}: turn on the cargo feature `{codec}` of ouzel-client")]
+    #[error("topic {topic} partition {partition} offset {offset}: enable ouzel-client's `{codec}` cargo feature")]
     CodecAbsent { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },
     /// A value cannot be serialized.
-    #[error("cannot write a value for topic {topic} as {format}: {source}")]
+    #[error("cannot serialize a value for topic {topic} as {format}: {source}")]
     Serialize { topic: String, format: &'static str, source: Cause },
     /// The value of a record is missing, or is not of the wanted type. Later records can still be read.
     #[error("topic {topic} partition {partition} offset {offset}: cannot read the value as {wanted}: {source}")]
@@ -108,7 +108,7 @@ pub enum ClientError {
     OffsetOutOfRange { topic: String, partition: PartitionIndex, offset: Offset },
     /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last` is the
     /// partition's most recent error, except that an attempt without a response does not replace an earlier error.
-    #[error("topic {topic} partition {partition}: not delivered within {after:?}; last: {last}")]
+    #[error("topic {topic} partition {partition}: not delivered within {after:?}; last error: {last}")]
     DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
     /// The broker has not confirmed the outcome of a job: its lock has expired, or its connection or its leader has
     /// changed. The outcome may or may not be stored. The worker can continue.
@@ -116,7 +116,7 @@ pub enum ClientError {
     Unconfirmed { topic: String, partition: PartitionIndex, offset: Offset, code: ErrorCode },
     /// A group has no offset of a partition, and its configuration does not say where to start. Commit an offset, or
     /// choose a policy in the consumer's configuration.
-    #[error("group {group} has no offset of topic {topic} partition {partition}; commit one, or set `offset_reset`")]
+    #[error("group {group} has no offset for topic {topic} partition {partition}; commit one, or set `offset_reset`")]
     NoCommittedOffset { group: String, topic: String, partition: PartitionIndex },
     /// A setting or argument is invalid. This is a mistake of the caller.
     #[error("invalid {field}: {problem}")]

@@ -71,7 +71,7 @@ async fn choose_followers(shared: &Shared, rack: &str) {
         if !topics.is_empty() {
             match followers::find(&shared.cluster, rack, &topics).await {
                 Ok(found) => shared.state.lock().followers.extend(found),
-                Err(error) => tracing::debug!(%error, "no followers were chosen"),
+                Err(error) => tracing::debug!(%error, "could not choose followers to fetch from"),
             }
             shared.state.lock().placed_topics.get_or_insert_default().extend(&topics);
             shared.wake.notify_one();
@@ -160,7 +160,7 @@ async fn fetch(shared: Arc<Shared>, mut plan: FetchPlan) {
 async fn refresh(shared: Arc<Shared>, seen: u64) {
     match shared.cluster.refresh(seen).await {
         Ok(_) => shared.wake.notify_one(),
-        Err(error) => tracing::debug!(%error, "metadata not refreshed"),
+        Err(error) => tracing::debug!(%error, "metadata refresh failed"),
     }
 }
 
@@ -177,7 +177,7 @@ fn check_partitions(
     if matches {
         return Ok(());
     }
-    let problem = "partitions of a fetch response are not those of its request".to_owned();
+    let problem = "the partitions in the fetch response do not match the request".to_owned();
     Err(ClientError::Protocol { address: connection.address().clone(), problem })
 }
 

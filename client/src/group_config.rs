@@ -143,11 +143,11 @@ impl GroupConsumerConfig {
         if !is_possible(self.rebalance_timeout) || !is_possible(self.poll_interval_max) {
             return Err(invalid(
                 "rebalance_timeout and poll_interval_max",
-                "expected more than zero and at most a day",
+                "must be greater than zero and at most one day",
             ));
         }
         if self.auto_commit_interval.is_some_and(|interval| interval.is_zero()) {
-            return Err(invalid("auto_commit_interval", "expected more than zero"));
+            return Err(invalid("auto_commit_interval", "must be greater than zero"));
         }
         Ok(())
     }

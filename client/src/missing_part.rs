@@ -19,7 +19,7 @@ pub struct MissingPart {
 impl fmt::Display for MissingPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topic, partitions, nodes } = self;
-        let mut reasons = Vec::from_iter(nodes.iter().map(|node| format!("node {node} has not listed its part")));
+        let mut reasons = Vec::from_iter(nodes.iter().map(|node| format!("node {node} did not return its entries")));
         if !partitions.is_empty() {
             let numbers = Vec::from_iter(partitions.iter().map(ToString::to_string)).join(", ");
             reasons.push(format!("these partitions of {topic} have no leader: {numbers}"));

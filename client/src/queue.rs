@@ -209,7 +209,7 @@ async fn follow_leaders(
             sleep(cluster.config.backoff_max).await;
             for topic in &leaderless {
                 if let Err(error) = cluster.fresh_topic(topic).await {
-                    tracing::debug!(%topic, %error, "metadata not refreshed");
+                    tracing::debug!(%topic, %error, "metadata refresh failed");
                 }
             }
         };

@@ -41,7 +41,7 @@ impl Admin {
             let response = self.cluster().ask_at(&connection, version::DELETE_RECORDS, &request).await?;
             let results = response.only(&response.decode::<DeleteRecordsResponse<'_>>()?.topics)?.partitions;
             if results.len() != indices.len() {
-                return Err(response.bad(format!("{} results for {}", results.len(), indices.len())));
+                return Err(response.bad(format!("got {} results for {} partitions", results.len(), indices.len())));
             }
             for (index, result) in indices.into_iter().zip(&results) {
                 if !result.error_code.is_none() {

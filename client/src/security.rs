@@ -34,10 +34,10 @@ impl ClientSecurity {
         let Some(login) = &self.login else { return Ok(()) };
         let mechanism = login.mechanism;
         if (mechanism == Mechanism::OauthBearer) != login.passwords().is_none() {
-            return Err(invalid("login", "a bearer token needs the mechanism OAUTHBEARER, and a password another one"));
+            return Err(invalid("login", "use OAUTHBEARER with a bearer token, and SCRAM or PLAIN with a password"));
         }
         if mechanism.needs_tls() && self.tls.is_none() && !login.allows_plaintext {
-            return Err(invalid("login", format!("{mechanism} sends the secret itself, so it needs TLS")));
+            return Err(invalid("login", format!("{mechanism} sends credentials unencrypted, so it needs TLS")));
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Tls {
         // A certificate has an IPv6 address without brackets and without a zone.
         let bare = name.trim_matches(['[', ']']).split('%').next().unwrap_or(name);
         let name = ServerName::try_from(bare.to_owned())
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("no certificate can name {name}")))?;
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("invalid TLS server name {name}")))?;
         TlsConnector::from(Arc::clone(&self.config)).connect(name, socket).await.map_err(explained)
     }
 }
@@ -103,7 +103,8 @@ pub(crate) fn explained(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(inner) => io::Error::new(io::ErrorKind::InvalidData, tls::explain_at_client(inner)),
         None if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
-            let reason = "closed while TLS was set up: the broker is stopping, is full, or has no token and so no TLS";
+            let reason = "closed during the TLS handshake; the broker is shutting down, has too many connections, or \
+                          has TLS turned off because it has no token";
             io::Error::new(error.kind(), reason)
         }
         None => error,
@@ -188,7 +189,9 @@ impl Login {
                 let (earlier, later) = passwords.split_at(self.accepted.load(Ordering::Relaxed) % passwords.len());
                 Ok([later, earlier].concat())
             }
-            Credential::Bearer(token) => Ok(vec![token().map_err(|reason| format!("no bearer token: {reason}"))?]),
+            Credential::Bearer(token) => {
+                Ok(vec![token().map_err(|reason| format!("cannot get a bearer token: {reason}"))?])
+            }
         }
     }
 

@@ -95,7 +95,7 @@ async fn identify(shared: Arc<Shared>) {
             }
             Err(error) if error.is_retriable() => {
                 failures += 1;
-                tracing::debug!(%error, failures, "no producer id, trying again");
+                tracing::debug!(%error, failures, "could not get a producer id, retrying");
                 shared.accumulator.lock().obstructed(error);
                 // Wakes the sender, so that expired batches fail meanwhile.
                 shared.wake.notify_one();
@@ -151,7 +151,7 @@ async fn send(shared: Arc<Shared>, dispatch: Dispatch) {
     // A refused batch waits at least for its backoff. With newer metadata, the next attempt goes to the right shard.
     if results.iter().any(|result| result.as_ref().is_err_and(ClientError::wants_metadata)) {
         if let Err(error) = shared.cluster.refresh(seen).await {
-            tracing::debug!(%error, "metadata not refreshed");
+            tracing::debug!(%error, "metadata refresh failed");
         }
         let image = shared.cluster.image();
         let sent = batches.iter().zip(&failed).filter(|(_, failed)| failed.is_none());

@@ -124,7 +124,7 @@ impl TestBroker {
         let directory = TempDir::with_prefix("ouzel-test-")?;
         let mut child = config.command(directory.path())?.spawn().map_err(|error| {
             let program = config.program.display();
-            let remedy = format!("put `ouzel` on the PATH, or name the program in {PROGRAM_VARIABLE}");
+            let remedy = format!("put `ouzel` on the PATH, or set {PROGRAM_VARIABLE} to its path");
             io::Error::new(error.kind(), format!("cannot run {program}: {error}; {remedy}"))
         })?;
         let mut stdout = child.stdout.take().map(BufReader::new).ok_or(io::ErrorKind::BrokenPipe)?;

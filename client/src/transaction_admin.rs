@@ -165,7 +165,8 @@ impl Admin {
             }
             Some(error) => {
                 let is_denied = error == KafkaError::CLUSTER_AUTHORIZATION_FAILED;
-                let message = is_denied.then_some("no ACL allows alter on the cluster, which an abort needs");
+                let message =
+                    is_denied.then_some("aborting a transaction requires an ACL that allows alter on the cluster");
                 check_transaction(&described.id, error, message).map(|()| false)
             }
         }
@@ -202,5 +203,5 @@ impl Cluster {
 }
 
 fn phase_of(response: &ControlResponse, state: &str) -> Result<TransactionPhase, ClientError> {
-    state.parse().map_err(|_| response.bad(format!("{state} is not a state of a transaction")))
+    state.parse().map_err(|_| response.bad(format!("unknown transaction state {state}")))
 }

@@ -25,7 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let broker = TestBroker::start().await?;
     let client = broker.client().await?;
     let absent = client.producer(ProducerConfig::default().compression(Codec::Gzip)).expect_err("gzip is left out");
-    assert!(absent.to_string().contains("cargo feature `gzip`"), "{absent}");
+    assert!(absent.to_string().contains("`gzip` cargo feature"), "{absent}");
     client.admin().create_topic(NewTopic::named("orders").partitions(1)).await?;
     let producer = client.producer(ProducerConfig::default())?;
     let mut consumer = client.consumer(ConsumerConfig::default())?;

@@ -141,7 +141,7 @@ class CommandLine:
         return {"error": {"text": done.stderr.strip()}} if done.returncode else {"ok": done.stdout.strip()}
 
     def explains(self, error):
-        return "another password" in error
+        return "password is wrong" in error
 
     def end(self):
         pass

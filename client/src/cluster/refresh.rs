@@ -54,7 +54,7 @@ impl Cluster {
         if image.has_several_nodes()
             && let Err(error) = self.refresh(image.generation).await
         {
-            tracing::debug!(%error, "metadata not refreshed");
+            tracing::debug!(%error, "metadata refresh failed");
         }
     }
 

@@ -103,7 +103,7 @@ async fn in_time<T>(
     attempt: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
     let after = config.connect_timeout;
-    let late = |_| ClientError::Timeout { what: "connecting and hello", address: address.clone(), after };
+    let late = |_| ClientError::Timeout { what: "connection setup", address: address.clone(), after };
     // Boxed, so that the futures of requests do not carry the state of TLS.
     timeout(after, Box::pin(attempt)).await.map_err(late)?
 }
@@ -159,7 +159,7 @@ impl<'a> Opening<'a> {
         let body = self.control(0, &ApiVersionsRequest::default()).await?;
         let response: ApiVersionsResponse<'_> = decoded(self.address, &body, 0)?;
         if !response.error_code.is_none() {
-            return Err(self.bad(format!("ApiVersions is refused: {}", response.error_code)));
+            return Err(self.bad(format!("the ApiVersions request failed: {}", response.error_code)));
         }
         let authenticate = response.api_keys.iter().find(|api| api.api_key == ApiKey::SaslAuthenticate.to_wire());
         let authenticate_version = authenticate.map_or(0, |api| api.max_version.clamp(0, version::SASL_AUTHENTICATE));
@@ -184,7 +184,7 @@ impl<'a> Opening<'a> {
         let response = decoded
             .map_err(|source| ClientError::Decode { address: self.address.clone(), source: Cause::new(source) })?;
         if response.version != PROTOCOL_VERSION {
-            return Err(self.bad(format!("version {PROTOCOL_VERSION} offered, {} chosen", response.version)));
+            return Err(self.bad(format!("expected protocol version {PROTOCOL_VERSION}, got {}", response.version)));
         }
         Ok(response)
     }
@@ -205,14 +205,14 @@ impl<'a> Opening<'a> {
             if let Some(length) = self.unread.first_chunk() {
                 let bytes = u32::from_be_bytes(*length) as usize;
                 if bytes > KAFKA_RESPONSE_BYTES_MAX {
-                    return Err(self.bad("no frame of Kafka's protocol; check the port, and its need for TLS".into()));
+                    return Err(self.bad("not a Kafka response; check the port and whether it requires TLS".into()));
                 }
                 if self.unread.len() >= FRAME_LENGTH_BYTES + bytes {
                     return Ok(self.unread.split_to(FRAME_LENGTH_BYTES + bytes).split_off(FRAME_LENGTH_BYTES).freeze());
                 }
             }
             if !self.receive().await? {
-                return Err(lost(self.address, "closed at once: the port is not for Kafka's clients, or needs TLS"));
+                return Err(lost(self.address, "closed immediately; this is not a Kafka port, or it requires TLS"));
             }
         }
     }
@@ -233,7 +233,10 @@ impl<'a> Opening<'a> {
                 break frame;
             }
             if !self.receive().await? {
-                let reason = format!("closed during the {what}: the broker is stopping, is full, or is not ouzel");
+                let reason = format!(
+                    "closed during the {what} request; the broker is shutting down, has too many connections, or is \
+                     not ouzel"
+                );
                 return Err(lost(address, reason));
             }
         };

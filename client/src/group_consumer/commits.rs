@@ -135,7 +135,7 @@ impl GroupConsumer {
         tokio::spawn(async move {
             let committed = committer.commit_as(number, &offsets).await;
             if let Err(error) = &committed {
-                tracing::warn!(%group, %error, "offsets were not committed");
+                tracing::warn!(%group, %error, "background offset commit failed");
                 shared.commit_failed.store(true, Ordering::Release);
             }
             committed
@@ -224,7 +224,7 @@ impl OffsetCommitter {
         loop {
             news.mark_unchanged();
             let Some(member) = self.shared.membership().committer(self.membership_id) else {
-                return Err(self.refused("the member was fenced and has lost its partitions".to_owned()));
+                return Err(self.refused("the member was fenced and lost its partitions".to_owned()));
             };
             // With a newer member epoch, the broker would accept offsets of partitions that another member reads now.
             let (stamp, revocations) = transaction.unzip();

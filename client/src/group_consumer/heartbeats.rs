@@ -156,7 +156,7 @@ async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
                 let next = membership.failed(error.clone());
                 let group = &request.group_id;
                 let member_id = membership.member_id();
-                tracing::debug!(%group, %member_id, %error, ?next, "a heartbeat failed");
+                tracing::debug!(%group, %member_id, %error, ?next, "heartbeat failed");
                 HeartbeatOutcome::Failed(error, next)
             }
         };
@@ -172,7 +172,7 @@ async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
 
 /// Leaves the group because the program is stuck, so that other members get its partitions.
 async fn lapse(shared: &Shared, after: Duration) {
-    tracing::warn!(?after, "the poll interval expired: the member leaves its group until the next poll");
+    tracing::warn!(?after, "poll_interval_max exceeded; leaving the group until the next poll");
     say_farewell(shared).await;
     shared.membership().lapse();
     shared.tell();
@@ -182,7 +182,7 @@ async fn say_farewell(shared: &Shared) {
     let Some(farewell) = shared.membership().farewell() else { return };
     if let Err(error) = shared.cluster.group_heartbeat(&farewell).await {
         // The broker then ends the membership after the session timeout.
-        tracing::debug!(%error, "a member's leave request failed");
+        tracing::debug!(%error, "could not leave the group");
     }
 }
 

@@ -230,9 +230,9 @@ impl GroupConsumer {
         Box::pin(async move {
             if let Err(error) = committer.commit(&offsets).await {
                 // The next owner starts at the last committed offset. Some records are read twice, but none is lost.
-                tracing::warn!(%group, %error, "offsets of revoked partitions were not committed");
+                tracing::warn!(%group, %error, "could not commit offsets for revoked partitions");
             }
-            tracing::debug!(%group, partitions = revoked.len(), "partitions are revoked");
+            tracing::debug!(%group, partitions = revoked.len(), "partitions were revoked");
             if let Some(listener) = listener {
                 listener.lock().await.revoked(&revoked, &committer).await;
             }
@@ -305,6 +305,6 @@ impl GroupConsumer {
 fn outcome_of(ended: Result<Outcome, JoinError>) -> Outcome {
     ended.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => resume_unwind(panic),
-        Err(error) => panic!("the runtime of a group consumer has shut down: {error}"),
+        Err(error) => panic!("the group consumer's runtime has shut down: {error}"),
     })
 }

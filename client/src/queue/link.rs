@@ -236,7 +236,7 @@ impl Link {
         } else if !error.is_retriable() {
             return self.deliver(Arrival::Error(error));
         }
-        tracing::debug!(group = %self.identity.group, node = %self.node, %error, "a request of a queue failed");
+        tracing::debug!(group = %self.identity.group, node = %self.node, %error, "queue request failed");
     }
 
     /// Wakes the program. If it still waits for jobs, it says so again. So a dropped call causes no further fetch.

@@ -72,7 +72,7 @@ impl Member {
             sleep(if is_settled { self.interval } else { backoff.random_delay(attempts) }).await;
 
             let Err(error) = self.heartbeat().await else { continue };
-            tracing::debug!(group = %self.identity.group, %error, "a heartbeat failed");
+            tracing::debug!(group = %self.identity.group, %error, "heartbeat failed");
             match error.code() {
                 // A coordinator that has lost the group refuses a member with an epoch. It accepts a new member.
                 Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch | ErrorCode::GroupIdNotFound)
@@ -90,7 +90,7 @@ impl Member {
     pub(super) async fn leave(mut self) {
         self.epoch = MemberEpoch::LEAVE;
         if let Err(error) = self.heartbeat().await {
-            tracing::debug!(group = %self.identity.group, %error, "a member's leave request failed");
+            tracing::debug!(group = %self.identity.group, %error, "could not leave the group");
         }
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn check_transaction(id: &str, error: KafkaError, message: Option<&st
         return Ok(());
     }
     let message = match (message, error) {
-        (None, KafkaError::CLUSTER_AUTHORIZATION_FAILED) => "an ACL is missing, or the cluster has no transactions yet",
+        (None, KafkaError::CLUSTER_AUTHORIZATION_FAILED) => "an ACL is missing, or transactions are not enabled yet",
         _ => message.unwrap_or_default(),
     };
     Err(ClientError::Transaction { id: id.to_owned(), code: code_of(error), message: message.to_owned() })
@@ -78,7 +78,7 @@ impl Cluster {
             (Outcome::Commit, Some(ErrorCode::InvalidTransactionState)) => {}
             _ => return ended,
         }
-        let message = "the transaction was aborted before its commit; its timeout may be too short".to_owned();
+        let message = "the transaction was aborted before it could commit; its timeout may be too short".to_owned();
         Err(ClientError::Transaction { id: stamp.id.to_string(), code: ErrorCode::InvalidTransactionState, message })
     }
 
@@ -99,6 +99,7 @@ impl Cluster {
 impl ControlResponse {
     /// Returns the identity that two fields of this response name.
     pub(crate) fn identity(&self, id: i64, epoch: i16) -> Result<ProducerIdentity, ClientError> {
-        ProducerIdentity::from_wire(id, epoch).ok_or_else(|| self.bad(format!("producer id {id} with epoch {epoch}")))
+        ProducerIdentity::from_wire(id, epoch)
+            .ok_or_else(|| self.bad(format!("invalid producer id {id} or epoch {epoch}")))
     }
 }

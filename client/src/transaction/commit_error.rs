@@ -19,7 +19,7 @@ pub enum CommitError {
     Unknown(PendingCommit),
     /// The producer can never write again, and the program should stop. The transaction is aborted, unless the
     /// coordinator had committed it and the response was lost.
-    #[error("the producer was fenced: a newer one has its transactional id, or an operator aborted its transaction")]
+    #[error("the producer was fenced: a newer one took its transactional id, or an operator aborted its transaction")]
     Fenced,
 }
 

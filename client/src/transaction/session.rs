@@ -126,7 +126,7 @@ impl Session {
         let session = Arc::clone(self);
         self.runtime.spawn(async move {
             if let Err(error) = session.finish().await {
-                tracing::warn!(transactional_id = %session.id, %error, "the end of a transaction is not confirmed");
+                tracing::warn!(transactional_id = %session.id, %error, "could not confirm that the transaction ended");
             }
         });
     }

@@ -86,7 +86,7 @@ async fn a_client_needs_tls_the_ca_and_one_right_password() {
     for (tls, login, said) in [
         (None, Some(password("secret")), "requires TLS"),
         (tls(), None, "requires authentication"),
-        (tls(), Some(password("wrong")), "another password"),
+        (tls(), Some(password("wrong")), "password is wrong"),
         (tls(), Some(Login::bearer(|| Ok("jwt".into()))), "does not offer OAUTHBEARER"),
         (Some(Tls::new(ouzel_security::tls::client_config(Vec::new(), None))), None, "does not trust"),
         (Some(node.tls.clone().with_server_name("other.example")), None, "tls.names"),

@@ -86,10 +86,10 @@ impl Channel<'_, '_> {
             match (response.error_code, user) {
                 (KafkaError::NONE, _) => {}
                 (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
-                    return Err(self.failed(format!("user {user} does not exist or has another password")));
+                    return Err(self.failed(format!("user {user} does not exist or the password is wrong")));
                 }
                 (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
-                    return Err(self.failed("the broker refuses the bearer token; its log has the reason"));
+                    return Err(self.failed("the broker rejected the bearer token; see its log for the reason"));
                 }
                 (other, _) => return Err(self.failed(other.sentence())),
             }
@@ -110,12 +110,12 @@ impl Channel<'_, '_> {
         match response.error_code {
             KafkaError::NONE => Ok(()),
             _ if offered.is_empty() && self.framing() != Framing::Native => {
-                Err(self.failed("this port has no SASL; connect without credentials, or to another port"))
+                Err(self.failed("this port does not use SASL; connect without credentials, or use another port"))
             }
             _ if offered.is_empty() => {
-                Err(self.failed("the broker has no token, and so no users; connect without credentials"))
+                Err(self.failed("the broker has no token, so authentication is off; connect without credentials"))
             }
-            _ => Err(self.failed(format!("the broker does not offer {mechanism}, but {offered}"))),
+            _ => Err(self.failed(format!("the broker does not offer {mechanism}; it supports {offered}"))),
         }
     }
 

@@ -281,7 +281,7 @@ fn kafka_tools_authenticate_with_the_properties_of_a_java_client() {
     stdout_of(&secured.run(&format!("{list} --command-property sasl.mechanism=PLAIN")));
 
     for (property, named) in [
-        ("sasl.jaas.config=Module required username='alice' password=wrong;", "another password"),
+        ("sasl.jaas.config=Module required username='alice' password=wrong;", "password is wrong"),
         ("sasl.mechanism=GSSAPI", "SCRAM-SHA-256"),
         ("ssl.keystore.location=client.jks", "ssl.keystore.type=PEM"),
     ] {
