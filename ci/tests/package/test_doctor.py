@@ -19,7 +19,7 @@ def test_doctor_recognizes_memory_and_a_read_only_file_system(testbed, binary):
     testbed.callback(execute, "umount", memory)
     doctor = [binary, "doctor", "--shards", 1, "--set", "journal.bytes.max=16MiB", "--data-dir"]
 
-    assert "it is memory, and a restart of the host loses everything" in execute(*doctor, f"{memory}/data", status=None)
+    assert "is in memory, so a reboot loses all data" in execute(*doctor, f"{memory}/data", status=None)
     execute("mount", "-o", "remount,ro", memory)
     assert f"mount -o remount,rw {memory}" in execute(*doctor, memory, status=None)
 
@@ -32,4 +32,4 @@ def test_doctor_names_the_user_who_may_not_write(testbed, binary):
     copy = shutil.copy(binary, testbed.path("ouzel"))
 
     said = execute("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", copy, "doctor", "--shards", 1, "--data-dir", closed, status=1)
-    assert "cannot be written by this user" in said and "sudo install -d" in said
+    assert "is not writable by this user" in said and "sudo install -d" in said

@@ -20,7 +20,7 @@ def test_a_new_directory_gets_nocow_and_survives_a_full_disk(testbed, exists):
     node = node_on_btrfs(testbed, "single")
     if exists:
         node.data.mkdir()
-    assert "the first start turns it off" in finding(node)["seen"]
+    assert "the broker turns it off" in finding(node)["seen"]
     assert node.data.exists() == exists
 
     testbed.start(node)
@@ -40,7 +40,7 @@ def test_a_new_directory_gets_nocow_and_survives_a_full_disk(testbed, exists):
 def test_mirrored_data_keep_the_checksums_of_btrfs(testbed):
     node = testbed.start(node_on_btrfs(testbed, "dup"))
     assert not journal_is_nocow(node)
-    assert "the profile dup needs the checksums" in finding(node)["seen"]
+    assert "the dup profile needs btrfs checksums" in finding(node)["seen"]
 
     node.stop()
     shutil.rmtree(node.data)
@@ -58,7 +58,7 @@ def test_a_directory_with_files_changes_only_by_the_remedy(testbed):
     node.create("t", 1)
     node.stop()
     execute("find", node.data, "-type", "d", "-exec", "chattr", "+C", "{}", "+")
-    assert finding(node)["state"] == "wanting", "the metadata log still has copy-on-write"
+    assert finding(node)["state"] == "warning", "the metadata log still has copy-on-write"
 
     copy = node.data.with_name("copy")
     execute("sh", "-c", finding(node)["remedy"].partition(": ")[2].replace("NEW", str(copy)))

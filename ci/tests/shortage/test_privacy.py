@@ -45,7 +45,7 @@ def check_older_directory(node):
     notes = os.path.join(node.data, "notes")
     with open(notes, "w"):
         subprocess.run(["chmod", "-R", "u=rwX,go=rX", node.data], check=True)
-    assert privacy_finding(node) == ["wanting"]
+    assert privacy_finding(node) == ["warning"]
 
     node.start()
     assert shared([node.data, *paths(node.data)]) == [node.data, notes]

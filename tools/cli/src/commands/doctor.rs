@@ -15,11 +15,11 @@ mod limits;
 mod mount;
 mod progress;
 mod report;
+mod result;
 mod security;
 mod sizes;
 mod space;
 mod throughput;
-mod verdict;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ use self::device::Device;
 use self::finding::{Finding, State};
 use self::mount::Mount;
 use self::progress::Progress;
-use self::verdict::Verdict;
+use self::result::OverallResult;
 use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, ExposedListeners};
 
@@ -53,8 +53,8 @@ const SPACE_SHARE: u64 = 4;
 /// `ouzel doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Takes about a second and leaves nothing behind; the data directory need not exist yet. Takes the flags of `serve`, and
-checks the host for that broker. Exit code 1 if a broker cannot start here, or if its bucket fails.
+Pass the same flags as you would to `serve`. The checks take about a second and leave nothing behind, and the data
+directory doesn't have to exist yet. Exits with 1 if the broker could not start here or could not use its bucket.
 
 Examples:
   ouzel doctor --data-dir /var/lib/ouzel
@@ -63,17 +63,17 @@ Examples:
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Measure for half a minute, in a file of 512 MiB, to exceed caches that make a device look faster than it is
+    /// Measure the disk for 30 seconds with a 512 MiB file, so that caches don't make it look faster than it is
     #[arg(long)]
     pub(crate) long: bool,
 }
 
 #[derive(Debug)]
-struct DoctorResults {
+struct DoctorReport {
     dir: DataDir,
     findings: Vec<Finding>,
     times: Option<FlushTimes>,
-    verdict: Verdict,
+    result: OverallResult,
 }
 
 /// Runs all checks, prints the report, and fails if a broker could not start or would not work as configured.
@@ -88,14 +88,14 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     report::print(&examination, json)?;
     match examination.findings.iter().filter(|finding| finding.state == State::Blocking).count() {
         0 => match examination.findings.iter().find(|finding| finding.state == State::Failing) {
-            Some(Finding { check, .. }) => bail!("a broker can start here, but its {check} fails: see the fix above"),
+            Some(Finding { check, .. }) => {
+                bail!("a broker can start here, but the {check} check failed; see the suggested fix above")
+            }
             None => Ok(()),
         },
-        1 => bail!("a broker cannot start here: one of the findings is blocking, and the line above shows the fix"),
+        1 => bail!("a broker cannot start here until you fix the blocking problem above"),
         count => {
-            bail!(
-                "a broker cannot start here: {count} of the findings are blocking, and the lines above show the fixes"
-            )
+            bail!("a broker cannot start here until you fix the {count} blocking problems above")
         }
     }
 }
@@ -126,7 +126,7 @@ fn examine(
     exposure: Option<ExposedListeners>,
     plan: FlushPlan,
     progress: &Progress,
-) -> DoctorResults {
+) -> DoctorReport {
     let dir = DataDir::find(&config.data_dir);
     let mount = Mount::of(&dir.measured);
     let device = Device::of(&dir.measured, mount.as_ref());
@@ -162,8 +162,8 @@ fn examine(
     findings.extend(limits::look(config));
     findings.extend(cores::look(config));
     findings.push(clock::look());
-    let verdict = Verdict::of(&findings, times.as_ref(), guarantee, device.as_ref());
-    DoctorResults { dir, findings, times, verdict }
+    let result = OverallResult::of(&findings, times.as_ref(), guarantee, device.as_ref());
+    DoctorReport { dir, findings, times, result }
 }
 
 fn is_usable(findings: &[Finding]) -> bool {

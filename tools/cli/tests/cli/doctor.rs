@@ -31,14 +31,14 @@ fn a_missing_directory_is_measured_in_its_nearest_ancestor_and_not_created() {
     assert!(output.status.success(), "{report}");
     assert_eq!(report["starts"], true);
     assert_eq!(report["measured_in"], root.path().to_str().expect("text"));
-    for check in ["file system", "direct I/O", "flush time", "honest flush", "free space", "kernel", "io_uring"] {
+    for check in ["file system", "direct I/O", "fsync latency", "durability", "free space", "kernel", "io_uring"] {
         assert_ne!(finding(&report, check)["state"], "blocking");
     }
-    for check in ["privacy", "security", "lockable memory", "open files", "cores", "clock"] {
+    for check in ["privacy", "security", "locked memory", "open files", "cores", "clock"] {
         finding(&report, check);
     }
     assert!(report["measured"]["commits"].as_u64().expect("a count") > 0);
-    assert!(report["verdict"].as_str().expect("a sentence").contains("This host can provide"));
+    assert!(report["result"].as_str().expect("a sentence").contains("Acknowledged records will survive"));
     for finding in report["findings"].as_array().expect("a list") {
         assert_eq!(finding["state"] == "good", finding["remedy"].is_null(), "{finding}");
     }
@@ -50,7 +50,7 @@ fn doctor_and_config_name_the_limits_that_small_settings_cause() {
     let root = directory();
     let (_, report) = doctor(root.path());
     let sizes = finding(&report, "request size");
-    assert_eq!(sizes["state"], "wanting");
+    assert_eq!(sizes["state"], "warning");
     for text in [sizes.to_string(), common::stdout_of(&run(&[&["config"], SMALL].concat()))] {
         for words in ["request is 17.0 MiB", "batch is 8.0 MiB", "memory.bytes.max to 384MiB", "MESSAGE_TOO_LARGE"] {
             assert!(text.contains(words), "{text}");
@@ -87,12 +87,12 @@ fn a_broker_on_epoll_keeps_records_over_a_kill_and_the_doctor_warns_of_epoll() {
 }
 
 #[test]
-fn the_text_output_is_a_table_and_a_verdict() {
+fn the_text_output_is_a_table_and_a_result() {
     let root = directory();
     let output = run(&[&["doctor", "--data-dir", root.path().to_str().expect("text")], SMALL].concat());
     let text = common::stdout_of(&output);
-    assert!(text.contains("check") && text.contains("flush time") && text.contains("io_uring"), "{text}");
-    assert!(text.trim_end().lines().last().expect("a line").starts_with("This host can provide"), "{text}");
+    assert!(text.contains("check") && text.contains("fsync latency") && text.contains("io_uring"), "{text}");
+    assert!(text.trim_end().lines().last().expect("a line").starts_with("Acknowledged records will survive"), "{text}");
     assert_eq!(stderr_of(&output), "", "nothing is drawn where nobody looks");
 }
 
@@ -102,7 +102,7 @@ fn the_long_measurement_counts_down_on_a_terminal() {
     let data_dir = root.path().to_str().expect("text");
     let mut terminal = Terminal::start(ouzel(&[&["doctor", "--long", "--data-dir", data_dir], SMALL].concat()));
     terminal.wait_for("writing a test file");
-    terminal.wait_for("measuring small commits");
+    terminal.wait_for("measuring small writes");
     terminal.wait_for(" s left");
 }
 
@@ -114,7 +114,7 @@ fn a_directory_in_memory_is_detected() {
     assert!(is_tmpfs, "this test needs a tmpfs at /dev/shm");
     let root = tempfile::tempdir_in(shm).expect("a temporary directory");
     let (_, report) = doctor(root.path());
-    assert_eq!(finding(&report, "file system")["state"], "wanting");
+    assert_eq!(finding(&report, "file system")["state"], "warning");
     assert_eq!(report["survives_power_loss"], false);
     // A start warns as well, whether this kernel supports direct I/O there or not. The broker ends because its stdin is
     // closed.
@@ -143,7 +143,7 @@ fn a_blocking_problem_is_named_and_the_command_fails() {
     }
     let words = ["doctor", "--json", "--data-dir", root.path().to_str().expect("text"), "--shards", "1"];
     let output = run(&[&words[..], &["--set", "journal.bytes.max=4096TiB"]].concat());
-    assert_refused(&output, &["one of the findings"]);
+    assert_refused(&output, &["the blocking problem above"]);
     assert_refused(
         &run(&["serve", "--data-dir", "/proc/ouzel", "--native", "127.0.0.1:0", "--admin", "127.0.0.1:0"]),
         &["ouzel doctor --data-dir /proc/ouzel"],

@@ -12,7 +12,7 @@ use crate::shell::shell_word;
 
 /// The profiles in which btrfs repairs data from a mirror or from parity. That needs the checksums which NOCOW removes.
 const REDUNDANT_PROFILES: &[&str] = &["dup", "raid1", "raid1c3", "raid1c4", "raid10", "raid5", "raid6"];
-const COST: &str = "commits are slower, and a full disk can stop appends until a restart";
+const COST: &str = "writes are slower, and a full disk can block them until you restart the broker";
 
 /// A data directory on btrfs.
 #[derive(Debug)]
@@ -47,34 +47,34 @@ impl BtrfsDir {
     pub(super) fn look(&self, data_dir: &Path) -> Finding {
         let check = "copy-on-write";
         let dir = shell_word(&data_dir.display().to_string());
-        let elsewhere = "choose a --data-dir on ext4 or XFS, or on a btrfs with the data profile single";
+        let elsewhere = "put the data directory on ext4 or XFS, or on btrfs with the `single` data profile";
         match (self.is_nocow, self.redundancy) {
-            (true, Redundancy::Profile(profile)) => Finding::wanting(
+            (true, Redundancy::Profile(profile)) => Finding::warning(
                 check,
-                format!("off (NOCOW), so btrfs has no checksums to find the good copy in its profile {profile}"),
+                format!("off (NOCOW), so btrfs has no checksums to find the good copy in its {profile} profile"),
                 elsewhere,
             ),
-            (true, _) => Finding::good(check, "off (NOCOW); ouzel's checksums replace those of btrfs"),
-            (false, Redundancy::Profile(profile)) => Finding::wanting(
+            (true, _) => Finding::good(check, "off (NOCOW); ouzel checksums the data itself"),
+            (false, Redundancy::Profile(profile)) => Finding::warning(
                 check,
-                format!("on, because the profile {profile} needs the checksums of btrfs: {COST}"),
+                format!("on, because the {profile} profile needs btrfs checksums; {COST}"),
                 elsewhere,
             ),
-            (false, Redundancy::Unknown) => Finding::wanting(
+            (false, Redundancy::Unknown) => Finding::warning(
                 check,
-                format!("on, because /sys/fs/btrfs does not show whether btrfs mirrors the data: {COST}"),
-                format!("if btrfs keeps one copy of the data, run this before the first start: chattr +C {dir}"),
+                format!("on, because /sys/fs/btrfs does not show whether btrfs mirrors the data; {COST}"),
+                format!("if btrfs keeps only one copy of the data, run this before the first start: chattr +C {dir}"),
             ),
             (false, Redundancy::OneCopy) if self.is_new => {
-                Finding::good(check, "on during this measurement; the first start turns it off (NOCOW)")
+                Finding::good(check, "on for now, but the broker turns it off (NOCOW) when it first starts")
             }
-            (false, Redundancy::OneCopy) => Finding::wanting(
+            (false, Redundancy::OneCopy) => Finding::warning(
                 check,
-                format!("on, because the directory has files already: {COST}"),
+                format!("on, because the directory already contains files; {COST}"),
                 format!(
-                    "stop the node, and copy its data to a new directory, here NEW; use that as --data-dir, with \
-                     --moved at the first start: mkdir NEW && chattr +C NEW && cp -a --reflink=never {dir}/. NEW \
-                     && sync"
+                    "stop the node, copy its data to a new directory NEW with this command, and then start it with \
+                     --data-dir NEW, adding --moved the first time: mkdir NEW && chattr +C NEW && cp -a \
+                     --reflink=never {dir}/. NEW && sync"
                 ),
             ),
         }

@@ -20,8 +20,11 @@ pub(super) fn look(remote: &RemoteConfig) -> Option<Finding> {
     if let Ok(Location::Directory(path)) = config.location()
         && matches!(path.try_exists(), Ok(false))
     {
-        let seen = format!("{} does not exist; only the first start with a bucket creates it", path.display());
-        return Some(Finding::wanting(
+        let seen = format!(
+            "{} does not exist, and the broker only creates it the first time it starts with a bucket",
+            path.display()
+        );
+        return Some(Finding::warning(
             CHECK,
             seen,
             "mount the directory on all nodes, or create it for the broker's user",
@@ -29,22 +32,26 @@ pub(super) fn look(remote: &RemoteConfig) -> Option<Finding> {
     }
     let bucket = match crate::bucket::open(&config) {
         Ok(bucket) => bucket,
-        Err(error) => return Some(Finding::blocking(CHECK, format!("{error:#}"), "correct the AWS_* variables")),
+        Err(error) => {
+            return Some(Finding::blocking(CHECK, format!("{error:#}"), "check the AWS_* environment variables"));
+        }
     };
 
     let began = Instant::now();
     Some(match block_on_thread(try_requests(&bucket, remote.is_read_only)) {
         Ok(done) => Finding::good(CHECK, format!("{url}: {done} in {} ms", began.elapsed().as_millis())),
         Err(ProbeError::Failed(error)) => Finding::failing(CHECK, format!("{url}: {error}"), error.fault.remedy()),
-        Err(error) => Finding::failing(CHECK, format!("{url}: {error}"), "upgrade the store, or choose another one"),
+        Err(error) => {
+            Finding::failing(CHECK, format!("{url}: {error}"), "upgrade the object store, or use a different one")
+        }
     })
 }
 
 async fn try_requests(bucket: &dyn Bucket, is_read_only: bool) -> Result<&'static str, ProbeError> {
     if is_read_only {
         bucket.list(Folder::Root, None).await?;
-        return Ok("its objects were listed");
+        return Ok("listed the objects");
     }
     probe(bucket, RandomState::new().hash_one(CHECK).into()).await?;
-    Ok("a probe was written, read, copied, listed and deleted")
+    Ok("wrote, read, copied, listed and deleted a test object")
 }

@@ -17,26 +17,26 @@ pub(super) fn look() -> Finding {
 fn judge(state: io::Result<ClockState>, source: Option<&str>) -> Finding {
     let check = "clock";
     if let Some(source) = source.filter(|source| !CHEAP.contains(source)) {
-        return Finding::wanting(
+        return Finding::warning(
             check,
-            format!("{source}: every clock read needs a system call or a hardware access"),
-            "if `dmesg | grep -i tsc` does not call it unstable, add clocksource=tsc tsc=reliable to \
-             GRUB_CMDLINE_LINUX in /etc/default/grub, then: update-grub && reboot",
+            format!("{source} is a slow clock source, because every read needs a system call or a hardware access"),
+            "switch to the TSC, unless `dmesg | grep -i tsc` says it is unstable: add `clocksource=tsc tsc=reliable` \
+             to GRUB_CMDLINE_LINUX in /etc/default/grub, then run `update-grub && reboot`",
         );
     }
-    let source = source.unwrap_or("of unknown source");
+    let source = source.unwrap_or("unknown clock source");
     match state {
         Ok(state) if state.is_synchronised => {
-            Finding::good(check, format!("{source}, synchronized within {} ms", state.error_max.as_millis()))
+            Finding::good(check, format!("{source}, synchronized to within {} ms", state.error_max.as_millis()))
         }
-        Ok(_) => Finding::wanting(
+        Ok(_) => Finding::warning(
             check,
-            format!("{source}, not synchronized: record timestamps and lookups by time depend on this clock"),
-            "apt install chrony, or: timedatectl set-ntp true",
+            format!("{source}, not synchronized, so record timestamps and lookups by time may be off"),
+            "turn on NTP with `timedatectl set-ntp true` or `apt install chrony`",
         ),
-        Err(error) => Finding::wanting(
+        Err(error) => Finding::warning(
             check,
-            format!("{source}; the kernel does not report whether the clock is synchronized: {error}"),
+            format!("{source}; cannot tell whether the clock is synchronized: {error}"),
             "allow adjtimex in the seccomp profile, or check with `timedatectl`",
         ),
     }
@@ -53,8 +53,8 @@ mod tests {
     fn an_unsynchronised_or_slow_clock_gets_a_warning() {
         let state = |is_synchronised| Ok(ClockState { is_synchronised, error_max: Duration::from_millis(3) });
         assert_eq!(judge(state(true), Some("tsc")).state, State::Good);
-        assert_eq!(judge(state(false), Some("tsc")).state, State::Wanting);
-        assert_eq!(judge(state(true), Some("hpet")).state, State::Wanting);
-        assert_eq!(judge(Err(io::Error::other("EPERM")), None).state, State::Wanting);
+        assert_eq!(judge(state(false), Some("tsc")).state, State::Warning);
+        assert_eq!(judge(state(true), Some("hpet")).state, State::Warning);
+        assert_eq!(judge(Err(io::Error::other("EPERM")), None).state, State::Warning);
     }
 }

@@ -26,9 +26,12 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
     let allowed = cores.allowed.len();
     let denied: Vec<&usize> = pinned.iter().filter(|cpu| !cores.allowed.contains(cpu)).collect();
     if !denied.is_empty() {
-        return Finding::wanting(
+        return Finding::warning(
             check,
-            format!("cpus names {denied:?}, which this process may not use: those shards are placed by the kernel"),
+            format!(
+                "`cpus` includes {denied:?}, which this process is not allowed to use, so those shards will not be \
+                 pinned"
+            ),
             match cores.allowed.get(..shards) {
                 Some(some) => format!("set cpus = \"{}\"", list(some)),
                 None => format!("set shards = {allowed} and cpus = \"{}\"", list(&cores.allowed)),
@@ -36,31 +39,31 @@ fn judge(cores: &Cores, shards: usize, pinned: &[usize]) -> Finding {
         );
     }
     if shards > allowed {
-        return Finding::wanting(
+        return Finding::warning(
             check,
-            format!("{shards} shards share {}", counted(allowed, "core")),
+            format!("{shards} shards share {}, but each should have its own", counted(allowed, "core")),
             format!(
-                "set shards = {allowed}, or allow more cores (`systemctl edit ouzel`, below [Service]: AllowedCPUs=0-{})",
+                "set shards = {allowed}, or allow more cores by adding AllowedCPUs=0-{} under [Service] with \
+                 `systemctl edit ouzel`",
                 shards - 1
             ),
         );
     }
     if let Some(quota) = cores.quota.filter(|quota| *quota < shards as f64) {
-        return Finding::wanting(
+        return Finding::warning(
             check,
             format!(
-                "a control group gives {quota} cores' worth of time to {shards} shards: they are throttled for the \
-                 rest of each period"
+                "the cgroup allows only {quota} cores' worth of CPU time for {shards} shards, so they will be \
+                 throttled under load"
             ),
             format!(
-                "set shards = {}, or raise the quota (`systemctl edit ouzel`, below [Service]: CPUQuota={}%; docker: --cpus={shards})",
+                "set shards = {}, or raise the quota (systemd: CPUQuota={}% under [Service]; Docker: --cpus={shards})",
                 (quota.floor() as usize).max(1),
                 shards * 100
             ),
         );
     }
-    let placed =
-        if pinned.is_empty() { "placed by the kernel".to_owned() } else { format!("pinned to {}", list(pinned)) };
+    let placed = if pinned.is_empty() { "not pinned".to_owned() } else { format!("pinned to {}", list(pinned)) };
     Finding::good(check, format!("{} on {}, {placed}", counted(shards, "shard"), counted(allowed, "core")))
 }
 
@@ -100,9 +103,9 @@ mod tests {
         for (quota, shards, pinned, state, words) in [
             (None, 3, &[][..], State::Good, "3 shards on 3 cores"),
             (None, 2, &[1, 5], State::Good, "pinned to 1,5"),
-            (None, 2, &[1, 2], State::Wanting, "[2]"),
-            (None, 4, &[], State::Wanting, "shards share"),
-            (Some(1.5), 3, &[], State::Wanting, "1.5 cores' worth"),
+            (None, 2, &[1, 2], State::Warning, "[2]"),
+            (None, 4, &[], State::Warning, "shards share"),
+            (Some(1.5), 3, &[], State::Warning, "1.5 cores' worth"),
             (Some(3.0), 3, &[], State::Good, "3 shards"),
         ] {
             let finding = judge(&cores(quota), shards, pinned);

@@ -69,10 +69,14 @@ impl DataDir {
         match &self.path_error {
             Some(PathError::NotADirectory(path)) => {
                 let seen = format!("{} is not a directory", path.display());
-                return Some(Finding::blocking(check, seen, "choose another --data-dir, or move that file away"));
+                return Some(Finding::blocking(
+                    check,
+                    seen,
+                    "use a different --data-dir, or move that file out of the way",
+                ));
             }
             Some(PathError::Unreachable(path, error)) => {
-                let seen = format!("{} cannot be accessed: {error}", path.display());
+                let seen = format!("cannot access {}: {error}", path.display());
                 let above = path.parent().unwrap_or(path).display().to_string();
                 let remedy = format!("sudo chmod a+x {}", shell_word(&above));
                 return Some(Finding::blocking(check, seen, remedy));
@@ -84,11 +88,11 @@ impl DataDir {
         match denied {
             Some(rustix::io::Errno::ACCESS) => Some(Finding::blocking(
                 check,
-                format!("{measured} cannot be written by this user"),
+                format!("{measured} is not writable by this user"),
                 format!("sudo install -d -m 0700 -o \"$(id -un)\" -g \"$(id -gn)\" {}", shell_word(&shown.to_string())),
             )),
-            _ if self.exists() => Some(Finding::good(check, format!("{shown} is there"))),
-            _ => Some(Finding::good(check, format!("{shown} will be created; measured in {measured}"))),
+            _ if self.exists() => Some(Finding::good(check, format!("{shown} exists"))),
+            _ => Some(Finding::good(check, format!("{shown} will be created at startup; checked {measured} instead"))),
         }
     }
 
@@ -97,21 +101,26 @@ impl DataDir {
         let check = "privacy";
         let word = shell_word(&self.data_dir.display().to_string());
         if let Some(shared) = privacy::shared_entries(&self.data_dir).first() {
-            let seen = format!("other users have access to {}; the next start makes it private", shared.display());
-            Finding::wanting(check, seen, format!("chmod -R go= {word}"))
+            let seen = format!(
+                "other users can access {}; the broker will make it private when it next starts",
+                shared.display()
+            );
+            Finding::warning(check, seen, format!("chmod -R go= {word}"))
         } else if privacy::is_writable_by_all(&self.data_dir) {
-            Finding::wanting(check, "every user can write to the data directory", format!("chmod o-w {word}"))
+            Finding::warning(check, "the data directory is world-writable", format!("chmod o-w {word}"))
         } else {
-            Finding::good(check, "only the broker's user has access to its files")
+            Finding::good(check, "only the broker's user can access its files")
         }
     }
 
     /// Reports whether direct I/O works there.
     pub(super) fn look_at_direct_io(&self) -> Finding {
         match direct_io(&self.measured) {
-            Ok(align) => Finding::good("direct I/O", format!("works, in blocks of {align} bytes; ouzel uses 4096")),
+            Ok(align) => {
+                Finding::good("direct I/O", format!("supported with {align}-byte alignment (ouzel uses 4096)"))
+            }
             // Only a first start needs free space, and `space.rs` checks that.
-            Err(lack) if lack.is_disk_full() => Finding::wanting("direct I/O", lack.to_string(), lack.remedy()),
+            Err(lack) if lack.is_disk_full() => Finding::warning("direct I/O", lack.to_string(), lack.remedy()),
             Err(lack) => {
                 let check = match lack {
                     DirectIoError::Blocks { .. } => "alignment",

@@ -8,7 +8,7 @@ use serde::Serialize;
 pub(super) enum State {
     Good,
     /// A broker starts, but with a disadvantage.
-    Wanting,
+    Warning,
     /// A broker starts, but a configured feature does not work.
     Failing,
     /// A broker cannot start.
@@ -19,7 +19,7 @@ impl State {
     pub(super) fn name(self) -> &'static str {
         match self {
             State::Good => "good",
-            State::Wanting => "wanting",
+            State::Warning => "warning",
             State::Failing => "failing",
             State::Blocking => "blocking",
         }
@@ -42,8 +42,8 @@ impl Finding {
         Self { check, state: State::Good, seen: seen.into(), remedy: None }
     }
 
-    pub(super) fn wanting(check: &'static str, seen: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { check, state: State::Wanting, seen: seen.into(), remedy: Some(remedy.into()) }
+    pub(super) fn warning(check: &'static str, seen: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { check, state: State::Warning, seen: seen.into(), remedy: Some(remedy.into()) }
     }
 
     pub(super) fn failing(check: &'static str, seen: impl Into<String>, remedy: impl Into<String>) -> Self {

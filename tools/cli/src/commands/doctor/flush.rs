@@ -71,23 +71,24 @@ impl FlushGuarantee {
 
     /// Describes the guarantee, with a remedy if there is a problem.
     pub(super) fn look(self, mount: Option<&Mount>, device: Option<&Device>) -> Finding {
-        let check = "honest flush";
+        let check = "durability";
         let name = device.map_or_else(|| "the device".to_owned(), Device::shown);
         match self {
-            FlushGuarantee::Memory => Finding::wanting(
+            FlushGuarantee::Memory => Finding::warning(
                 check,
-                "a flush to memory makes nothing durable",
-                "choose a --data-dir on ext4 or XFS on a disk",
+                "the data is in memory, so fsync cannot make it durable",
+                "put the data directory on a disk with ext4 or XFS",
             ),
             FlushGuarantee::Suppressed => {
                 let option = mount.and_then(Mount::flush_suppressor).unwrap_or("nobarrier");
                 let point = mount.map_or_else(|| "/".into(), |mount| shell_word(&mount.point.display().to_string()));
                 // btrfs has no option `barrier=1`.
                 let cure = if mount.is_some_and(|mount| mount.kind == "btrfs") { "barrier" } else { "barrier=1" };
-                Finding::wanting(
+                Finding::warning(
                     check,
                     format!(
-                        "mounted with {option}: the kernel sends {name} no flush, and a loss of power loses acknowledged records"
+                        "mounted with {option}, so fsync does not flush {name} and a power failure can lose \
+                         acknowledged records"
                     ),
                     format!(
                         "mount -o remount,{cure} {point}; to make it permanent, remove {option} from its line in \
@@ -98,35 +99,32 @@ impl FlushGuarantee {
             FlushGuarantee::TooFast => {
                 let remedy = match device {
                     Some(device) if !device.is_virtual() => without_cache(device),
-                    _ => "set the disk's cache mode on the virtualisation host to none or directsync (qemu: `cache=none`)"
+                    _ => "on the hypervisor, set the disk's cache mode to none or directsync (QEMU: `cache=none`)"
                         .to_owned(),
                 };
-                Finding::wanting(
+                Finding::warning(
                     check,
                     format!(
-                        "{name} has a volatile cache and flushes it implausibly fast: either it ignores flushes, or \
-                         the cache has unreported power-loss protection"
+                        "fsync on {name} is suspiciously fast: either the device ignores flushes, or its write cache \
+                         has power-loss protection that it does not report"
                     ),
                     remedy,
                 )
             }
             FlushGuarantee::OfHost => Finding::good(
                 check,
-                format!(
-                    "{name} is a virtual disk with plausible flush times; only its host knows whether data reached \
-                     the medium"
-                ),
+                format!("fsync times look realistic, but {name} is a virtual disk, so durability depends on its host"),
             ),
             FlushGuarantee::NoCache => {
-                Finding::good(check, format!("{name} reports no volatile cache: completed writes are durable"))
+                Finding::good(check, format!("{name} reports no volatile write cache, so completed writes are durable"))
             }
             FlushGuarantee::Plausible => {
-                Finding::good(check, format!("{name} flushes its volatile cache, and the flush times are plausible"))
+                Finding::good(check, format!("fsync flushes the write cache on {name}, and the times look realistic"))
             }
-            FlushGuarantee::Unknown => Finding::wanting(
+            FlushGuarantee::Unknown => Finding::warning(
                 check,
-                "flushes cannot be checked: the file system is not on a single block device",
-                "choose a --data-dir on ext4 or XFS on a disk of this host",
+                "cannot tell whether fsync is durable, because the file system is not on a single block device",
+                "put the data directory on a local disk with ext4 or XFS",
             ),
         }
     }
@@ -149,18 +147,18 @@ fn without_cache(device: &Device) -> String {
         .map(|leaf| format!("ACTION==\"add\", KERNEL==\"{}\", RUN+=\"/usr/sbin/{}\"", leaf.name, command(leaf)))
         .collect();
     format!(
-        "{}, unless the cache is protected against loss of power; to make it permanent, in \
+        "turn off the write cache with `{}`, unless it has power-loss protection; to make it permanent, add this to \
          /etc/udev/rules.d/90-ouzel.rules: {}",
         commands.join(" && "),
-        rules.join(" and on a line of its own ")
+        rules.join(" and, on a new line, ")
     )
 }
 
 pub(super) fn look(times: &FlushTimes, device: Option<&Device>) -> Finding {
-    let check = "flush time";
+    let check = "fsync latency";
     let at = |sorted: &[Duration], share| milliseconds(FlushTimes::percentile(sorted, share));
     let seen = format!(
-        "{} ms at p50, {} ms at p99, {} ms at most, over {} flushes (each after a direct write of 4 KiB, {} ms)",
+        "p50 {} ms, p99 {} ms, max {} ms over {} fsyncs (plus {} ms for each 4 KiB write)",
         at(&times.flushes, 0.5),
         at(&times.flushes, 0.99),
         at(&times.flushes, 1.0),
@@ -171,11 +169,11 @@ pub(super) fn look(times: &FlushTimes, device: Option<&Device>) -> Finding {
         return Finding::good(check, seen);
     }
     let remedy = if device.is_some_and(|device| device.is_rotational) {
-        "put the data directory on flash, or on a controller with a protected write cache"
+        "put the data directory on an SSD, or behind a controller with a battery-backed write cache"
     } else {
         "put the data directory on a device with power-loss protection, or on one that no other program writes to"
     };
-    Finding::wanting(check, format!("{seen}: every acknowledgement waits that long"), remedy)
+    Finding::warning(check, format!("{seen}; producers will wait this long for every acknowledgement"), remedy)
 }
 
 /// Reports that the measurement failed. Only a full disk is not blocking.
@@ -183,12 +181,12 @@ pub(super) fn not_measured(error: &io::Error, dir: &Path, device: Option<&Device
     let seen = format!("could not be measured in {}: {error}", dir.display());
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            Finding::wanting("flush time", seen, "free 64 MiB there, and run this again")
+            Finding::warning("fsync latency", seen, "free up 64 MiB there and try again")
         }
         _ => {
             let leaves = device.map(Device::leaves).unwrap_or_default();
             let asked: String = leaves.iter().map(|leaf| format!(", `smartctl -a /dev/{}`", leaf.name)).collect();
-            Finding::blocking("flush time", seen, format!("check the device: `dmesg`{asked}"))
+            Finding::blocking("fsync latency", seen, format!("check the disk for errors with `dmesg`{asked}"))
         }
     }
 }
@@ -253,13 +251,13 @@ mod tests {
     #[test]
     fn slow_flushes_get_a_warning() {
         assert_eq!(look(&times(800), None).state, State::Good);
-        assert_eq!(look(&times(30_000), None).state, State::Wanting);
+        assert_eq!(look(&times(30_000), None).state, State::Warning);
     }
 
     #[test]
     fn a_full_disk_is_not_a_broken_one() {
         let full = io::Error::from(io::ErrorKind::StorageFull);
-        assert_eq!(not_measured(&full, Path::new("/d"), None).state, State::Wanting);
+        assert_eq!(not_measured(&full, Path::new("/d"), None).state, State::Warning);
         let broken = not_measured(&io::Error::other("EIO"), Path::new("/d"), Some(&device("sda", true, false)));
         assert_eq!(broken.state, State::Blocking);
         assert!(broken.remedy.expect("a remedy").contains("`smartctl -a /dev/sda`"));
@@ -271,7 +269,7 @@ mod tests {
         let array = Device { below, ..device("md0", true, false) };
         let remedy = FlushGuarantee::TooFast.look(None, Some(&array)).remedy.expect("a remedy");
         for words in [
-            "hdparm -W0 /dev/sda && nvme set-feature /dev/nvme0n1 --feature-id=6 --value=0, unless",
+            "hdparm -W0 /dev/sda && nvme set-feature /dev/nvme0n1 --feature-id=6 --value=0`, unless",
             "/etc/udev/rules.d/90-ouzel.rules: ACTION==\"add\", KERNEL==\"sda\", RUN+=\"/usr/sbin/hdparm -W0 /dev/sda\"",
             "KERNEL==\"nvme0n1\", RUN+=\"/usr/sbin/nvme set-feature /dev/nvme0n1 --feature-id=6 --value=0\"",
         ] {

@@ -12,8 +12,8 @@ pub(super) fn look(wanted: ExecutorKind) -> Vec<Finding> {
     let kernel = if kernel_is_too_old(&release) {
         Finding::blocking(
             "kernel",
-            format!("Linux {release}, older than {major}.{minor}"),
-            "boot a kernel of 6.1 or newer (Debian: `apt install linux-image-amd64` of bookworm or later)",
+            format!("Linux {release} is too old; ouzel needs at least {major}.{minor}"),
+            "upgrade to Linux 6.1 or later (on Debian 12 or later: `apt install linux-image-amd64`)",
         )
     } else {
         Finding::good("kernel", format!("Linux {release}"))
@@ -21,10 +21,10 @@ pub(super) fn look(wanted: ExecutorKind) -> Vec<Finding> {
     let (executor, lacks) = choose_executor(wanted);
     let mut findings = vec![kernel];
     if wanted == ExecutorKind::Epoll {
-        let seen = format!("switched off by the setting `executor`, so {ON_EPOLL}");
-        findings.push(Finding::wanting("io_uring", seen, "set `executor` to own"));
+        let seen = format!("turned off by the `executor` setting, so {ON_EPOLL}");
+        findings.push(Finding::warning("io_uring", seen, "remove the `executor` setting, or set it to `own`"));
     } else if lacks.is_empty() {
-        findings.push(Finding::good("io_uring", "allowed, with every operation that a shard uses"));
+        findings.push(Finding::good("io_uring", "available, with all the operations that ouzel needs"));
     }
     findings.extend(lacks.iter().map(|lack| judge(lack, executor)));
     findings
@@ -32,7 +32,7 @@ pub(super) fn look(wanted: ExecutorKind) -> Vec<Finding> {
 
 fn judge(lack: &RingError, executor: ExecutorKind) -> Finding {
     match executor {
-        ExecutorKind::Epoll => Finding::wanting("io_uring", format!("{lack}, so {ON_EPOLL}"), lack.remedy()),
+        ExecutorKind::Epoll => Finding::warning("io_uring", format!("{lack}, so {ON_EPOLL}"), lack.remedy()),
         _ => Finding::blocking("io_uring", lack.to_string(), lack.remedy()),
     }
 }
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn a_denied_io_uring_blocks_only_if_it_is_required() {
         let fallback = judge(&RingError::Seccomp, ExecutorKind::Epoll);
-        assert_eq!(fallback.state, State::Wanting);
+        assert_eq!(fallback.state, State::Warning);
         assert!(["seccomp", "epoll", "docs/getting-started/docker.md"].iter().all(|word| fallback.seen.contains(word)));
         assert_eq!(judge(&RingError::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
     }

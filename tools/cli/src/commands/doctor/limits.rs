@@ -36,15 +36,15 @@ fn name_of(users: &str, id: u32) -> Option<&str> {
 }
 
 fn judge_memory(limit: Option<u64>, user: &str) -> Finding {
-    let check = "lockable memory";
+    let check = "locked memory";
     match limit {
         None => Finding::good(check, of_login("unlimited")),
         Some(bytes) if bytes >= MEMLOCK_BYTES_MIN => Finding::good(check, of_login(&format!("{} KiB", bytes / 1024))),
         Some(bytes) => {
             let seen = of_login(&format!("{} KiB", bytes / 1024));
-            Finding::wanting(
+            Finding::warning(
                 check,
-                format!("{seen}: rings may be refused, or run without registered buffers"),
+                format!("{seen}, so io_uring may fail to start or run without registered buffers"),
                 raise(user, "memlock", "unlimited", "LimitMEMLOCK=infinity"),
             )
         }
@@ -62,8 +62,8 @@ fn judge_files(limit: Option<u64>, config: &BrokerConfig, user: &str) -> Finding
     match config.descriptor_needs().budget(limit).map(|budget| budget.client_connections) {
         Ok(admitted) if admitted >= wanted => Finding::good(check, seen),
         Ok(admitted) => {
-            let seen = format!("{seen}: {admitted} connections are admitted, and connections.max is {wanted}");
-            Finding::wanting(check, seen, remedy)
+            let seen = format!("{seen}, enough for only {admitted} connections although connections.max is {wanted}");
+            Finding::warning(check, seen, remedy)
         }
         Err(error) => Finding::blocking(check, error.to_string(), remedy),
     }
@@ -71,14 +71,14 @@ fn judge_files(limit: Option<u64>, config: &BrokerConfig, user: &str) -> Finding
 
 /// Formats a limit, and says that it is the limit of this login.
 fn of_login(limit: &str) -> String {
-    format!("{limit} for this login; ouzel.service sets its own")
+    format!("{limit} in this shell (ouzel.service sets its own limit)")
 }
 
 /// Returns the line that raises a limit for logins, and the one for a service unit of the user's own.
 fn raise(user: &str, item: &str, value: &str, unit: &str) -> String {
     format!(
-        "in /etc/security/limits.conf, for future logins: {user} - {item} {value}; the package's unit has {unit} \
-         already, in your own unit add it below [Service] (`systemctl edit UNIT`)"
+        "add `{user} - {item} {value}` to /etc/security/limits.conf and log in again, or set {unit} under [Service] \
+         in your systemd unit (the packaged unit already does)"
     )
 }
 
@@ -98,14 +98,14 @@ mod tests {
     #[test]
     fn limits_that_are_too_low_come_with_the_lines_that_raise_them() {
         assert_eq!(judge_memory(None, "ouzel").state, State::Good);
-        assert_eq!(judge_memory(None, "ouzel").seen, "unlimited for this login; ouzel.service sets its own");
+        assert_eq!(judge_memory(None, "ouzel").seen, "unlimited in this shell (ouzel.service sets its own limit)");
         assert_eq!(judge_memory(Some(8 * MIB), "ouzel").state, State::Good);
         let low = judge_memory(Some(64 * 1024), "ouzel").remedy.expect("a remedy");
         assert!(low.contains("LimitMEMLOCK=infinity") && low.contains("ouzel - memlock unlimited"), "{low}");
 
         let files = |limit| judge_files(limit, &BrokerConfig { shards: 2, ..BrokerConfig::new("d") }, "ouzel");
         let states = [None, Some(1 << 20), Some(1024), Some(100)].map(|limit| files(limit).state);
-        assert_eq!(states, [State::Good, State::Good, State::Wanting, State::Blocking]);
+        assert_eq!(states, [State::Good, State::Good, State::Warning, State::Blocking]);
         let low = files(Some(1024)).remedy.expect("a remedy");
         assert!(low.contains("LimitNOFILE=1048576") && low.contains("ouzel - nofile 1048576"), "{low}");
     }

@@ -106,27 +106,28 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
         return Finding::blocking(check, format!("{seen}, read-only"), remedy);
     }
     if mount.is_in_memory() {
-        return Finding::wanting(
+        return Finding::warning(
             check,
-            format!("{seen}: it is memory, and a restart of the host loses everything"),
-            "choose a --data-dir on ext4 or XFS on a disk",
+            format!("{seen} is in memory, so a reboot loses all data"),
+            "put the data directory on a disk with ext4 or XFS",
         );
     }
     if !KNOWN.contains(&kind.as_str()) {
         let data_dir = data_dir.display().to_string();
         let dir = shell_word(&data_dir);
         let drawback = if kind == "btrfs" {
-            "each sync also writes the log of btrfs, so ext4 and XFS are faster"
+            "ext4 and XFS are faster, because btrfs also writes its own log on every fsync"
         } else {
             "the broker is tested on ext4 and XFS"
         };
-        return Finding::wanting(
+        return Finding::warning(
             check,
             format!("{seen}: {drawback}"),
             format!(
-                "give the data an empty disk, here /dev/DISK; the mount hides existing data, so stop the node first, \
-                 copy them to the disk, and start once with --moved: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount \
-                 /dev/DISK {dir}; to make it permanent, in /etc/fstab: /dev/DISK {} xfs defaults 0 2",
+                "move the data to XFS on an empty disk: mkfs.xfs /dev/DISK && mkdir -p {dir} && mount /dev/DISK \
+                 {dir}; the mount hides any existing data, so stop the node first, copy its data to the new disk, and \
+                 start it once with --moved; to make the mount permanent, add this to /etc/fstab: /dev/DISK {} xfs \
+                 defaults 0 2",
                 data_dir.replace(' ', "\\040")
             ),
         );
@@ -161,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_mount_in_memory_gets_a_warning_and_a_read_only_mount_blocks_the_start() {
-        for (dir, state) in [("/home", State::Good), ("/dev/shm", State::Wanting), ("/mnt", State::Blocking)] {
+        for (dir, state) in [("/home", State::Good), ("/dev/shm", State::Warning), ("/mnt", State::Blocking)] {
             assert_eq!(look(&mount(dir), Path::new(dir)).state, state, "{dir}");
         }
         let remedy = look(&mount("/mnt"), Path::new("/mnt")).remedy.expect("a remedy");

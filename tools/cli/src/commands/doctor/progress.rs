@@ -31,9 +31,9 @@ impl Progress {
     pub(super) fn begins(&self, stage: FlushStage, plan: FlushPlan) {
         let (words, left) = match stage {
             FlushStage::Writing => (format!("writing a test file of {}", human_bytes(plan.file_bytes)), None),
-            FlushStage::Small(time) => ("measuring small commits".to_owned(), Some(2 * time + plan.large)),
+            FlushStage::Small(time) => ("measuring small writes".to_owned(), Some(2 * time + plan.large)),
             FlushStage::Concurrent(time) => ("measuring concurrent writes".to_owned(), Some(time + plan.large)),
-            FlushStage::Large(time) => ("measuring large commits".to_owned(), Some(time)),
+            FlushStage::Large(time) => ("measuring large writes".to_owned(), Some(time)),
         };
         let countdown = move |state: &ProgressState, line: &mut dyn Write| {
             // Drawing fails only if the terminal is gone; then nobody needs the line.

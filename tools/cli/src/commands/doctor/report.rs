@@ -1,15 +1,15 @@
-//! Prints the doctor's report: a table of findings, the remedies, and the verdict.
+//! Prints the doctor's report: a table of findings, the remedies, and the result.
 
 use anyhow::Result;
 use ouzel_runtime::host::FlushTimes;
 use serde_json::{Value, json};
 
-use super::DoctorResults;
+use super::DoctorReport;
 use super::finding::State;
-use super::verdict::commits_per_second;
+use super::result::commits_per_second;
 use crate::output::{print_json, print_line, table};
 
-pub(super) fn print(examination: &DoctorResults, json: bool) -> Result<()> {
+pub(super) fn print(examination: &DoctorReport, json: bool) -> Result<()> {
     if json {
         return print_json(&as_json(examination));
     }
@@ -17,7 +17,7 @@ pub(super) fn print(examination: &DoctorResults, json: bool) -> Result<()> {
         .findings
         .iter()
         .map(|finding| vec![finding.check.to_owned(), finding.state.name().to_owned(), finding.seen.clone()]);
-    print_line(&table(&["check", "state", "seen"], &[], rows))?;
+    print_line(&table(&["check", "state", "details"], &[], rows))?;
     let remedies: Vec<String> = examination
         .findings
         .iter()
@@ -26,20 +26,20 @@ pub(super) fn print(examination: &DoctorResults, json: bool) -> Result<()> {
         })
         .collect();
     if !remedies.is_empty() {
-        print_line(&format!("\nTo change it:\n{}", remedies.join("\n")))?;
+        print_line(&format!("\nSuggested fixes:\n{}", remedies.join("\n")))?;
     }
-    print_line(&format!("\n{}", examination.verdict.sentence))
+    print_line(&format!("\n{}", examination.result.summary))
 }
 
-fn as_json(examination: &DoctorResults) -> Value {
-    let wanting = examination.findings.iter().filter(|finding| finding.state == State::Wanting).count();
+fn as_json(examination: &DoctorReport) -> Value {
+    let warnings = examination.findings.iter().filter(|finding| finding.state == State::Warning).count();
     json!({
         "data_dir": examination.dir.data_dir,
         "measured_in": examination.dir.measured,
-        "starts": examination.verdict.starts,
-        "survives_power_loss": examination.verdict.survives_power_loss,
-        "verdict": examination.verdict.sentence,
-        "wanting": wanting,
+        "starts": examination.result.starts,
+        "survives_power_loss": examination.result.survives_power_loss,
+        "result": examination.result.summary,
+        "warnings": warnings,
         "findings": examination.findings,
         "measured": examination.times.as_ref().map(times),
     })

@@ -25,8 +25,8 @@ pub(super) fn look(config: &BrokerConfig, exposure: Option<ExposedListeners>) ->
         (Some(source), _) => with_token(config, source, is_enforced),
         (None, _) if needs_token => Finding::blocking(
             CHECK,
-            "the data directory belongs to a cluster that requires a token, but there is no token",
-            "add --token-file FILE, or --secure if the first start had that",
+            "the data directory belongs to a cluster that requires a token, but none is configured",
+            "add --token-file FILE, or --secure if that is how the node was first started",
         ),
         (None, Some(ExposedListeners { problem, remedy })) => Finding::blocking(CHECK, problem, remedy),
         (None, None) => without_token(&config.exposed_listeners()),
@@ -35,11 +35,11 @@ pub(super) fn look(config: &BrokerConfig, exposure: Option<ExposedListeners>) ->
 
 fn without_token(exposed: &[String]) -> Finding {
     if exposed.is_empty() {
-        return Finding::good(CHECK, "no token: only this host can connect, and its users may do everything");
+        return Finding::good(CHECK, "off; only this host can connect, but any local user has full access");
     }
-    Finding::wanting(
+    Finding::warning(
         CHECK,
-        format!("insecure: everybody who reaches this node ({}) may do everything", exposed.join(", ")),
+        format!("insecure: anyone who can reach this node ({}) has full access", exposed.join(", ")),
         "replace --insecure with --token-file FILE, or with --secure on a single node",
     )
 }
@@ -48,32 +48,37 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
     let file = source.path(&config.data_dir);
     let is_created_at_start = *source == TokenSource::Generated && !file.exists();
     if !is_created_at_start && let Err(error) = Keyring::read(&file) {
-        let remedy = "copy the cluster's token there, readable for the broker; `ouzel token create` makes a new one";
+        let remedy = "copy the cluster's token there and make it readable by the broker, or create one for a new \
+                      cluster with `ouzel token create`";
         return Finding::blocking(CHECK, error.to_string(), remedy);
     }
     if let Err(error) = read_certificates(&config.security) {
-        let remedy = "name files in PEM that the broker can read in tls.cert.file, tls.key.file and tls.client.ca.file";
+        let remedy = "point tls.cert.file, tls.key.file and tls.client.ca.file at PEM files that the broker can read";
         return Finding::blocking(CHECK, error.to_string(), remedy);
     }
     if config.security.identity_files.as_ref().is_some_and(|(chain, _)| has_expired(chain)) {
-        let problem = "a certificate in tls.cert.file has expired, so clients refuse this node";
-        return Finding::wanting(CHECK, problem, "replace the file");
+        let problem = "a certificate in tls.cert.file has expired, so clients will refuse to connect";
+        return Finding::warning(CHECK, problem, "renew the certificate and replace the file");
     }
     if is_readable_by_all(&file) {
-        return Finding::wanting(
+        return Finding::warning(
             CHECK,
-            format!("every user of this host can read the token in {}, and so control the cluster", file.display()),
+            format!("the token in {} is world-readable, so any local user can control the cluster", file.display()),
             format!("chmod o-rwx {}", shell_word(&file.to_string_lossy())),
         );
     }
     if let Some(warning) = config.security.concessions.warning() {
-        return Finding::wanting(CHECK, warning, "outside of tests, follow docs/guides/security.md");
+        return Finding::warning(
+            CHECK,
+            warning,
+            "unless this is a test setup, secure the node as described in docs/guides/security.md",
+        );
     }
     if config.security.is_permissive && !is_enforced {
-        return Finding::wanting(
+        return Finding::warning(
             CHECK,
             "permissive: clients without TLS, authentication or permission are still served",
-            "when `ouzel security status` lists no more violations, run `ouzel security enforce`",
+            "run `ouzel security enforce` once `ouzel security status` shows no more violations",
         );
     }
     Finding::good(CHECK, format!("TLS, authentication and ACLs on all listeners, with the token in {}", file.display()))
@@ -114,10 +119,10 @@ mod tests {
         assert_eq!(state(secure()), State::Blocking);
         ouzel_broker::write_token_file(&file, &Token::generate().into()).expect("written");
         assert_eq!(state(secure()), State::Good);
-        assert_eq!(state(SecurityConfig { is_permissive: true, ..secure() }), State::Wanting);
+        assert_eq!(state(SecurityConfig { is_permissive: true, ..secure() }), State::Warning);
         assert_eq!(state(SecurityConfig { client_ca_file: Some(file.clone()), ..secure() }), State::Blocking);
         set_permissions(&file, Permissions::from_mode(0o644)).expect("changed");
-        assert_eq!(state(secure()), State::Wanting);
-        assert_eq!(without_token(&["kafka".to_owned()]).state, State::Wanting);
+        assert_eq!(state(secure()), State::Warning);
+        assert_eq!(without_token(&["kafka".to_owned()]).state, State::Warning);
     }
 }

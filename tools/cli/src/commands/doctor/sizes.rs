@@ -9,7 +9,7 @@ pub(super) fn look(config: &BrokerConfig) -> Finding {
     let check = "request size";
     let limits = config.size_limits();
     match limits.remedy() {
-        Some(remedy) => Finding::wanting(check, format!("{limits}; larger ones get MESSAGE_TOO_LARGE"), remedy),
+        Some(remedy) => Finding::warning(check, format!("{limits}; larger ones get MESSAGE_TOO_LARGE"), remedy),
         None => Finding::good(check, limits.to_string()),
     }
 }
@@ -18,5 +18,5 @@ pub(super) fn look(config: &BrokerConfig) -> Finding {
 pub(super) fn look_at_memory(config: &BrokerConfig) -> Option<Finding> {
     let warning = config.settings.iter().find(|shown| shown.key == "memory.bytes.max")?.warning.as_ref()?;
     let (seen, remedy) = warning.split_once("; ")?;
-    Some(Finding::wanting("memory", seen, remedy))
+    Some(Finding::warning("memory", seen, remedy))
 }

@@ -46,20 +46,16 @@ fn judge(free: u64, all: u64, journal_bytes_max: u64, journal_bytes_least: u64, 
             true => format!("free {missing}, or set journal.bytes.max = \"{}\"", exact_bytes(fitting)),
             false => format!("free {missing}"),
         };
-        return Finding::blocking(
-            check,
-            format!("{seen}, and the journals of a first start may take {journals}"),
-            remedy,
-        );
+        return Finding::blocking(check, format!("{seen}, but a new broker needs {journals} for its journals"), remedy);
     }
     if free < all / FREE_SHARE_MIN {
-        return Finding::wanting(
+        return Finding::warning(
             check,
-            format!("{seen}: producers are refused once it is used up"),
-            "delete topics (`ouzel topic delete T`), or grow the file system",
+            format!("{seen}; the broker will reject writes when the disk is full"),
+            "grow the file system, or delete topics that you no longer need (`ouzel topic delete TOPIC`)",
         );
     }
-    Finding::good(check, format!("{seen}; journals may take {journals} of it"))
+    Finding::good(check, format!("{seen}; the journals use up to {journals}"))
 }
 
 #[cfg(test)]
@@ -76,6 +72,6 @@ mod tests {
         assert_eq!(tight.remedy.as_deref(), Some("free 512.0 MiB, or set journal.bytes.max = \"256MiB\""));
         let full = judge(MIB, 100 * gib, gib, MIB, true);
         assert_eq!(full.remedy.as_deref(), Some("free 1023.0 MiB"), "no journal fits there");
-        assert_eq!(judge(gib / 2, 100 * gib, gib, MIB, false).state, State::Wanting);
+        assert_eq!(judge(gib / 2, 100 * gib, gib, MIB, false).state, State::Warning);
     }
 }

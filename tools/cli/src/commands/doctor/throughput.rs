@@ -9,8 +9,8 @@ use crate::units::human_bytes;
 const SHARD_WRITES_MIN: u64 = 700;
 
 pub(super) fn look(writes_per_second: u64, bytes_per_second: u64, shards: u16) -> Finding {
-    let check = "device limit";
-    let seen = format!("{writes_per_second} small writes or {} a second", human_bytes(bytes_per_second));
+    let check = "disk throughput";
+    let seen = format!("{writes_per_second} write IOPS, {}/s", human_bytes(bytes_per_second));
     let wanted = SHARD_WRITES_MIN * u64::from(shards);
     if writes_per_second >= wanted {
         return Finding::good(check, seen);
@@ -18,10 +18,13 @@ pub(super) fn look(writes_per_second: u64, bytes_per_second: u64, shards: u16) -
 
     let fewer = (writes_per_second / SHARD_WRITES_MIN).max(1);
     let alternative = if shards > 1 { format!(", or start with --shards {fewer}") } else { String::new() };
-    Finding::wanting(
+    Finding::warning(
         check,
-        format!("{seen}, for {}: small batches will wait for their commits", counted(shards, "shard")),
-        format!("give the volume {wanted} operations a second (IOPS){alternative}"),
+        format!(
+            "{seen}; that is too few IOPS for {}, so small batches will see higher latency",
+            counted(shards, "shard")
+        ),
+        format!("provision at least {wanted} IOPS for the volume{alternative}"),
     )
 }
 
@@ -34,7 +37,7 @@ mod tests {
         assert_eq!(look(3_000, 125 << 20, 4).remedy, None);
 
         let crowded = look(3_000, 125 << 20, 16);
-        assert!(crowded.seen.starts_with("3000 small writes or 125.0 MiB a second, for 16 shards"));
+        assert!(crowded.seen.starts_with("3000 write IOPS, 125.0 MiB/s; that is too few IOPS for 16 shards"));
         assert!(crowded.remedy.is_some_and(|remedy| remedy.ends_with("--shards 4")));
     }
 }
