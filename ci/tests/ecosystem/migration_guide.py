@@ -31,7 +31,7 @@ def follow(move, plain):
     missing = [finding["topic"] for finding in report["findings"] if finding["kind"] == "topic"]
     assert (status, missing) == (1, [TOPIC, PAYMENTS, COMPACTED]), "before the copy, the check misses each topic"
     done = move.deployment.ouzel("migration", "check", "--source-profile", "mirror", "--bootstrap", plain.bootstrap, "--watch", "0s")
-    assert "ouzel has no token" in done.stdout, "a target without security is a finding"
+    assert "ouzel is running without a token" in done.stdout, "a target without security is a finding"
     plain.create(TOPIC)
 
     copy(move, orders)
@@ -103,10 +103,10 @@ def copy(move, orders):
 
 def check_and_mend(move):
     """Runs the fifth step of the guide."""
-    retention = f"setting: retention.ms is {RETENTION_MS} at Kafka (a default of its brokers) and -1 at ouzel"
-    access = [f"access: ouzel lacks the ACL: allow User:{USER} read on topic {TOPIC}",
-              f"access: ouzel lacks the quota producer_byte_rate=1048576 of user {USER}",
-              f"access: ouzel lacks the user {USER} with SCRAM-SHA-512"]
+    retention = f"setting: retention.ms is {RETENTION_MS} on Kafka (broker default) and -1 on ouzel"
+    access = [f"access: ouzel is missing the ACL: allow User:{USER} read on topic {TOPIC}",
+              f"access: ouzel is missing the quota producer_byte_rate=1048576 of user {USER}",
+              f"access: ouzel is missing the user {USER} with SCRAM-SHA-512"]
     assert move.verdict(*WITHOUT_AUDIT) == (1, [retention] * 2 + access), "the check finds what MirrorMaker does not copy"
     move.cluster.run("cluster", "config", f"log.retention.ms={RETENTION_MS}")
     assert until((1, access), lambda: move.verdict(*WITHOUT_AUDIT), 10) == (1, access), "differences in access alone fail the check"

@@ -64,27 +64,27 @@ CASES = [
     Case("a key differs", ABCD, records("a k=b c d"), CHANGED),
     Case("a header is lost", ABCD[:1] + records("b", headers={"h": "1"}), ABCD[:2], CHANGED),
     Case("an empty value has become null", ABCD[:1] + records("b", value=b""), ABCD[:1] + records("b", value=None), CHANGED),
-    Case("a timestamp differs", ABCD[:1], records("a", timestamp=NOW_MS), "records: the record at Kafka's offset 0 is missing at ouzel, or has another"),
+    Case("a timestamp differs", ABCD[:1], records("a", timestamp=NOW_MS), "records: the record at Kafka's offset 0 is missing on ouzel, or has a different"),
     Case("two records are swapped", ABCD, records("a c b d"), "records: the record at Kafka's offset 2 is missing"),
-    Case("records are copied twice", ABCD, records("a b c b c d"), "extra-records: only ouzel has 2 records, the first at its offset 3"),
+    Case("records are copied twice", ABCD, records("a b c b c d"), "extra-records: only ouzel has 2 records, starting at offset 3"),
     Case("Kafka's log start has moved", ABCD, ABCD, starts=(2, 0)),
     Case("Kafka's log starts among equal records", records("a a a b"), records("a a a b"), starts=(2, 0), positions=(2, 2)),
     Case("ouzel's log start has moved", ABCD, ABCD, "records: the record at Kafka's offset 0 is missing", starts=(0, 2)),
-    Case("ouzel has deleted expired records", OLD + ABCD, OLD + ABCD, "expired-records: ouzel lacks 2 records", {"retention.ms": str(2 * HOUR_MS)}, (0, 2)),
+    Case("ouzel has deleted expired records", OLD + ABCD, OLD + ABCD, "expired-records: ouzel is missing 2 records", {"retention.ms": str(2 * HOUR_MS)}, (0, 2)),
     Case("a group is one record ahead", ABCD, ABCD, SKIPS, positions=(2, 3)),
     Case("a group has Kafka's number, which means another record", ABCD, ABCD[2:], SKIPS, starts=(2, 0), positions=(2, 2)),
-    Case("a group has no position", ABCD, ABCD, "position: has no position at ouzel, and needs offset 4", positions=(4, None)),
-    Case("a group is beyond the end", ABCD, ABCD, "position: is at offset 9, outside", positions=(4, 9)),
+    Case("a group has no position", ABCD, ABCD, "position: has no committed offset on ouzel, and needs offset 4", positions=(4, None)),
+    Case("a group is beyond the end", ABCD, ABCD, "position: is at offset 9, which is out of range", positions=(4, 9)),
     Case("a group is behind", ABCD, ABCD, positions=(3, 1)),
     Case("only ouzel has compacted", KEYS + records("a=2 b="), KEYS[2:] + records("a=2"), config=COMPACT),
     Case("only Kafka has compacted", KEYS[2:] + records("a=2"), KEYS + records("a=2 b="), config=COMPACT),
-    Case("keys are missing or stale", KEYS + records("a=2"), KEYS[:6], "records: ouzel lacks the last record of 3 keys, the first at Kafka's offset 6", COMPACT),
-    Case("a tombstone is missing", KEYS + records("a="), KEYS, "records: ouzel lacks the last record of 1 key", COMPACT),
+    Case("keys are missing or stale", KEYS + records("a=2"), KEYS[:6], "records: ouzel is missing the last record of 3 keys, the first at Kafka's offset 6", COMPACT),
+    Case("a tombstone is missing", KEYS + records("a="), KEYS, "records: ouzel is missing the last record of 1 key", COMPACT),
     Case("a deleted key is back", KEYS[1:], KEYS, "extra-records: only ouzel has 1 record", COMPACT),
     Case("a record within the compaction lag is missing", records("a=1 a=2"), records("a=2"), "records: the record at Kafka's offset 0",
          COMPACT | {"min.compaction.lag.ms": str(HOUR_MS)}),
     Case("a group would skip a key", KEYS + records("a=2"), KEYS[1:] + records("a=2"), SKIPS, COMPACT, positions=(4, 4)),
-    Case("a group would miss a tombstone", KEYS + records("a="), KEYS[1:], "position: has not read records", COMPACT, positions=(8, 7)),
+    Case("a group would miss a tombstone", KEYS + records("a="), KEYS[1:], "position: has unread records", COMPACT, positions=(8, 7)),
 ]
 
 
@@ -136,7 +136,7 @@ def test_the_check_fails_only_for_a_loss(move, topic, case):
     kind = case.finding.partition(":")[0]
     if kind in ("extra-records", "expired-records"):
         expect(move, "that is accepted", [], "--accept", kind)
-    elif kind == "position" and "has not read" not in case.finding:
+    elif kind == "position" and "has unread" not in case.finding:
         move.mend()
         expect(move, "the printed command has run", [])
 
@@ -144,12 +144,12 @@ def test_the_check_fails_only_for_a_loss(move, topic, case):
 def test_the_check_finds_missing_topics_partitions_and_settings(move):
     # MirrorMaker leaves out the topics with such a name.
     move.source.create("__own", 2)
-    expect(move, "a topic is missing", ["topic: is missing at ouzel"])
+    expect(move, "a topic is missing", ["topic: is missing on ouzel"])
     move.target.create("__own", 1)
-    expect(move, "a partition is missing", ["topic: has 2 partitions at Kafka and 1 at ouzel"])
+    expect(move, "a partition is missing", ["topic: has 2 partitions on Kafka but 1 on ouzel"])
     move.target.grow("__own", 2)
     move.source.configure("__own", "cleanup.policy", "delete,compact")
-    expect(move, "a setting differs", ["setting: cleanup.policy is delete,compact at Kafka and delete at ouzel"])
+    expect(move, "a setting differs", ["setting: cleanup.policy is delete,compact on Kafka and delete on ouzel"])
     expect(move, "that setting is left out", [], "--skip-setting", "cleanup.*")
     move.mend()
     expect(move, "the printed command has run", [])
@@ -173,7 +173,7 @@ def test_the_check_finds_clients_that_still_use_kafka(move):
     producer.begin_transaction()
     producer.produce(topic, **records("e")[0])
     producer.flush()
-    expect(move, "a transaction is open", ["activity: a transaction is open at Kafka, from offset 4 on"])
+    expect(move, "a transaction is open", ["activity: a transaction is open on Kafka, starting at offset 4"])
     producer.abort_transaction()
     expect(move, "it is aborted", [])
     move.target.produce(topic, records("e"))
@@ -182,12 +182,12 @@ def test_the_check_finds_clients_that_still_use_kafka(move):
         verdict = pool.submit(move.verdict, watch="2s")
         while not verdict.done():
             move.source.produce(topic, records("e"))
-    assert "activity: got new records at Kafka during the check" in verdict.result()[1], "the check notices a producer that still runs"
+    assert "activity: got new records on Kafka during the check" in verdict.result()[1], "the check notices a producer that still runs"
     move.skipped_topics.append(topic)
     consumer = move.source.consumer(GROUP)
     consumer.subscribe([TOPIC])
     consumer.poll(kafka.WITHIN_S)
-    expect(move, "a consumer still runs", ["activity: has members at Kafka"])
+    expect(move, "a consumer still runs", ["activity: still has members on Kafka"])
     expect(move, "its group is left out", [], "--skip-group", GROUP)
     consumer.close()
 
@@ -202,7 +202,7 @@ def test_the_check_finds_a_share_group(move):
 
 def test_the_check_finds_different_denials(move):
     add_acl(move.source, "eve", "WRITE", "TOPIC", "pay", "DENY", "PREFIXED")
-    expect(move, "a denial is lost", ["access: ouzel lacks the ACL: deny User:eve write on topic prefix pay"])
+    expect(move, "a denial is lost", ["access: ouzel is missing the ACL: deny User:eve write on topic prefix pay"])
     delete_acls(move.source, "eve")
     add_acl(move.target, "eve", "READ", "GROUP", GROUP, "DENY")
     expect(move, "only ouzel has a denial", ["access: only ouzel has the ACL: deny User:eve read on group billing"])
@@ -228,14 +228,14 @@ def test_the_check_fails_if_its_login_may_not_see_everything(move):
     allow_reading(TOPIC)
     expect_of_reader("the login may not describe the cluster", ["unchecked: Kafka may hide topics and groups"])
     allow_cluster()
-    expect_of_reader("the login sees only some topics", ["unchecked: the user at Kafka may not describe every topic"])
+    expect_of_reader("the login sees only some topics", ["unchecked: the Kafka user is not allowed to describe every topic"])
     allow_reading("*")
     expect(move, "the login has the rights that the guide names", [], "--skip-user", READER, user=READER)
     for fact, finding, denial in (
-            ("a denial hides a topic", "the user at Kafka may not describe the topics with the prefix pay", ("DESCRIBE", "TOPIC", "pay", "DENY", "PREFIXED")),
-            ("the login may not read a topic", "offset 50 cannot be read at Kafka", ("READ", "TOPIC", "payments", "DENY")),
-            ("the login may not see settings", "its records are not compared", ("DESCRIBE_CONFIGS", "TOPIC", TOPIC, "DENY")),
-            ("the login may not see a group", "its positions at Kafka cannot be read", ("DESCRIBE", "GROUP", GROUP, "DENY"))):
+            ("a denial hides a topic", "the Kafka user is not allowed to describe the topics with the prefix pay", ("DESCRIBE", "TOPIC", "pay", "DENY", "PREFIXED")),
+            ("the login may not read a topic", "cannot read offset 50 on Kafka", ("READ", "TOPIC", "payments", "DENY")),
+            ("the login may not see settings", "its records were not compared", ("DESCRIBE_CONFIGS", "TOPIC", TOPIC, "DENY")),
+            ("the login may not see a group", "cannot read its offsets on Kafka", ("DESCRIBE", "GROUP", GROUP, "DENY"))):
         allow_cluster()
         allow_reading("*")
         allow(*denial)

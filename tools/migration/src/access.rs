@@ -45,7 +45,7 @@ pub(crate) async fn compare(
         }
         if let Some((kafka, ouzel)) = both(things, kafka, ouzel, report) {
             let missing = kafka.difference(&ouzel);
-            report.findings.extend(missing.map(|line| Finding::new(Kind::Access, format!("ouzel lacks {line}"))));
+            report.findings.extend(missing.map(|line| Finding::new(Kind::Access, format!("ouzel is missing {line}"))));
         }
     }
     Ok(())
@@ -58,7 +58,7 @@ fn both<T>(things: &str, kafka: Result<T, String>, ouzel: Result<T, String>, rep
         (Err(reason), _) => ("Kafka", reason),
         (_, Err(reason)) => ("ouzel", reason),
     };
-    report.add(Finding::new(Kind::Access, format!("the {things} of {cluster} cannot be read: {reason}")));
+    report.add(Finding::new(Kind::Access, format!("cannot read the {things} on {cluster}: {reason}")));
     None
 }
 
@@ -67,7 +67,8 @@ fn compare_acls(kafka: Acls, ouzel: Acls, args: &CheckArgs, report: &mut Report)
     let (kafka, ouzel) = match (kafka, ouzel) {
         (None, None) => return,
         (Some(_), None) => {
-            return report.add(Finding::new(Kind::Access, "Kafka has access control, and ouzel has no token"));
+            return report
+                .add(Finding::new(Kind::Access, "Kafka has access control, but ouzel is running without a token"));
         }
         (None, Some(_)) => {
             return report.add(Finding::new(Kind::Note, "only ouzel has access control, so applications need ACLs"));
@@ -78,7 +79,7 @@ fn compare_acls(kafka: Acls, ouzel: Acls, args: &CheckArgs, report: &mut Report)
         !acl.principal.strip_prefix(USER_PREFIX).is_some_and(|user| matches(&args.skipped_users, user))
     };
     for acl in kafka.difference(&ouzel).filter(is_compared) {
-        report.add(Finding::new(Kind::Access, format!("ouzel lacks the ACL: {acl}")));
+        report.add(Finding::new(Kind::Access, format!("ouzel is missing the ACL: {acl}")));
     }
     for acl in ouzel.difference(&kafka).filter(is_compared) {
         let kind = if acl.permission == Permission::Deny { Kind::Access } else { Kind::Note };
@@ -125,7 +126,7 @@ async fn users(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, Ru
         RunError::check(ApiKey::DescribeUserScramCredentials, user.error_code, Some(user.user))?;
         for credential in &user.credential_infos {
             let mechanism = ScramMechanism::from_repr(credential.mechanism);
-            let mechanism = mechanism.ok_or_else(|| response.bad("a password of an unknown mechanism"))?;
+            let mechanism = mechanism.ok_or_else(|| response.bad("a password for an unknown mechanism"))?;
             lines.insert(format!("the user {} with {mechanism}", user.user));
         }
     }

@@ -10,28 +10,29 @@ const SCOPE: &str = "Scope";
 /// The flags of `ouzel migration check`, except for the addresses and logins.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Leave out this topic, may be repeated; a * at the end stands for any text
+    /// Skip this topic, may be repeated; a trailing * is a wildcard
     #[arg(long = "skip-topic", help_heading = SCOPE, value_name = "TOPIC")]
     pub(crate) skipped_topics: Vec<String>,
-    /// Leave out this group, in the same way
+    /// Skip this group; works like --skip-topic
     #[arg(long = "skip-group", help_heading = SCOPE, value_name = "GROUP")]
     pub(crate) skipped_groups: Vec<String>,
-    /// Leave out this setting of topics, in the same way
+    /// Skip this topic setting; works like --skip-topic
     #[arg(long = "skip-setting", help_heading = SCOPE, value_name = "NAME")]
     pub(crate) skipped_settings: Vec<String>,
-    /// Leave out this user with its ACLs and quotas, in the same way
+    /// Skip this user and its ACLs and quotas; works like --skip-topic
     #[arg(long = "skip-user", help_heading = SCOPE, value_name = "USER")]
     pub(crate) skipped_users: Vec<String>,
-    /// Print the findings of this kind, but do not fail for them; may be repeated
+    /// Report findings of this kind without failing the check, may be repeated
     #[arg(long = "accept", help_heading = SCOPE, value_name = "KIND")]
     pub(crate) accepted: Vec<Acceptable>,
-    /// Shortest time in which Kafka must not change
+    /// Watch Kafka for at least this long to make sure that nothing is still changing
     #[arg(long = "watch", value_name = "TIME", default_value = "5s", value_parser = parse_ms)]
     pub(crate) watch_ms: u64,
-    /// Number of partitions to compare at a time, each on a thread
+    /// Number of partitions to compare in parallel
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) parallel: u16,
-    /// Keys that a thread holds, about 150 bytes each; a compacted partition with more keys is read several times
+    /// Maximum keys in memory per thread, at about 150 bytes each; a compacted partition with more keys is read several
+    /// times
     #[arg(long, value_name = "N", default_value_t = 500_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) keys_max: u32,
 }
@@ -41,7 +42,7 @@ pub struct CheckArgs {
 pub(crate) enum Acceptable {
     /// ouzel has more records than Kafka, such as duplicates
     ExtraRecords,
-    /// ouzel has deleted records that are older than their retention at Kafka
+    /// ouzel deleted records that Kafka still has although they are past their retention
     ExpiredRecords,
     /// ACLs, users or quotas differ, or cannot be read
     Access,

@@ -9,10 +9,11 @@ use ouzel_toolkit::kafka::RunError;
 pub enum CheckError {
     #[error("cannot read {name}: {}", worded(error))]
     Cluster { name: String, error: Box<RunError> },
-    #[error("--source and --bootstrap name the same cluster; give Kafka's address to --source")]
+    #[error("--source and --bootstrap point at the same cluster; pass Kafka's address to --source")]
     SameCluster,
     #[error(
-        "--bootstrap names a cluster that is not ouzel; give Kafka's address to --source, and ouzel's to --bootstrap"
+        "--bootstrap points at a cluster that is not ouzel; pass Kafka's address to --source and ouzel's to \
+         --bootstrap"
     )]
     OtherTarget,
     #[error("the check cannot run: {0}; lower --parallel, or raise `ulimit -n`")]
@@ -23,12 +24,14 @@ pub enum CheckError {
 pub(crate) fn worded(error: &RunError) -> String {
     match error {
         RunError::Opening(error @ ClientError::Connect { .. }) => error.to_string(),
-        RunError::Opening(error) => format!("{error}; check that this is a Kafka port, and its TLS and credentials"),
+        RunError::Opening(error) => {
+            format!("{error}; check that this is a Kafka port and that the TLS settings and credentials are right")
+        }
         RunError::Rejected { address } => format!("{address} closed the connection; the port may need authentication"),
         RunError::Silent { address, seconds } => format!("{address} has not responded for {seconds} s"),
-        RunError::Version { address, api } => format!("{address} offers no usable version of {api:?}"),
-        RunError::Refused { api, code, message } if message.is_empty() => format!("{api:?} is refused: {code}"),
-        RunError::Refused { api, code, message } => format!("{api:?} is refused for {message}: {code}"),
+        RunError::Version { address, api } => format!("{address} does not support a compatible version of {api:?}"),
+        RunError::Refused { api, code, message } if message.is_empty() => format!("{api:?} failed: {code}"),
+        RunError::Refused { api, code, message } => format!("{api:?} failed for {message}: {code}"),
         other => other.to_string(),
     }
 }

@@ -68,7 +68,7 @@ pub(crate) async fn compare(
     }
     if let Some(first) = tally.first_lost {
         let keys = counted(tally.lost, "key");
-        outcome.loss = Some(format!("ouzel lacks the last record of {keys}, the first at Kafka's offset {first}"));
+        outcome.loss = Some(format!("ouzel is missing the last record of {keys}, the first at Kafka's offset {first}"));
     }
     if deletions.is_kafka_trimmed && outcome.first_copy.is_none_or(|first| tally.last_extra < Some(first)) {
         outcome.older = std::mem::take(&mut outcome.extra);

@@ -35,7 +35,7 @@ pub(crate) struct Policy {
 
 /// The result for one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct PartitionResult {
     pub(crate) copied: u64,
     pub(crate) first_copy: Option<Offset>,
     pub(crate) findings: Vec<Finding>,
@@ -61,18 +61,18 @@ pub(crate) async fn compare(
     kafka: &mut Reader<'_>,
     ouzel: &mut Reader<'_>,
     keys_max: usize,
-) -> Result<Verdict, ReadError> {
+) -> Result<PartitionResult, ReadError> {
     let outcome = match job.policy.is_compacted {
         true => by_key(job, kafka, ouzel, keys_max).await?,
         false => in_order(job, kafka, ouzel).await?,
     };
-    let mut verdict = Verdict { copied: outcome.copied, first_copy: outcome.first_copy, findings: Vec::new() };
+    let mut result = PartitionResult { copied: outcome.copied, first_copy: outcome.first_copy, findings: Vec::new() };
     if let Some(loss) = outcome.loss {
         // Without all copies, no position can be translated.
-        verdict.findings.push(Finding::new(Kind::Records, loss));
-        return Ok(verdict);
+        result.findings.push(Finding::new(Kind::Records, loss));
+        return Ok(result);
     }
-    verdict.findings = surplus_and_expiry(&outcome);
+    result.findings = surplus_and_expiry(&outcome);
     for position in &job.positions {
         let mut translated = outcome.translate(position.start(&job.kafka));
         // The match takes the first of equal records, but a group may just as well go on at a later one.
@@ -86,9 +86,9 @@ pub(crate) async fn compare(
                 translated = Some(at_ouzel);
             }
         }
-        verdict.findings.extend(positions::judge(job, position, translated));
+        result.findings.extend(positions::judge(job, position, translated));
     }
-    Ok(verdict)
+    Ok(result)
 }
 
 async fn in_order(job: &Job<'_>, kafka: &mut Reader<'_>, ouzel: &mut Reader<'_>) -> Result<Outcome, ReadError> {
@@ -137,11 +137,11 @@ fn surplus_and_expiry(outcome: &Outcome) -> Vec<Finding> {
     let records = |count| counted(count, "record");
     let mut findings = Vec::new();
     if outcome.expired > 0 {
-        let text = format!("ouzel lacks {} that Kafka keeps beyond retention.ms", records(outcome.expired));
+        let text = format!("ouzel is missing {} that Kafka keeps beyond retention.ms", records(outcome.expired));
         findings.push(Finding::new(Kind::ExpiredRecords, text));
     }
     if let Some(first) = outcome.first_extra.filter(|_| outcome.extra > 0) {
-        let text = format!("only ouzel has {}, the first at its offset {first}", records(outcome.extra));
+        let text = format!("only ouzel has {}, starting at offset {first}", records(outcome.extra));
         findings.push(Finding::new(Kind::ExtraRecords, text));
     }
     if outcome.older > 0 {

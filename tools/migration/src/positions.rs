@@ -47,19 +47,19 @@ pub(crate) fn judge(job: &Job<'_>, position: &Position<'_>, translated: Option<O
         return None;
     }
     let Some(safe) = translated else {
-        let text = "has not read records at Kafka that ouzel has deleted; let it read to the end at Kafka";
+        let text = "has unread records on Kafka that ouzel has already deleted; let it catch up on Kafka first";
         return Some(Finding::new(Kind::Position, text).of_group(position.group));
     };
     let (kind, text) = match (at_ouzel, position.ouzel) {
         (Some(at), _) if at == safe => return None,
         (Some(at), _) if at < safe => {
-            (Kind::Note, format!("reads up to {} again at ouzel", counted(safe.0 - at.0, "record")))
+            (Kind::Note, format!("would reread up to {} on ouzel", counted(safe.0 - at.0, "record")))
         }
-        (Some(at), _) => {
-            (Kind::Position, format!("would skip records: it is at ouzel's offset {at} instead of {safe}"))
+        (Some(at), _) => (Kind::Position, format!("would skip records: its offset on ouzel is {at} instead of {safe}")),
+        (None, Some(at)) => {
+            (Kind::Position, format!("is at offset {at}, which is out of range on ouzel, instead of {safe}"))
         }
-        (None, Some(at)) => (Kind::Position, format!("is at offset {at}, outside of ouzel's log, instead of {safe}")),
-        (None, None) => (Kind::Position, format!("has no position at ouzel, and needs offset {safe}")),
+        (None, None) => (Kind::Position, format!("has no committed offset on ouzel, and needs offset {safe}")),
     };
     let (group, topic, partition) = (shell_word(position.group), shell_word(&job.place.0), job.place.1);
     let command = format!(

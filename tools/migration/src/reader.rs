@@ -194,7 +194,7 @@ impl<'a> Reader<'a> {
     }
 
     fn unreadable(&self, reason: &dyn std::fmt::Display) -> ReadError {
-        ReadError::Partition(format!("offset {} cannot be read at {}: {reason}", self.position, self.cluster))
+        ReadError::Partition(format!("cannot read offset {} on {}: {reason}", self.position, self.cluster))
     }
 }
 

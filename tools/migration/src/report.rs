@@ -1,4 +1,4 @@
-//! The result of a check: its findings, their remedies, and the verdict.
+//! The result of a check: its findings, their remedies, and whether it is safe to cut over.
 
 use ouzel_protocol::PartitionIndex;
 use serde::{Serialize, Serializer};
@@ -70,11 +70,11 @@ impl Report {
         self.findings.push(finding);
     }
 
-    /// Orders the findings, and gives the verdict.
+    /// Orders the findings and decides whether it is safe to cut over.
     pub(crate) fn conclude(&mut self, args: &CheckArgs) {
         let skips = args.skips();
         if !skips.is_empty() {
-            self.add(Finding::new(Kind::Note, format!("left out: {}", skips.join(" "))));
+            self.add(Finding::new(Kind::Note, format!("skipped: {}", skips.join(" "))));
         }
         for finding in &mut self.findings {
             finding.is_blocking = finding.kind != Kind::Note && !args.accepts(finding.kind);
@@ -140,17 +140,22 @@ impl Kind {
     pub fn remedy(self) -> &'static str {
         match self {
             Kind::Unchecked => {
-                "the user needs to describe the cluster and all groups, and to read all topics and their settings"
+                "the user needs permission to describe the cluster and all groups, and to read all topics and their \
+                 settings"
             }
             Kind::Activity => "stop all producers and consumers, then MirrorMaker, and check again",
             Kind::Topic => "let MirrorMaker copy the topic, or leave it behind with --skip-topic",
-            Kind::Setting => "give ouzel Kafka's value, retention last, or keep the difference with --skip-setting",
-            Kind::Records => "let MirrorMaker finish; if the record stays missing, copy the topic again",
+            Kind::Setting => {
+                "apply Kafka's value to ouzel (change retention last), or ignore the difference with --skip-setting"
+            }
+            Kind::Records => "let MirrorMaker finish; if the record is still missing, copy the topic again",
             Kind::ExpiredRecords => "if no application needs these records, add --accept expired-records",
-            Kind::ExtraRecords => "copy the topic again, or add --accept extra-records if its consumers can bear them",
-            Kind::Position => "set the position at ouzel, or leave the group behind with --skip-group",
+            Kind::ExtraRecords => {
+                "copy the topic again, or add --accept extra-records if its consumers can tolerate them"
+            }
+            Kind::Position => "reset the group's offset on ouzel, or leave the group behind with --skip-group",
             Kind::Access => "see `ouzel acl`, `ouzel user` and `ouzel quota`, or add --skip-user or --accept access",
-            Kind::Note => "these lose nothing",
+            Kind::Note => "no data is at risk",
         }
     }
 }

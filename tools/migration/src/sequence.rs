@@ -36,16 +36,16 @@ pub(crate) async fn compare(
             }
             _ => {}
         }
-        let mut fault = "and all later ones are missing at ouzel";
+        let mut fault = "and all later ones are missing on ouzel";
         let mut is_retimed = false;
         while let Some(other) = candidate.filter(|next| !next.is_copy_of(&record)) {
             is_retimed |= other.resembles(&record);
-            fault = "is missing, changed or out of order at ouzel";
+            fault = "is missing, changed or out of order on ouzel";
             count_other(&other, kafka, first_timestamp, outcome);
             candidate = ouzel.next().await?;
         }
         let Some(copy) = candidate else {
-            let fault = if is_retimed { "is missing at ouzel, or has another timestamp" } else { fault };
+            let fault = if is_retimed { "is missing on ouzel, or has a different timestamp" } else { fault };
             outcome.loss = Some(format!("the record at Kafka's offset {} {fault}", record.offset));
             return Ok(());
         };

@@ -22,7 +22,7 @@ const NOT_COMPARED: [&str; 4] = [
 pub(crate) fn compare(snapshot: &Snapshot, args: &CheckArgs, report: &mut Report) {
     for (name, kafka) in &snapshot.kafka {
         let Some(ouzel) = snapshot.ouzel.get(name) else {
-            report.add(Finding::new(Kind::Topic, "is missing at ouzel, or hidden from the user").of_topic(name));
+            report.add(Finding::new(Kind::Topic, "is missing on ouzel, or hidden from the user").of_topic(name));
             continue;
         };
         report.topics += 1;
@@ -33,7 +33,7 @@ pub(crate) fn compare(snapshot: &Snapshot, args: &CheckArgs, report: &mut Report
 
 fn shape(kafka: &Topic, ouzel: &Topic) -> Vec<Finding> {
     let differs = |kind, noun, kafka, ouzel| {
-        Finding::new(kind, format!("has {} at Kafka and {ouzel} at ouzel", counted(kafka, noun)))
+        Finding::new(kind, format!("has {} on Kafka but {ouzel} on ouzel", counted(kafka, noun)))
     };
     let mut findings = Vec::new();
     // With more partitions, the new records of a key would go to another partition than its old ones.
@@ -48,7 +48,7 @@ fn shape(kafka: &Topic, ouzel: &Topic) -> Vec<Finding> {
 
 fn differences(topic: &str, kafka: &Topic, ouzel: &Topic, args: &CheckArgs) -> Vec<Finding> {
     let unread = |cluster, reason| {
-        let text = format!("its records are not compared, because its settings at {cluster} cannot be read: {reason}");
+        let text = format!("its records were not compared, because its settings on {cluster} cannot be read: {reason}");
         vec![Finding::new(Kind::Unchecked, text)]
     };
     let (kafka, ouzel) = match (&kafka.settings, &ouzel.settings) {
@@ -63,15 +63,15 @@ fn differences(topic: &str, kafka: &Topic, ouzel: &Topic, args: &CheckArgs) -> V
 
 fn difference(topic: &str, name: &str, kafka: &Setting, ouzel: Option<&Setting>) -> Option<Finding> {
     let Setting { value, source } = kafka;
-    let origin = if *source == config_source::TOPIC { "" } else { " (a default of its brokers)" };
-    let at_kafka = format!("{name} is {value} at Kafka{origin}");
+    let origin = if *source == config_source::TOPIC { "" } else { " (broker default)" };
+    let at_kafka = format!("{name} is {value} on Kafka{origin}");
     match ouzel {
         Some(ouzel) if is_same(value, &ouzel.value) => None,
         Some(ouzel) => {
             // In the command, an empty value would restore the default.
             let assignment = shell_word(&format!("{name}={}", if value.is_empty() { "[]" } else { value }));
             let command = format!("ouzel topic alter {} --config {assignment}", shell_word(topic));
-            let text = format!("{at_kafka} and {} at ouzel", ouzel.value);
+            let text = format!("{at_kafka} and {} on ouzel", ouzel.value);
             Some(Finding::new(Kind::Setting, text).mended_by(Some(command)))
         }
         // Other versions of Kafka have settings that ouzel does not list. Nobody has chosen this value.

@@ -56,13 +56,14 @@ impl Snapshot {
     /// Reports open transactions, and the groups that run or cannot be compared.
     pub(crate) fn judge(&self, report: &mut Report) {
         if self.kafka.is_empty() {
-            report.add(Finding::new(Kind::Unchecked, "Kafka shows no topic to compare"));
+            report.add(Finding::new(Kind::Unchecked, "found no topics to compare on Kafka"));
         }
         // The check cannot read the records behind the start of an open transaction.
         for (cluster, topics) in [("Kafka", &self.kafka), ("ouzel", &self.ouzel)] {
             for (name, topic) in topics {
                 for (index, partition) in topic.partitions.iter().filter(|(_, one)| one.stable_end < one.end) {
-                    let text = format!("a transaction is open at {cluster}, from offset {} on", partition.stable_end);
+                    let text =
+                        format!("a transaction is open on {cluster}, starting at offset {}", partition.stable_end);
                     report.add(Finding::new(Kind::Activity, text).of_partition(name, *index));
                 }
             }
@@ -71,14 +72,14 @@ impl Snapshot {
             report.groups += 1;
             let mut add = |kind, text: &str| report.add(Finding::new(kind, text).of_group(name));
             if group.listing.has_members {
-                add(Kind::Activity, "has members at Kafka");
+                add(Kind::Activity, "still has members on Kafka");
             }
             if group.listing.is_share_group {
-                add(Kind::Position, "is a share group, whose state no mirror copies; let its workers finish first");
+                add(Kind::Position, "is a share group, whose state cannot be mirrored; let its workers finish first");
             }
             for (cluster, positions) in [("Kafka", &group.kafka), ("ouzel", &group.ouzel)] {
                 if let Err(reason) = positions {
-                    add(Kind::Unchecked, &format!("its positions at {cluster} cannot be read: {reason}"));
+                    add(Kind::Unchecked, &format!("cannot read its offsets on {cluster}: {reason}"));
                 }
             }
         }
@@ -93,28 +94,28 @@ impl Snapshot {
             let same =
                 before.filter(|old| old.settings == topic.settings && old.partitions.len() == topic.partitions.len());
             let Some(before) = same else {
-                report.add(activity("was created or changed at Kafka").of_topic(name));
+                report.add(activity("was created or changed on Kafka").of_topic(name));
                 continue;
             };
             for ((index, new), old) in topic.partitions.iter().zip(before.partitions.values()) {
                 if new.end != old.end {
-                    report.add(activity("got new records at Kafka").of_partition(name, *index));
+                    report.add(activity("got new records on Kafka").of_partition(name, *index));
                 }
             }
         }
         for (name, before) in self.ouzel.iter().filter(|(name, _)| after.kafka.contains_key(*name)) {
             let same = after.ouzel.get(name).filter(|topic| topic.settings == before.settings);
             let Some(topic) = same.filter(|topic| topic.partitions.len() == before.partitions.len()) else {
-                report.add(activity("was deleted or changed at ouzel").of_topic(name));
+                report.add(activity("was deleted or changed on ouzel").of_topic(name));
                 continue;
             };
             for ((index, new), old) in topic.partitions.iter().zip(before.partitions.values()) {
                 if new.end != old.end {
-                    report.add(activity("got new records at ouzel").of_partition(name, *index));
+                    report.add(activity("got new records on ouzel").of_partition(name, *index));
                 }
                 let first_copy = first_copies.get(&(name.clone(), *index));
                 if first_copy.is_some_and(|first| *first < new.start) {
-                    let text = "ouzel has deleted its oldest records during the check";
+                    let text = "ouzel deleted its oldest records during the check";
                     report.add(Finding::new(Kind::ExpiredRecords, text).of_partition(name, *index));
                 }
             }
@@ -126,7 +127,7 @@ impl Snapshot {
                     && old.listing.has_members >= group.listing.has_members
             });
             if !is_same {
-                report.add(activity("got members or new positions").of_group(name));
+                report.add(activity("gained members or committed offsets").of_group(name));
             }
         }
     }

@@ -57,7 +57,8 @@ pub(crate) async fn check(
         for topic in &response.decode::<MetadataResponse<'_>>()?.topics {
             if topic.error_code == KafkaError::TOPIC_AUTHORIZATION_FAILED {
                 let hidden = topic.name.and_then(|name| probes.get(name)).map_or("a topic", String::as_str);
-                findings.push(Finding::new(Kind::Unchecked, format!("the user at Kafka may not describe {hidden}")));
+                findings
+                    .push(Finding::new(Kind::Unchecked, format!("the Kafka user is not allowed to describe {hidden}")));
             }
         }
     }

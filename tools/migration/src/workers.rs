@@ -10,7 +10,7 @@ use ouzel_toolkit::host::now_ms;
 
 use crate::args::CheckArgs;
 use crate::error::CheckError;
-use crate::partition::{self, Job, Policy, Verdict};
+use crate::partition::{self, Job, PartitionResult, Policy};
 use crate::reader::{ReadError, Reader};
 use crate::report::{Finding, Kind, Report};
 use crate::side::Side;
@@ -30,7 +30,7 @@ struct Queue<'a> {
     keys_max: usize,
 }
 
-type Done<'a> = Result<(&'a Place, Verdict), CheckError>;
+type Done<'a> = Result<(&'a Place, PartitionResult), CheckError>;
 
 /// Reports the differences in records and positions. Returns the offset of the first copy in each partition.
 pub(crate) fn compare(
@@ -56,18 +56,18 @@ pub(crate) fn compare(
         drop(sender);
         loop {
             show(Step::Comparing { partitions_done, partitions, bytes: queue.fetched_bytes.load(Ordering::Relaxed) });
-            let (place, verdict) = match results.recv_timeout(SHOW_EVERY) {
+            let (place, result) = match results.recv_timeout(SHOW_EVERY) {
                 Ok(done) => done?,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return Ok::<(), CheckError>(()),
             };
             partitions_done += 1;
-            report.records += verdict.copied;
-            first_copies.extend(verdict.first_copy.map(|offset| (place.clone(), offset)));
-            report.findings.extend(verdict.findings.into_iter().map(|one| one.of_partition(&place.0, place.1)));
+            report.records += result.copied;
+            first_copies.extend(result.first_copy.map(|offset| (place.clone(), offset)));
+            report.findings.extend(result.findings.into_iter().map(|one| one.of_partition(&place.0, place.1)));
         }
     })?;
-    assert_eq!(partitions_done, partitions, "each partition has a verdict");
+    assert_eq!(partitions_done, partitions, "each partition has a result");
     report.partitions = partitions as u64;
     Ok(first_copies)
 }
@@ -95,14 +95,15 @@ impl Queue<'_> {
         while let Some(job) = self.jobs.get(self.next.fetch_add(1, Ordering::Relaxed)) {
             let mut original = Reader::new("Kafka", &mut kafka, &job.place, job.kafka, &self.fetched_bytes);
             let mut copy = Reader::new("ouzel", &mut ouzel, &job.place, job.ouzel, &self.fetched_bytes);
-            let verdict = match partition::compare(job, &mut original, &mut copy, self.keys_max).await {
-                Ok(verdict) => Ok(verdict),
-                Err(ReadError::Partition(reason)) => {
-                    Ok(Verdict { findings: vec![Finding::new(Kind::Unchecked, reason)], ..Verdict::default() })
-                }
+            let result = match partition::compare(job, &mut original, &mut copy, self.keys_max).await {
+                Ok(result) => Ok(result),
+                Err(ReadError::Partition(reason)) => Ok(PartitionResult {
+                    findings: vec![Finding::new(Kind::Unchecked, reason)],
+                    ..PartitionResult::default()
+                }),
                 Err(ReadError::Cluster(error)) => Err(error),
             };
-            if results.send(verdict.map(|verdict| (&job.place, verdict))).is_err() {
+            if results.send(result.map(|result| (&job.place, result))).is_err() {
                 return;
             }
         }

@@ -29,10 +29,10 @@ const TICK: Duration = Duration::from_millis(200);
 /// `ouzel migration ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MigrationCommand {
-    /// Compare a Kafka cluster with its copy in ouzel; exit code 0 means that the cutover loses nothing
+    /// Compare a Kafka cluster with its copy in ouzel, and exit with 0 if you can cut over without losing anything
     #[command(after_help = "\
-Compares topics, partition counts, effective settings, every record, the positions of groups, ACLs, users and quotas.
-Changes nothing. --bootstrap must name Kafka ports of ouzel; its default is 127.0.0.1:9092 here.
+Compares topics, partition counts, effective settings, every record, group offsets, ACLs, users and quotas, without
+changing either cluster. --bootstrap must point at ouzel's Kafka port, and defaults to 127.0.0.1:9092.
 
 Examples:
   ouzel migration check --source kafka.lan:9092 --bootstrap ouzel.lan:9092
@@ -46,10 +46,10 @@ Examples:
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("kafka").required(true).multiple(true).args(["source", "source_profile"]))]
 pub(crate) struct MigrationCheckArgs {
-    /// Brokers of Kafka, separated by commas
+    /// Kafka brokers that you are migrating from, separated by commas
     #[arg(long, value_name = "HOST:PORT")]
     source: Option<String>,
-    /// Take the brokers, TLS and credentials of Kafka from this profile; the other authentication flags are for ouzel
+    /// Connect to Kafka with this profile's brokers, TLS and credentials; the other authentication flags apply to ouzel
     #[arg(long, value_name = "PROFILE")]
     source_profile: Option<String>,
     #[command(flatten)]
@@ -72,7 +72,7 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
     bar.finish_and_clear();
     let report = report?;
     let printed = if json { print_json(&report) } else { print_line(&text(&report)) };
-    // A closed stdout counts as a success, so the verdict comes first.
+    // A closed stdout counts as a success, so the result comes first.
     let blocking = report.findings.iter().filter(|finding| finding.is_blocking).count();
     ensure!(report.is_safe, "do not switch yet: {} to resolve", counted(blocking, "finding"));
     printed
@@ -81,9 +81,9 @@ pub(crate) fn run(MigrationCommand::Check(args): &MigrationCommand, broker: &Bro
 /// Returns the source. It never gets a login from the flags or the environment, because those are ouzel's.
 fn kafka(args: &MigrationCheckArgs) -> Result<Target> {
     let (stored, login) = args.source_profile.as_deref().map(profile::stored).transpose()?.unwrap_or_default();
-    let named = args.source.clone().or(stored).context("the profile of Kafka has no address; add --source")?;
+    let named = args.source.clone().or(stored).context("the source profile has no address; add --source")?;
     let bootstrap = with_port(&named, KAFKA_PORT);
-    let security = login.security().context("the profile of Kafka has no usable credentials")?;
+    let security = login.security().context("the source profile has no usable credentials")?;
     Ok(Target { name: "Kafka (--source or --source-profile)".to_owned(), bootstrap, security })
 }
 
@@ -117,7 +117,10 @@ fn text(report: &Report) -> String {
     lines.push(format!("compared {}", counts.map(|(count, noun)| counted(grouped(count), noun)).join(", ")));
     if report.is_safe {
         let has_accepted = report.findings.iter().any(|finding| finding.kind != Kind::Note);
-        lines.push(format!("nothing would be lost{}", if has_accepted { ", except as accepted" } else { "" }));
+        lines.push(format!(
+            "nothing would be lost{}",
+            if has_accepted { ", apart from the differences that you accepted" } else { "" }
+        ));
     }
     lines.join("\n")
 }
@@ -132,7 +135,7 @@ fn section(findings: &[Finding]) -> Vec<String> {
         lines.extend(finding.command.iter().map(|command| format!("    {command}")));
     }
     if findings.len() > SHOWN_MAX {
-        lines.push(format!("  and {} more; --json lists all", findings.len() - SHOWN_MAX));
+        lines.push(format!("  and {} more; use --json to see them all", findings.len() - SHOWN_MAX));
     }
     lines.push(String::new());
     lines
