@@ -27,33 +27,34 @@ const IN_FLIGHT_PER_CONNECTION: usize = 64;
 /// `ouzel bench ...`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Compare ouzel, Apache Kafka, Redpanda and others with named workloads, in Kafka's protocol
+    /// Run standard workloads over the Kafka protocol to compare ouzel, Apache Kafka, Redpanda and others
     Run(RunArgs),
-    /// Send batches at the requested rate and measure the time until they are acknowledged
+    /// Measure producer throughput and acknowledgement latency
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
                             ouzel bench produce --embedded --shards 1 --wraps 2 --broker-cpu 0 --cpu 1\n  \
                             ouzel bench produce --embedded --transaction-records 1 --seconds 5\n  \
                             ouzel bench produce --rate 100000 --seconds 30")]
     Produce(ProduceArgs),
-    /// Read a topic from its start, measure each fetch
+    /// Measure consumer throughput and fetch latency by reading a topic from the beginning
     #[command(after_help = "Examples:\n  ouzel bench consume --embedded --records 1000000\n  \
                             ouzel bench consume --embedded --records 60000 --seconds 10   read them repeatedly\n  \
                             ouzel bench consume --topic orders")]
     Consume(ConsumeArgs),
-    /// Produce and consume at once; latency from intended send to receipt; every record exactly once and in order
+    /// Measure end-to-end latency, and check that every record arrives exactly once and in order
     #[command(name = "e2e")]
     #[command(after_help = "Examples:\n  \
                             ouzel bench e2e --embedded --records 1000000 --record-bytes 1024 --partitions 16\n  \
                             ouzel bench e2e --embedded --rate 50000 --seconds 30")]
     EndToEnd(EndToEndArgs),
-    /// Hold connections that stay idle, stop within a frame, or read a byte a second; report their cost to the broker
+    /// Measure what idle, stalled or very slow connections cost the broker
     #[command(after_help = "Examples:\n  ouzel bench hold --embedded --kind idle --connections 10000 --seconds 10\n  \
                             ouzel bench hold --embedded --kind header-only --connections 1000 --json")]
     Hold(HoldArgs),
-    /// Kill a loaded broker with -9, round after round, and compare stored records with acknowledged ones
+    /// Repeatedly kill -9 a broker under load, and check that no acknowledged record is lost
     #[command(
-        after_help = "Starts its own brokers. The last line is `N passed, N failed, N skipped`, in rounds.\n\nExamples:\n  \
+        after_help = "Starts its own brokers. The last line counts the rounds: `N passed, N failed, N skipped`.\n\n\
+                      Examples:\n  \
                             ouzel bench verify --rounds 20\n  \
                             ouzel bench verify --rounds 5 --shards 4,1,3 --seed 7\n  \
                             ouzel bench verify --rounds 10 --vdisk target/release/ouzel-vdisk    (as root: power cuts)"
@@ -64,31 +65,31 @@ pub enum BenchCommand {
 /// `ouzel bench verify`.
 #[derive(Clone, Debug, Args)]
 pub struct VerifyArgs {
-    /// Rounds: load, kill, start again, read everything
+    /// Number of rounds; each one produces, kills the broker, restarts it and reads everything back
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) rounds: u32,
-    /// Shard counts of consecutive starts, repeated in a cycle
+    /// Shard counts to cycle through as the broker restarts
     #[arg(long, value_name = "LIST", default_value = "4,1,3", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) shards: Vec<u16>,
-    /// Seed of an earlier run: the load and the moments of the kills follow from it
+    /// Seed from an earlier run, to repeat its load and kill timing
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
-    /// Parent directory for the data of the run
+    /// Directory in which to create the test data
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// The ouzel-vdisk program: put the data on its disk and cut the power; needs root
+    /// Path to ouzel-vdisk, to simulate power failures on a virtual disk; needs root
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) vdisk: Option<PathBuf>,
     /// File system on that disk
     #[arg(long, value_name = "KIND", default_value = "ext4", value_parser = ["ext4", "xfs", "btrfs"], requires = "vdisk")]
     pub(crate) file_system: String,
-    /// Inject a failed flush or a full disk instead of a power cut: one scenario per round, in turn
+    /// Alternate between injecting a failed fsync and a full disk, instead of cutting the power
     #[arg(long, requires = "vdisk")]
     pub(crate) faults: bool,
-    /// Keep the older records only in a bucket, which is a directory on the same disk
+    /// Use tiered storage, with a directory on the same disk as the bucket
     #[arg(long, conflicts_with = "faults")]
     pub(crate) tiers: bool,
-    /// Start the broker with this mutation, to see the run fail; a release build has no mutations
+    /// Turn on this deliberate bug in the broker to check that the run catches it; not available in release builds
     #[arg(long, hide = true, value_name = "NAME")]
     pub(crate) mutation: Option<String>,
     /// Keep the data and the logs even if the run passes
@@ -124,43 +125,43 @@ pub struct LoadArgs {
     /// Start a broker for the run, in a temporary directory and on free ports
     #[arg(long)]
     pub embedded: bool,
-    /// Shards of the embedded broker [default: the broker's]
+    /// Number of shards for the embedded broker [default: the broker's]
     #[arg(long, value_name = "N", requires = "embedded", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) shards: Option<u16>,
-    /// Parent directory for the data of the embedded broker
+    /// Directory in which to create the embedded broker's data
     #[arg(long, value_name = "DIR", requires = "embedded")]
     pub(crate) dir: Option<PathBuf>,
-    /// Setting of the embedded broker, may be repeated
+    /// Setting for the embedded broker, may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE", requires = "embedded", value_parser = parse_pair)]
     pub(crate) set: Vec<(String, String)>,
-    /// Process whose CPU and memory to report, if the broker runs locally but was not started by --embedded
+    /// Process id of a local broker whose CPU and memory to report; not needed with --embedded
     #[arg(long, value_name = "PID", conflicts_with = "embedded")]
     pub(crate) broker_pid: Option<u32>,
     /// Topic to use [default: a new one that is deleted afterwards]
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
-    /// Partitions of a new topic
+    /// Number of partitions, if the topic has to be created
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) partitions: u32,
     /// Durability level of the topic
     #[arg(long, value_name = "LEVEL", value_parser = durability())]
     pub(crate) durability: Option<Durability>,
-    /// Bytes of each record's value
+    /// Size of each record's value
     #[arg(long, value_name = "BYTES", default_value = "1024", value_parser = parse_size)]
     pub(crate) record_bytes: usize,
-    /// Bytes of values in one batch
+    /// Batch size, counting only record values
     #[arg(long, value_name = "BYTES", default_value = "16KiB", value_parser = parse_size)]
     pub(crate) batch_bytes: usize,
-    /// Codec of the batches
+    /// Compression codec
     #[arg(long, value_name = "CODEC", default_value = "none", value_parser = codec())]
     pub(crate) compression: Codec,
-    /// Dialect of the batches
+    /// Batch format
     #[arg(long, value_name = "DIALECT", default_value = "native", value_parser = dialect())]
     pub(crate) dialect: Dialect,
-    /// Total connections of the generator [default: enough for --in-flight, at least one per shard]
+    /// Total number of connections [default: enough for --in-flight, at least one per shard]
     #[arg(long, value_name = "N")]
     pub(crate) connections: Option<usize>,
-    /// Maximum number of outstanding requests over all partitions
+    /// Maximum number of requests in flight across all partitions
     #[arg(long, value_name = "N", default_value_t = 256)]
     pub(crate) in_flight: usize,
     /// Core to pin the generator to
@@ -172,11 +173,11 @@ pub struct LoadArgs {
     /// Send batches without idempotence
     #[arg(long)]
     pub(crate) no_idempotence: bool,
-    /// Records to send or read [default: none, --seconds decides]; with --seconds, consume first writes this many if
-    /// there are none, and reads them repeatedly
+    /// Number of records to send or read [default: run for --seconds]; with --seconds, consume fills an empty topic
+    /// with this many and reads them repeatedly
     #[arg(long, value_name = "N")]
     pub records: Option<u64>,
-    /// Seconds to measure [default: 10, without --records]
+    /// Seconds to measure [default: 10 unless --records is set]
     #[arg(long, value_name = "S", value_parser = parse_seconds)]
     pub(crate) seconds: Option<f64>,
     /// Seconds of load before measuring starts
@@ -250,23 +251,23 @@ pub struct ProduceArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Records per second to offer, regardless of responses; latency counts from the intended send [default: as many
-    /// as responses allow]
+    /// Target rate in records/s; latency is measured from each record's scheduled send time [default: as fast as
+    /// possible]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
-    /// Batches per request, each for the next partition
+    /// Batches per request, sent to consecutive partitions
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches_per_request: u32,
-    /// How batches spread over the partitions
+    /// How to distribute batches across partitions
     #[arg(long, value_enum, value_name = "SKEW", default_value = "uniform")]
     pub(crate) skew: Skew,
-    /// Measure over this many journal wraps instead of --seconds
+    /// Measure until the journal has wrapped around this many times, instead of for --seconds
     #[arg(long, value_name = "ROUNDS", value_parser = parse_seconds, conflicts_with_all = ["seconds", "warmup", "records"])]
     pub(crate) wraps: Option<f64>,
     /// Journal wraps before measuring starts
     #[arg(long, value_name = "ROUNDS", default_value = "3", value_parser = parse_seconds, requires = "wraps")]
     pub(crate) warmup_wraps: f64,
-    /// Time limit in seconds for the warm-up and for the measurement, even if the wraps are not reached
+    /// Maximum seconds to wait for those wraps, in the warm-up and again in the measurement
     #[arg(long, value_name = "S", default_value = "120", value_parser = parse_seconds, requires = "wraps")]
     pub(crate) wrap_seconds_max: f64,
     /// Which acknowledgement to wait for
@@ -277,7 +278,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     #[arg(conflicts_with_all = ["rate", "batches_per_request", "skew", "wraps", "acks", "connections", "in_flight"])]
     pub(crate) transaction_records: Option<u64>,
-    /// Producers that commit transactions at the same time
+    /// Number of concurrent transactional producers
     #[arg(long, value_name = "N", default_value_t = 1, requires = "transaction_records")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub(crate) transactional_producers: u32,
@@ -306,7 +307,8 @@ pub struct EndToEndArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Records a second to offer; latency counts from the intended send [default: as many as responses allow]
+    /// Target rate in records/s; latency is measured from each record's scheduled send time [default: as fast as
+    /// possible]
     #[arg(long, value_name = "RECORDS", value_parser = parse_rate)]
     pub(crate) rate: Option<f64>,
 }
@@ -317,7 +319,7 @@ pub struct HoldArgs {
     /// Flags that all loads share.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Behaviour of the connections
+    /// How the connections behave
     #[arg(long, value_enum, default_value_t, value_name = "KIND")]
     pub(crate) kind: HoldKind,
     /// Size in bytes of the frames that are left unfinished
@@ -334,18 +336,18 @@ pub enum HoldKind {
     Idle,
     /// Connect and send nothing
     Silent,
-    /// Park a fetch at the end of a partition
+    /// Long-poll at the end of a partition
     LongPoll,
     /// Send the header of a large frame and stop
     HeaderOnly,
-    /// Send a large frame, a byte a second
+    /// Send a large frame at one byte per second
     ByteASecond,
     /// Fetch all records and read the response at one byte per second
     SlowReader,
 }
 
 fn dialect() -> impl TypedValueParser<Value = Dialect> {
-    let dialects = [("native", "ouzel's columnar one (magic 79)"), ("kafka", "Kafka's (magic 2)")];
+    let dialects = [("native", "ouzel's columnar format (magic 79)"), ("kafka", "Kafka's format (magic 2)")];
     names(dialects).map(|name| if name == "kafka" { Dialect::Kafka2 } else { Dialect::Native })
 }
 
@@ -358,10 +360,10 @@ fn durability() -> impl TypedValueParser<Value = Durability> {
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {
-    let rate: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of records a second"))?;
+    let rate: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of records per second"))?;
     if rate.is_finite() && rate > 0.0 {
         Ok(rate)
     } else {
-        Err(format!("`{text}` must be more than 0 records a second"))
+        Err(format!("`{text}` must be more than 0 records per second"))
     }
 }

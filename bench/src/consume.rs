@@ -26,7 +26,7 @@ const WAIT_MS_MAX: u32 = 1_000;
 /// and damaged batches are in the report.
 pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
     let load = &args.load;
-    let bytes_max = u32::try_from(args.fetch_bytes).context("--fetch-bytes is more than a fetch can ask for")?;
+    let bytes_max = u32::try_from(args.fetch_bytes).context("--fetch-bytes exceeds the maximum fetch size")?;
     block_on(async {
         let mut session = Session::open(load).await?;
         let mut ranges = ranges(&mut session).await?;

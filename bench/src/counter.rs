@@ -70,7 +70,9 @@ impl FetchSink for Counter {
     }
 
     fn receive(&mut self, partition: PartitionIndex, records: &[u8], sent: Instant, now: Instant) -> Result<()> {
-        let Some(range) = self.ranges.get_mut(&partition) else { bail!("partition {partition} was not asked for") };
+        let Some(range) = self.ranges.get_mut(&partition) else {
+            bail!("received partition {partition}, which was not requested")
+        };
         let mut count = 0;
         for batch in batches(records) {
             let (header, bytes) = batch?;

@@ -28,7 +28,10 @@ const FETCHES_PER_WORKER: usize = 8;
 pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
     let load = &args.load;
     if load.record_bytes < STAMP_BYTES {
-        bail!("records of an e2e run hold a number and a time: --record-bytes must be at least {STAMP_BYTES}");
+        bail!(
+            "--record-bytes must be at least {STAMP_BYTES}, because e2e puts a sequence number and a timestamp in \
+             each record"
+        );
     }
     block_on(async {
         let mut session = Session::open(load).await?;

@@ -27,7 +27,7 @@ const LOG_FILE: &str = "serve.log";
 
 /// Returns the path of the running binary, so that its broker has the same version.
 pub(crate) fn own_binary() -> Result<PathBuf> {
-    std::env::current_exe().context("cannot find the binary to start a broker with")
+    std::env::current_exe().context("cannot find the ouzel binary to start the broker")
 }
 
 /// Settings with which the broker is started.
@@ -177,7 +177,7 @@ impl Embedded {
             if Instant::now() >= deadline {
                 end(&mut running.child);
                 bail!(
-                    "the broker did not stop within {} s; its log ends: {}",
+                    "the broker did not stop within {} s; its log ends with: {}",
                     READY_WAIT_MAX.as_secs(),
                     self.log_tail()
                 );
@@ -185,7 +185,7 @@ impl Embedded {
             std::thread::sleep(STOP_POLL);
         };
         if !status.success() {
-            bail!("the broker was asked to stop and ended with {status}; its log ends: {}", self.log_tail());
+            bail!("the broker exited with {status} during shutdown; its log ends with: {}", self.log_tail());
         }
         Ok(())
     }
@@ -206,7 +206,9 @@ impl Embedded {
         let done = before_kill();
         end(&mut child);
         match ended {
-            Some(status) => bail!("the broker ended with {status} while it started; its log ends: {}", self.log_tail()),
+            Some(status) => {
+                bail!("the broker exited with {status} during startup; its log ends with: {}", self.log_tail())
+            }
             None => done,
         }
     }
@@ -283,11 +285,11 @@ impl Embedded {
             }
             Ok(_) => {
                 end(&mut child);
-                bail!("the embedded broker has no native listener; its log ends:\n{}", self.log_tail())
+                bail!("the embedded broker has no native listener; its log ends with:\n{}", self.log_tail())
             }
             Err(error) => {
                 end(&mut child);
-                Err(error.context(format!("the embedded broker did not start; its log ends: {}", self.log_tail())))
+                Err(error.context(format!("the embedded broker did not start; its log ends with: {}", self.log_tail())))
             }
         }
     }
@@ -316,7 +318,7 @@ fn wait_ready(child: &mut Child) -> Result<ReadyLine> {
         Ok(ready) => Ok(ready),
         Err(mpsc::RecvTimeoutError::Disconnected) => {
             let status = child.wait().context("the broker cannot be reaped")?;
-            bail!("it ended with {status} before it was ready")
+            bail!("it exited with {status} before it was ready")
         }
         Err(mpsc::RecvTimeoutError::Timeout) => bail!("it was not ready within {} s", READY_WAIT_MAX.as_secs()),
     }

@@ -39,7 +39,7 @@ impl BrokerProbe<'_> {
     /// Returns the rounds of the journal since the broker started.
     async fn wraps(&mut self) -> Result<f64> {
         let Some(status) = &mut self.status else {
-            bail!("journal wraps are read from the broker's admin port; name it with --admin HOST:PORT")
+            bail!("journal wraps are read from the broker's admin port; specify it with --admin HOST:PORT")
         };
         Ok(wraps(&status.node().await?))
     }

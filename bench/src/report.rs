@@ -115,7 +115,7 @@ impl Report {
         ];
         if let (Some(rate), Some(records)) = (self.transactions_per_s, self.transaction_records) {
             let rate = grouped(rate.round() as u64);
-            rows.push(("transactions/s".to_string(), format!("{rate}, each of {}", counted(records, "record"))));
+            rows.push(("transactions/s".to_string(), format!("{rate}, with {} each", counted(records, "record"))));
         }
         if let (Some(p50), Some(p99)) = (self.ack_p50_us, self.ack_p99_us) {
             rows.push(("ack p50, p99".to_string(), format!("{}, {}", human_us(p50), human_us(p99))));
@@ -154,7 +154,7 @@ impl Report {
             ));
         }
         if self.storage.is_none() {
-            rows.push(("storage".to_string(), "unknown; name the broker's admin port with --admin".to_string()));
+            rows.push(("storage".to_string(), "unknown; specify the broker's admin port with --admin".to_string()));
         }
         let mut generator = format!("{:.0} % of a core", self.generator_cpu_share * 100.0);
         if self.client_bound {
@@ -173,7 +173,7 @@ impl Report {
             None => "closed loop".to_string(),
         };
         format!(
-            "{}, {}, {} B records, {} B batches ({}), {} a request, {}, {} in flight, {pace}",
+            "{}, {}, {} B records, {} B batches ({}), {} per request, {}, {} in flight, {pace}",
             counted(self.partitions, "partition"),
             counted(self.shards, "shard"),
             self.record_bytes,

@@ -36,7 +36,7 @@ pub(crate) struct Session {
 impl Session {
     /// Starts the broker if the flags say so, connects, and finds or creates the topic.
     pub(crate) async fn open(args: &LoadArgs) -> Result<Session> {
-        ensure!(args.in_flight > 0, "--in-flight must be at least 1: nothing would ever be sent");
+        ensure!(args.in_flight > 0, "--in-flight must be at least 1");
         let embedded = args.embedded()?.map(Embedded::start).transpose()?;
         // The generator is pinned after the broker was started, because a child inherits the cores of its parent.
         if let Some(cpu) = args.cpu {

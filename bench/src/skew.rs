@@ -9,9 +9,9 @@ use rand::{RngExt, SeedableRng};
 /// The distribution of batches over partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Skew {
-    /// One after the other
+    /// Round-robin
     Uniform,
-    /// Partition n gets 1/(n + 1) of the batches of partition 0
+    /// Partition n gets 1/(n + 1) as many batches as partition 0
     Zipf,
 }
 

@@ -138,7 +138,9 @@ impl FetchSink for Checker {
     }
 
     fn receive(&mut self, partition: PartitionIndex, records: &[u8], _sent: Instant, now: Instant) -> Result<()> {
-        let Some(check) = self.checks.get_mut(&partition) else { bail!("partition {partition} was not asked for") };
+        let Some(check) = self.checks.get_mut(&partition) else {
+            bail!("received partition {partition}, which was not requested")
+        };
         check.last_arrival = now;
         let run = &self.run;
         check.position.read(partition, records, |finding| match finding {

@@ -111,7 +111,7 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
     let may_exist = |code| matches!(code, Some(ErrorCode::TopicAlreadyExists | ErrorCode::TopicAuthorizationFailed));
     match admin.create_topic(topic).await {
         Err(error) if args.topic.is_none() || !may_exist(error.code()) => {
-            Err(error).context("cannot create the topic of the run")
+            Err(error).context("cannot create the benchmark topic")
         }
         _ => Ok(()),
     }

@@ -30,7 +30,7 @@ struct Workload {
 /// Runs the benchmark with transactions of `records` records. Aborted transactions are errors in the report.
 pub(crate) async fn run(args: &ProduceArgs, records: u64, progress: &Arc<Progress>) -> Result<Report> {
     let load = &args.load;
-    ensure!(!load.no_idempotence, "transactions need idempotence: leave out --no-idempotence");
+    ensure!(!load.no_idempotence, "transactions need idempotence; remove --no-idempotence");
     let mut session = Session::open(load).await?;
     let defaults = ProducerConfig::default();
     let config = ProducerConfig::default()

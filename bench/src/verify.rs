@@ -115,7 +115,7 @@ pub fn run(args: &VerifyArgs, say: &mut dyn FnMut(&str)) -> Result<VerifyReport>
             }
             if fixture.as_ref().is_some_and(|fixture| fixture.stored_bytes() > args.sizes().stored_max) {
                 fixture.take().into_iter().for_each(|done| report.add(&done));
-                say("enough is stored; continuing in an empty directory");
+                say("reached the data size limit; continuing in an empty directory");
             }
             let fixture = match &mut fixture {
                 Some(fixture) => fixture,
@@ -195,8 +195,8 @@ impl VerifyReport {
             lines.push(format!("power cuts: {}; unsynced writes kept {kept}, torn {torn}, lost {lost}", self.cuts));
             let promised_ms = layout::FLUSH_INTERVAL.as_millis() as u64;
             lines.push(format!(
-                "acked records of level written lost in a power cut: {}, the oldest {} ms after its response; {} were \
-                 older than the flush interval of {promised_ms} ms",
+                "acked records lost in a power cut with durability=written: {}, the oldest {} ms after its ack; {} \
+                 were older than the flush interval of {promised_ms} ms",
                 self.lost.records(),
                 self.lost.age_ms_max(),
                 self.lost.records_older_than(promised_ms),

@@ -13,49 +13,47 @@ const LOAD: &str = "Load (the defaults depend on the workload)";
 
 /// `ouzel bench run`.
 #[derive(Clone, Debug, Args)]
-#[command(
-    after_help = "Each turn creates a topic and deletes it. The first Ctrl-C drops the running turn, and reports \
-                        the others.\n\nExamples:\n  \
+#[command(after_help = "The targets take turns, each time on a temporary topic. Press Ctrl-C to stop and report \
+                        the results so far.\n\nExamples:\n  \
                         ouzel bench run latency --rounds 1 --seconds 5\n  \
                         ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html\n  \
                         ouzel bench run max-rate --p99 20ms --target staging --target prod    two profiles\n  \
                         ouzel bench run throughput -b a.lan:9093 --user alice --password-file alice.pass --tls\n  \
-                        ouzel bench run steady --rate 50000 --report steady.html"
-)]
+                        ouzel bench run steady --rate 50000 --report steady.html")]
 pub struct RunArgs {
     /// Workloads to run
     #[arg(value_name = "WORKLOAD", default_values = ["throughput", "latency"], value_delimiter = ',')]
     pub(crate) workloads: Vec<Workload>,
-    /// Cluster to compare, may be repeated: NAME=HOST:PORT with the credentials of the flags, or a profile with its own
+    /// Cluster to compare, may be repeated: either a profile, or NAME=HOST:PORT with credentials from the flags
     #[arg(long = "target", value_name = "TARGET", value_parser = parse_target)]
     #[arg(conflicts_with_all = ["bootstrap", "profile"])]
     pub targets: Vec<TargetName>,
-    /// Kafka ports of the only target [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9092]
+    /// Kafka bootstrap servers, to test a single cluster [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9092]
     #[arg(short, long, value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
-    /// Take the only target from this profile [env: OUZEL_PROFILE]
+    /// Test only the cluster in this profile [env: OUZEL_PROFILE]
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
     /// Write an HTML page with tables and plots to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Turns of each target in each workload [default: 3; 1 for steady]
+    /// How many times to run each workload on each target [default: 3; 1 for steady]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: Option<u32>,
-    /// Highest p99 from intended send to receipt that max-rate accepts
+    /// Highest end-to-end p99 latency that max-rate accepts
     #[arg(long = "p99", value_name = "TIME", default_value = "10ms", value_parser = parse_ms)]
     pub(crate) p99_ms_max: u64,
-    /// Highest rate that max-rate tries, in records a second
+    /// Highest rate that max-rate tries, in records/s
     #[arg(long, value_name = "RECORDS", default_value_t = RATE_MAX)]
     #[arg(value_parser = value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate_max: u64,
-    /// Replicas of each partition [default: 3, or the number of nodes if that is less]
+    /// Replication factor [default: 3, or the number of nodes if that is less]
     #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
     pub(crate) replication_factor: Option<i16>,
-    /// Setting of the topics on all targets, may be repeated; flush.messages=1 makes Apache Kafka sync
+    /// Topic setting for all targets, may be repeated; flush.messages=1 makes Apache Kafka fsync
     #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
-    /// Process of a target's broker on this machine, whose CPU time queue reports; may be repeated
+    /// Process id of a target's local broker, so that the queue workload can report its CPU time; may be repeated
     #[arg(long = "broker-pid", value_name = "TARGET=PID", value_parser = parse_broker_pid)]
     pub(crate) broker_pids: Vec<(String, u32)>,
     /// Seconds to measure in each turn
@@ -64,35 +62,35 @@ pub struct RunArgs {
     /// Seconds of load in each turn before measuring starts
     #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
     pub(crate) warmup: Option<f64>,
-    /// Records a second to offer; the first rate of max-rate; throughput ignores it
+    /// Target rate in records/s; max-rate starts its search here, and throughput ignores it
     #[arg(long, help_heading = LOAD, value_name = "RECORDS", value_parser = value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate: Option<u64>,
-    /// Partitions of the topic
+    /// Number of partitions
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=100_000))]
     pub(crate) partitions: Option<u32>,
-    /// Bytes of each record's value
+    /// Size of each record's value
     #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
     pub(crate) record_bytes: Option<usize>,
-    /// Bytes of values in one batch at most
+    /// Maximum batch size, counting only record values
     #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
     pub(crate) batch_bytes: Option<usize>,
-    /// Time that a record waits for others of its batch
+    /// How long to wait for a batch to fill
     #[arg(long = "linger", help_heading = LOAD, value_name = "TIME", value_parser = parse_ms)]
     pub(crate) linger_ms: Option<u64>,
-    /// Producers, each with a thread and a share of the partitions
+    /// Number of producer threads, which split the partitions between them
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     pub(crate) producers: Option<u32>,
-    /// Consumers of each subscription, each with a thread and a share of the partitions
+    /// Number of consumer threads per subscription, which split the partitions between them
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     pub(crate) consumers: Option<u32>,
-    /// Times that each record is read; 0 runs only producers
+    /// How many times each record is read; 0 runs only producers
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(..=16))]
     pub(crate) subscriptions: Option<u32>,
-    /// Workers of queue, each with a connection and one partition
+    /// Number of workers in the queue workload, each with its own connection and one partition
     #[arg(long, help_heading = LOAD, value_name = "N", default_value_t = 20)]
     #[arg(value_parser = value_parser!(u32).range(1..=200))]
     pub(crate) workers: u32,
-    /// Jobs that queue may lock in each partition: share.partition.max.record.locks
+    /// Maximum locked jobs per partition in the queue workload (share.partition.max.record.locks)
     #[arg(long, help_heading = LOAD, value_name = "N", default_value_t = 2_000)]
     #[arg(value_parser = value_parser!(u32).range(100..=4_000))]
     pub(crate) locks: u32,
@@ -105,19 +103,19 @@ const RATE_MAX: u64 = 100_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// As many records as the target acknowledges
+    /// Produce as fast as the target allows
     Throughput,
-    /// A fixed rate, and no wait for a batch to fill
+    /// A fixed rate with no linger
     Latency,
     /// A fixed rate over 1,000 partitions
     Partitions,
     /// A fixed rate; the consumers pause for half of the time, and then catch up
     Backlog,
-    /// A search for the highest rate within --p99
+    /// Find the highest rate that stays within --p99
     MaxRate,
     /// Ten minutes at a fixed rate, with two subscriptions and a retention of one minute
     Steady,
-    /// A backlog of jobs, which the workers of a share group then finish
+    /// A share group works through a backlog of jobs
     Queue,
 }
 

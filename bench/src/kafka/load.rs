@@ -97,8 +97,8 @@ impl Load {
     /// Describes the load in one line.
     pub(crate) fn line(&self, workload: Workload) -> String {
         let pace = match self.rate.map(grouped) {
-            None => "no limit of the rate".to_owned(),
-            Some(rate) if workload == Workload::MaxRate => format!("{rate} records/s at first"),
+            None => "unlimited rate".to_owned(),
+            Some(rate) if workload == Workload::MaxRate => format!("starting at {rate} records/s"),
             Some(rate) => format!("{rate} records/s"),
         };
         let readers = match (self.workers, self.subscriptions) {
@@ -167,7 +167,10 @@ impl Load {
 
     fn problem(&self) -> Option<String> {
         Some(if !(STAMP_BYTES..=RECORD_BYTES_MAX).contains(&self.record_bytes) {
-            format!("--record-bytes must be from {STAMP_BYTES}, for a number and a time, to {RECORD_BYTES_MAX}")
+            format!(
+                "--record-bytes must be between {STAMP_BYTES} (to fit a sequence number and a timestamp) and \
+                 {RECORD_BYTES_MAX}"
+            )
         } else if self.batch_bytes > BATCH_BYTES_MAX {
             format!("--batch-bytes must be at most {BATCH_BYTES_MAX}")
         } else if self.seconds < SECONDS_MIN {
@@ -175,11 +178,11 @@ impl Load {
         } else if self.linger_ms > LINGER_MS_MAX {
             format!("--linger must be at most {LINGER_MS_MAX} ms")
         } else if self.pause_s.is_some() && self.subscriptions == 0 {
-            "the workload backlog needs consumers; leave --subscriptions 0 out".to_owned()
+            "the backlog workload needs consumers; remove --subscriptions 0".to_owned()
         } else if self.workers.is_some_and(|workers| workers.count < self.partitions) {
-            "the workload queue needs a worker for each partition; raise --workers".to_owned()
+            "the queue workload needs a worker for each partition; raise --workers".to_owned()
         } else if self.workers.is_some() && self.subscriptions > 0 {
-            "the workload queue has only workers; leave --subscriptions out".to_owned()
+            "the queue workload uses workers instead of consumers; remove --subscriptions".to_owned()
         } else {
             return None;
         })

@@ -13,14 +13,14 @@ const STYLE: &str = include_str!("page.css");
 const NINES_MAX: f64 = 5.0;
 /// Points of a line of percentiles between two nines.
 const POINTS_PER_NINE: u32 = 20;
-const METHOD: &str = "The targets took turns in each round, and each turn had a new topic. Producers are idempotent \
-    and use acks=all. At a fixed rate, a latency starts at the intended send of its record. Rates are medians of the \
-    rounds, with their range in brackets. Percentiles cover the records of all rounds. A plot over time has one line \
-    for each round. MB are 1,000,000 bytes of record values.";
+const METHOD: &str = "The targets took turns in each round, each time on a new topic. Producers are idempotent and use \
+                      acks=all. At a fixed rate, latency is measured from the time a record was scheduled to be sent. \
+                      Rates are medians across rounds, with the range in brackets, while percentiles cover all rounds \
+                      together. Time series show one line per round. One MB is 1,000,000 bytes of record values.";
 
-const QUEUE_METHOD: &str = "<p>Only the workers are measured, and all targets have the same lock limit. ouzel syncs \
-    each acceptance before it confirms it. Apache Kafka does that only with flush.messages=1 on its topic \
-    __share_group_state. The CPU time leaves out the threads of the kernel.</p>\n";
+const QUEUE_METHOD: &str = "<p>Only the workers are measured, and all targets have the same lock limit. ouzel fsyncs \
+                            each acknowledgement before confirming it, which Apache Kafka does only with \
+                            flush.messages=1 on its topic __share_group_state. CPU time excludes kernel threads.</p>\n";
 
 /// Returns the report as a page.
 pub fn page(comparison: &Comparison) -> String {
@@ -36,7 +36,7 @@ pub fn page(comparison: &Comparison) -> String {
         comparison.version,
         counted(comparison.generator_cores, "core")
     );
-    let cancelled = comparison.cancelled.then(|| "The run was interrupted, so turns are missing.".to_owned());
+    let cancelled = comparison.cancelled.then(|| "The run was interrupted, so the results are incomplete.".to_owned());
     html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
     html += &table(&comparison.targets_table());
     for result in &comparison.workloads {
@@ -82,8 +82,8 @@ fn plots(result: &WorkloadResult) -> Vec<Plot> {
         return Vec::new();
     }
     let mut plots = vec![
-        percentiles(result, "Latency to the acknowledgement", |summary| &summary.ack_latencies),
-        percentiles(result, "Latency end to end", |summary| &summary.end_to_end_latencies),
+        percentiles(result, "Acknowledgement latency", |summary| &summary.ack_latencies),
+        percentiles(result, "End-to-end latency", |summary| &summary.end_to_end_latencies),
     ];
     if let Some(p99_ms_max) = result.p99_ms_max {
         plots.insert(0, search(result, p99_ms_max));
@@ -93,8 +93,8 @@ fn plots(result: &WorkloadResult) -> Vec<Plot> {
     if result.load.subscriptions > 0 {
         plots.push(over_time(result, "Received MB/s", Scale::Linear, |sample| Some(sample.received_mb_per_s)));
     }
-    plots.push(over_time(result, "p99 to the acknowledgement", Scale::Latency, |sample| sample.ack_p99_us));
-    plots.push(over_time(result, "p99 end to end", Scale::Latency, |sample| sample.end_to_end_p99_us));
+    plots.push(over_time(result, "Acknowledgement p99", Scale::Latency, |sample| sample.ack_p99_us));
+    plots.push(over_time(result, "End-to-end p99", Scale::Latency, |sample| sample.end_to_end_p99_us));
     plots
 }
 
@@ -119,8 +119,8 @@ fn over_time(result: &WorkloadResult, title: &str, y: Scale, of: fn(&Sample) -> 
 
 fn search(result: &WorkloadResult, p99_ms_max: u64) -> Plot {
     Plot {
-        title: "p99 at each rate that was tried".to_owned(),
-        x_label: "records offered each second",
+        title: "p99 by offered rate".to_owned(),
+        x_label: "offered records/s",
         x: Scale::Linear,
         y: Scale::Latency,
         lines: lines(result, |turn| vec![(turn.rate.unwrap_or_default() as f64, turn.p99_us())]),

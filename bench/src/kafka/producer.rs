@@ -89,7 +89,9 @@ impl Role for Producer {
             client.stage.acknowledged[queue.partition.0 as usize].store(queue.acknowledged, Ordering::SeqCst);
             if queue.built > queue.acknowledged {
                 tally.counts.failed += queue.built - queue.acknowledged;
-                tally.counts.explain(format!("partition {}: no acknowledgement came in time", queue.partition));
+                tally
+                    .counts
+                    .explain(format!("partition {}: timed out waiting for an acknowledgement", queue.partition));
             }
             let Some(schedule) = self.schedule else { continue };
             let total = schedule.total(queue.partition);
@@ -193,7 +195,7 @@ impl Producer {
             let mut requests = in_flight.requests.borrow_mut();
             let index = |slot: &usize| client.partitions[*slot].0.cast_signed();
             if !requests[0].1.iter().all(|slot| refusals.contains_key(&index(slot))) {
-                return Err(response.bad("a partition of the request is missing"));
+                return Err(response.bad("the response is missing a partition"));
             }
             for slot in requests.pop_front().expect("a request is in flight").1 {
                 self.settle(client, slot, refusals.remove(&index(&slot)).flatten(), now);

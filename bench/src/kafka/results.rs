@@ -192,11 +192,9 @@ impl WorkloadResult {
         row(&rate, &|summary| Some(summary.records_per_s?.text(whole)));
         row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
         row("catch-up MB/s", &|summary| Some(summary.catch_up_mb_per_s?.text(|mb| format!("{mb:.1}"))));
-        row("jobs in a turn", &|summary| Some(summary.jobs?.text(whole)));
+        row("jobs per turn", &|summary| Some(summary.jobs?.text(whole)));
         row("jobs/s", &|summary| Some(summary.jobs_per_s?.text(whole)));
-        row("broker CPU for each job", &|summary| {
-            Some(summary.broker_cpu_us_per_job?.text(|us| format!("{us:.2} us")))
-        });
+        row("broker CPU per job", &|summary| Some(summary.broker_cpu_us_per_job?.text(|us| format!("{us:.2} us"))));
         let kinds: [(&str, PercentilesOf); 2] = [("ack", |of| of.ack), ("end-to-end", |of| of.end_to_end)];
         for (kind, of) in kinds {
             row(&format!("{kind} p50"), &|summary| Some(human_us(of(summary)?.p50_us)));
@@ -204,7 +202,7 @@ impl WorkloadResult {
             row(&format!("{kind} p99.9"), &|summary| Some(human_us(of(summary)?.p999_us)));
             row(&format!("{kind} max"), &|summary| Some(human_us(of(summary)?.max_us)));
         }
-        row("p99 of a round", &|summary| Some(summary.round_p99_us.filter(|_| summary.rounds > 1)?.text(human_us)));
+        row("p99 per round", &|summary| Some(summary.round_p99_us.filter(|_| summary.rounds > 1)?.text(human_us)));
         row("errors", &|summary| (summary.rounds > 0).then(|| grouped(summary.errors)));
         table
     }
@@ -247,9 +245,11 @@ impl Summary {
         notes.extend(match p99_ms_max {
             None if load.workers.is_some() => None,
             None => note_of_pace(turns),
-            Some(_) if results.len() < rounds.len() => Some("no rate has passed in a round; raise --p99".to_owned()),
+            Some(_) if results.len() < rounds.len() => {
+                Some("no rate met the latency target in at least one round; raise --p99".to_owned())
+            }
             Some(_) => (pick(false).count() < rounds.len())
-                .then(|| "the search ended before a rate failed, so the highest rate may be higher".to_owned()),
+                .then(|| "the search ended before any rate failed, so the real maximum may be higher".to_owned()),
         });
         Summary {
             target: target.to_owned(),
@@ -276,12 +276,13 @@ fn notes_of_counts(counts: &Counts) -> Vec<String> {
     let [failed, missing, misplaced, retries, throttled] =
         [counts.failed, counts.missing, counts.misplaced, counts.retries, counts.throttled].map(grouped);
     let first =
-        |message: &Option<String>| message.as_ref().map(|text| format!("; the first: {text}")).unwrap_or_default();
-    let errors = format!("{failed} records failed, {missing} are missing, and {misplaced} came twice or out of order");
+        |message: &Option<String>| message.as_ref().map(|text| format!("; first error: {text}")).unwrap_or_default();
+    let errors =
+        format!("{failed} records failed, {missing} are missing, and {misplaced} were duplicated or out of order");
     [
         (counts.errors(), errors + &first(&counts.first_error)),
         (counts.retries, format!("{} needed a retry{}", counted(retries, "error"), first(&counts.first_retry))),
-        (counts.throttled, format!("a quota has delayed {}", counted(throttled, "response"))),
+        (counts.throttled, format!("a quota throttled {}", counted(throttled, "response"))),
     ]
     .into_iter()
     .filter_map(|(count, note)| (count > 0).then_some(note))
@@ -292,7 +293,10 @@ fn note_of_generator(load: &Load, turns: &[&TurnResult]) -> Option<String> {
     let bound = || turns.iter().filter(|turn| turn.client_bound);
     let busy_share = Spread::of(bound().map(|turn| turn.generator_busy_share))?.max;
     if load.workers.is_some() {
-        return Some(format!("the thread of the workers was up to {:.0} % busy; compare the CPU", busy_share * 100.0));
+        return Some(format!(
+            "the generator's worker thread was up to {:.0} % busy, so compare broker CPU rather than throughput",
+            busy_share * 100.0
+        ));
     }
     let delay_us = Spread::of(bound().map(|turn| turn.generator_wake_delay_p99_us))?.max;
     Some(format!(
@@ -310,7 +314,8 @@ fn note_of_pace(turns: &[&TurnResult]) -> Option<String> {
     let mut note = format!("fell behind the offered rate in {behind} of {}", counted(turns.len(), "turn"));
     let unsent: u64 = turns.iter().map(|turn| turn.counts.unsent).sum();
     if unsent > 0 {
-        note += &format!("; {} records were never sent, and count with their wait until the end", grouped(unsent));
+        note +=
+            &format!("; {} records were never sent, and count as waiting until the end of the turn", grouped(unsent));
     }
     (behind > 0).then_some(note)
 }

@@ -52,7 +52,7 @@ pub fn run(
 fn check_broker_pids(args: &RunArgs, targets: &[Target]) -> Result<(), RunError> {
     for (name, pid) in &args.broker_pids {
         let problem = if targets.iter().all(|target| target.name != *name) {
-            format!("--broker-pid names no target: {name}; add --target {name}=HOST:PORT")
+            format!("--broker-pid refers to an unknown target: {name}; add --target {name}=HOST:PORT")
         } else if let Err(error) = Usage::of(*pid) {
             format!("cannot read process {pid}: {error}; --broker-pid needs a broker on this machine")
         } else {
@@ -69,7 +69,7 @@ fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<ReadyTarget
     let (mut ready_targets, mut facts) = (Vec::new(), Vec::new());
     for target in targets {
         if targets.iter().filter(|other| other.name == target.name).count() > 1 {
-            let problem = format!("two targets have the name {}; give each its own, as NAME=HOST:PORT", target.name);
+            let problem = format!("two targets are named {}; give each a unique name with NAME=HOST:PORT", target.name);
             return Err(RunError::Flags { problem });
         }
         let (cluster, layout) = runtime.block_on(Cluster::connect(target)).map_err(|error| of_target(target, error))?;

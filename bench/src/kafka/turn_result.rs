@@ -126,7 +126,7 @@ impl TurnResult {
         let mut line = format!("{}: ", self.target);
         if let Some(jobs) = self.jobs {
             line += &format!("{} jobs/s", grouped(jobs.jobs_per_s.round() as u64));
-            line.extend(jobs.broker_cpu_us_per_job.map(|us| format!(", {us:.2} us of broker CPU for each")));
+            line.extend(jobs.broker_cpu_us_per_job.map(|us| format!(", {us:.2} us of broker CPU per job")));
         } else {
             line += &format!("{} records/s", grouped(self.records_per_s.round() as u64));
             line.extend(self.rate.map(|rate| format!(" of {}", grouped(rate))));

@@ -71,7 +71,7 @@ fn failed_flush(fixture: &mut Fixture<'_>, seed: u64, records_before: u64) -> Re
     let lost = fixture.read_everything(written_loss(failed_at))?;
     Ok(format!(
         "a flush failed: {failed_count} of {} partitions refused {refused} batches and acknowledged none, describe \
-         says `poisoned`; after a power cut and a restart all checks passed; {} of level written lost",
+         says `poisoned`; after a power cut and a restart all checks passed; {} lost with durability=written",
         fixture.layout.partitions.len(),
         lost.records()
     ))
@@ -118,7 +118,7 @@ fn write_ballast(fixture: &mut Fixture<'_>, bytes: usize) -> Result<PathBuf> {
     let path = fixture.disk()?.mount().join("ballast");
     let mut file = File::create(&path)?;
     for _ in 0..bytes / BALLAST_PIECE.len() {
-        file.write_all(&BALLAST_PIECE).context("cannot write the ballast")?;
+        file.write_all(&BALLAST_PIECE).context("cannot write the file that fills up the disk")?;
     }
     file.sync_all()?;
     Ok(path)
@@ -145,7 +145,7 @@ fn wait_for(fixture: &mut Fixture<'_>, load: &Load, what: &str, mut seen: impl F
     while !seen(&fixture.ledger.lock().totals()) {
         if let Some(status) = fixture.embedded.ended() {
             anyhow::bail!(
-                "the broker ended with {status} before {what}; its log ends: {}",
+                "the broker exited with {status} before {what}; its log ends with: {}",
                 fixture.embedded.log_tail()
             );
         }

@@ -65,7 +65,7 @@ impl<'a> Fixture<'a> {
         shards: u16,
     ) -> Result<Fixture<'a>> {
         let parent = args.data_dir.clone().unwrap_or_else(default_parent);
-        std::fs::create_dir_all(&parent).with_context(|| format!("cannot make {}", parent.display()))?;
+        std::fs::create_dir_all(&parent).with_context(|| format!("cannot create {}", parent.display()))?;
         let disk_seed = seed.wrapping_add(u64::from(round));
         let start_disk =
             |program: &PathBuf| Disk::start(program, &parent, args.sizes().disk, &args.file_system, disk_seed);
@@ -184,7 +184,8 @@ impl<'a> Fixture<'a> {
         }
         if lost.records() > 0 {
             let oldest_ms = lost.age_ms_max();
-            line += &format!("; {} of level written lost, the oldest {oldest_ms} ms old: {lost}", lost.records());
+            line +=
+                &format!("; {} lost with durability=written, the oldest {oldest_ms} ms old: {lost}", lost.records());
         }
         Ok(line)
     }
@@ -281,7 +282,10 @@ impl<'a> Fixture<'a> {
         self.embedded.kill();
         let result = self.runtime.block_on(load.join());
         if let Some(status) = died {
-            anyhow::bail!("the broker ended by itself with {status}; its log ends: {}", self.embedded.log_tail());
+            anyhow::bail!(
+                "the broker exited unexpectedly with {status}; its log ends with: {}",
+                self.embedded.log_tail()
+            );
         }
         result?;
         if matches!(ending.end, End::Cut { .. }) {
@@ -295,7 +299,7 @@ impl<'a> Fixture<'a> {
     pub(super) fn blame(&mut self, error: anyhow::Error) -> anyhow::Error {
         match self.embedded.ended() {
             Some(status) => error.context(format!(
-                "the broker ended by itself with {status}; its log ends: {}",
+                "the broker exited unexpectedly with {status}; its log ends with: {}",
                 self.embedded.log_tail()
             )),
             None => error,

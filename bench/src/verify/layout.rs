@@ -125,7 +125,7 @@ pub(super) async fn check_everything(
         let start = list_offset(&admin, target, OffsetSpec::Earliest).await?;
         ensure!(
             start == Offset::ZERO,
-            Violation(format!("{}: the log starts at {start}, nothing was deleted", target.name))
+            Violation(format!("{}: the log starts at {start}, but nothing was deleted", target.name))
         );
         let end = list_offset(&admin, target, OffsetSpec::Latest).await?;
         let mut position = start;

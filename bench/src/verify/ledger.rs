@@ -449,13 +449,10 @@ impl Ledger {
             }
             let base = sent.found.map_or(0, |offset| offset.0);
             if base < cursor.end {
-                violation!("{} is at offset {base}, in front of an earlier batch that ends at {}", what(), cursor.end);
+                violation!("{} is at offset {base}, before an earlier batch that ends at {}", what(), cursor.end);
             }
             if let Some(missing) = cursor.missing {
-                violation!(
-                    "{} is there, but the batch in front of it that begins with sequence {missing} is not",
-                    what()
-                );
+                violation!("{} is there, but the batch before it that begins with sequence {missing} is not", what());
             }
             cursor.end = base + u64::from(sent.record_count);
         }

@@ -32,9 +32,9 @@ pub fn parse_seconds(text: &str) -> Result<f64, String> {
 /// Returns the parser of `--acks`: `all`, `1` or `0`.
 pub fn acks() -> PossibleValuesParser {
     PossibleValuesParser::new([
-        PossibleValue::new("all").alias("-1").help("From all in-sync replicas, at the topic's durability level"),
-        PossibleValue::new("1").help("From the leader, at the topic's durability level"),
-        PossibleValue::new("0").help("None: fastest, but lost batches are not detected"),
+        PossibleValue::new("all").alias("-1").help("Wait for all in-sync replicas, at the topic's durability level"),
+        PossibleValue::new("1").help("Wait for the leader, at the topic's durability level"),
+        PossibleValue::new("0").help("Don't wait: fastest, but lost batches go unnoticed"),
     ])
 }
 

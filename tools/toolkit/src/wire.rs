@@ -114,7 +114,7 @@ impl Wire {
         let body = self.call(Api::Control, |out| out.append(&mut body)).await?;
         let response: InitProducerIdResponse = decode_control_response(&body, INIT_PRODUCER_ID_VERSION)?;
         if !response.error_code.is_none() {
-            bail!("the broker gave no producer id: {}", response.error_code);
+            bail!("the broker did not assign a producer id: {}", response.error_code);
         }
         Ok(ProducerId(response.producer_id.cast_unsigned()))
     }
@@ -159,7 +159,7 @@ impl FrameReader {
             if let Some(length) = self.buf.first_chunk() {
                 let bytes = FRAME_LENGTH_BYTES + u32::from_be_bytes(*length) as usize;
                 if bytes > FRAME_BYTES_MAX {
-                    bail!("the broker sent a frame of {bytes} bytes, and the limit is {FRAME_BYTES_MAX}");
+                    bail!("the broker sent a frame of {bytes} bytes, but the limit is {FRAME_BYTES_MAX}");
                 }
                 if self.buf.len() >= bytes {
                     return Ok(Some(self.buf.split_to(bytes).freeze().slice(FRAME_LENGTH_BYTES..)));
@@ -175,7 +175,7 @@ impl FrameReader {
     /// Reads into a buffer with room for `wanted` bytes. Returns `false` if the connection ended between two frames.
     async fn read(&mut self, wanted: usize) -> Result<bool> {
         self.buf.reserve(wanted);
-        let bytes = self.half.read_buf(&mut self.buf).await.context("the connection broke")?;
+        let bytes = self.half.read_buf(&mut self.buf).await.context("the connection was lost")?;
         if bytes == 0 && !self.buf.is_empty() {
             bail!("the broker closed the connection in the middle of a frame");
         }
@@ -195,9 +195,9 @@ impl FrameWriter {
                 .enumerate()
                 .map(|(index, part)| IoSlice::new(if index == 0 { &part[offset..] } else { part }))
                 .collect();
-            let mut written = self.half.write_vectored(&slices).await.context("the connection broke")?;
+            let mut written = self.half.write_vectored(&slices).await.context("the connection was lost")?;
             if written == 0 {
-                bail!("the broker accepts no more bytes");
+                bail!("the broker stopped accepting data");
             }
             while first < parts.len() && written >= parts[first].len() - offset {
                 written -= parts[first].len() - offset;
@@ -206,6 +206,6 @@ impl FrameWriter {
             }
             offset += written;
         }
-        self.half.flush().await.context("the connection broke")
+        self.half.flush().await.context("the connection was lost")
     }
 }

@@ -72,7 +72,8 @@ impl<'a> ShareGroup<'a> {
             if self.assigned.len() >= self.stage.load.partitions as usize || self.stage.progress.is_cancelled() {
                 return Ok(());
             }
-            let problem = Some("a partition is not assigned; Kafka needs its topic __share_group_state for that");
+            let problem =
+                Some("a partition was not assigned; on Kafka, check that the __share_group_state topic exists");
             RunError::check(ApiKey::ShareGroupHeartbeat, KafkaError::COORDINATOR_NOT_AVAILABLE, problem)
         })
         .await?;

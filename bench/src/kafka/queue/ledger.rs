@@ -66,7 +66,8 @@ impl<'a> Ledger<'a> {
                 Some(JobState::Delivered) => self.counts.retry("a job was delivered again"),
                 Some(JobState::Accepted) => {
                     self.counts.misplaced += 1;
-                    self.counts.explain(format!("partition {partition}: job {number} came after its acceptance"));
+                    self.counts
+                        .explain(format!("partition {partition}: job {number} was redelivered after it was accepted"));
                 }
                 // The producer got no acknowledgement, and has counted the job as failed.
                 None => {}

@@ -155,7 +155,7 @@ fn acquired_jobs(result: &ShareFetchPartitionResponse<'_>) -> anyhow::Result<Vec
             let offset = record.offset.0;
             if acquired.iter().any(|range| (range.first_offset..=range.last_offset).contains(&offset.cast_signed())) {
                 let number = record.value.and_then(parse_stamp).map(|(number, _)| number);
-                ensure!(number == Some(offset), "offset {offset} has another job than the producer sent");
+                ensure!(number == Some(offset), "the job at offset {offset} is not the one that the producer sent");
                 jobs.push(offset);
             }
         }

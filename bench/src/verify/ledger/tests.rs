@@ -104,13 +104,12 @@ fn batches_of_one_producer_out_of_order_or_with_a_hole_are_a_fault() {
     let (_, first) = ledger.sending(0, 0, Size::Small, 1);
     let (_, second) = ledger.sending(0, 0, Size::Small, 1);
     let swapped = [stored(second, 1, 0, EPOCH), stored(first, 1, 1, EPOCH)];
-    assert!(sentence(pass(&mut ledger, &swapped, 2)).contains("in front of an earlier batch"));
+    assert!(sentence(pass(&mut ledger, &swapped, 2)).contains("before an earlier batch"));
     let mut ledger = self::ledger();
     ledger.sending(0, 0, Size::Small, 1);
     let (_, second) = ledger.sending(0, 0, Size::Small, 1);
     assert!(
-        sentence(pass(&mut ledger, &[stored(second, 1, 0, EPOCH)], 1))
-            .contains("is there, but the batch in front of it")
+        sentence(pass(&mut ledger, &[stored(second, 1, 0, EPOCH)], 1)).contains("is there, but the batch before it")
     );
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Re
     print_report(&report, json)?;
     if report.errors > 0 {
         let first = report.first_error.unwrap_or_default();
-        bail!("{} errors, the first: {first}", grouped(report.errors));
+        bail!("{} errors; the first was: {first}", grouped(report.errors));
     }
     Ok(())
 }
@@ -82,7 +82,7 @@ fn choose_brokers(command: &mut BenchCommand, login: &LoginArgs) -> Result<()> {
 /// Returns the login at a broker that the run starts. Such a broker gets the token, and has no users.
 fn embedded_login(flags: &LoginArgs) -> Result<LoginArgs> {
     let has_only_token = *flags == LoginArgs::of_token(flags.token_file.clone());
-    ensure!(has_only_token, "a broker that the run starts has no users; give only --token-file, which secures it");
+    ensure!(has_only_token, "an embedded broker has no users to log in as; to secure it, pass only --token-file");
     Ok(LoginArgs::of_token(flags.token_file.clone().or(LoginArgs::of_environment().token_file)))
 }
 
@@ -106,14 +106,14 @@ fn hold_rows(report: &HoldReport) -> Vec<Vec<String>> {
     let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / (1 << 20) as f64);
     [
         ("connections opened", format!("{} of {}", grouped(report.opened as u64), grouped(report.connections as u64))),
-        ("ended by the broker", grouped(report.ended as u64)),
+        ("closed by the broker", grouped(report.ended as u64)),
         ("seconds", format!("{:.1}", report.seconds)),
         ("broker memory before", mib(report.broker_rss_bytes_before)),
         ("broker memory added", mib(report.broker_rss_bytes_added)),
-        ("broker memory at most", mib(report.broker_rss_bytes_max)),
+        ("broker memory peak", mib(report.broker_rss_bytes_max)),
         ("broker CPU", format!("{:.2} % of a core", report.broker_cpu_percent)),
-        ("honest produces", format!("{} acknowledged, {} refused", report.probes, report.probe_errors)),
-        ("slowest of them", format!("{:.1} ms", report.probe_ms_max)),
+        ("normal produces", format!("{} acknowledged, {} refused", report.probes, report.probe_errors)),
+        ("slowest produce", format!("{:.1} ms", report.probe_ms_max)),
     ]
     .map(|(name, value)| vec![name.to_owned(), value])
     .into()

@@ -127,7 +127,7 @@ fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
     let broker = Broker::start(directory.path(), &["--shards", "1"]);
     for (flags, words) in [
         ("--replication-factor 3", &["CreateTopics", "lower --replication-factor"][..]),
-        ("--config max.message.bytes=100", &["errors, the first", "lower --batch-bytes"]),
+        ("--config max.message.bytes=100", &["errors; the first", "lower --batch-bytes"]),
         ("--target a=127.0.0.1:1", &["target a", "cannot connect"]),
         ("--report /nowhere/out.html", &["--report"]),
     ] {
@@ -170,7 +170,7 @@ fn the_workers_of_a_queue_finish_every_job_and_leave_no_group() {
     assert!(turn["received"] == turn["acknowledged"] && turn["jobs_per_s"].as_f64() > Some(0.0), "{turn}");
     assert!(report["workloads"][0]["summaries"][0]["broker_cpu_us_per_job"]["median"].is_number(), "{report}");
     assert!(!broker.stdout(&["group", "list"]).contains("bench-"));
-    assert_refused(&run(&light_run(&format!("{flags} --broker-pid b=1"))), &["--broker-pid", "no target"]);
+    assert_refused(&run(&light_run(&format!("{flags} --broker-pid b=1"))), &["--broker-pid", "unknown target"]);
     broker.stop();
 }
 

@@ -16,7 +16,7 @@ pub enum RunError {
     #[error("connection to {address} lost: {reason}")]
     Lost { address: Address, reason: String },
     #[error(
-        "{address} closed the connection at the first request; if the port needs authentication, add --user and \
+        "{address} closed the connection on the first request; if the port needs authentication, add --user and \
          --password-file"
     )]
     Rejected { address: Address },
@@ -25,15 +25,15 @@ pub enum RunError {
     #[error("bad response from {address}: {problem}")]
     Response { address: Address, problem: String },
     #[error(
-        "{address} offers no usable version of {api:?}; the broker needs the protocol of Kafka 1.0 or later, \
-         and share groups for the workload queue"
+        "{address} does not support a compatible version of {api:?}; the broker must speak the Kafka 1.0 protocol or \
+         later, and the queue workload also needs share groups"
     )]
     Version { address: Address, api: ApiKey },
-    #[error("{api:?} is refused: {code} (error {}){}{}", code.0, quoted(message), refusal_remedy(*code))]
+    #[error("{api:?} failed: {code} (error {}){}{}", code.0, quoted(message), refusal_remedy(*code))]
     Refused { api: ApiKey, code: KafkaError, message: String },
     #[error("no record was sent: {reason}")]
     NothingSent { reason: String },
-    #[error("topic {topic} may be left, so delete it: {source}")]
+    #[error("topic {topic} may have been left behind, so delete it manually: {source}")]
     TopicLeft { topic: String, source: Box<RunError> },
     #[error("the generator cannot run: {0}; lower --producers and --consumers, or raise `ulimit -n`")]
     Resources(#[from] std::io::Error),
@@ -75,7 +75,7 @@ fn opening_remedy(error: &ClientError) -> &'static str {
         ClientError::Tls { .. } => "; check --ca-file and --tls",
         ClientError::Login { .. } => "; check --user, --password-file and --mechanism",
         ClientError::ConnectionLost { .. } => "; check the port, --tls and --ca-file",
-        ClientError::Timeout { .. } => "; check that this is a port for Kafka's clients",
+        ClientError::Timeout { .. } => "; check that this is a Kafka client port",
         _ => "",
     }
 }
@@ -85,12 +85,12 @@ fn refusal_remedy(code: KafkaError) -> &'static str {
         KafkaError::TOPIC_AUTHORIZATION_FAILED | KafkaError::CLUSTER_AUTHORIZATION_FAILED => {
             "; allow the user to create, write, read and delete topics with the prefix bench-"
         }
-        KafkaError::GROUP_AUTHORIZATION_FAILED => "; allow the user all operations on groups with the prefix bench-",
+        KafkaError::GROUP_AUTHORIZATION_FAILED => "; grant the user all operations on groups with the prefix bench-",
         KafkaError::INVALID_REPLICATION_FACTOR => "; lower --replication-factor",
         KafkaError::INVALID_PARTITIONS | KafkaError::POLICY_VIOLATION => "; check --partitions and --config",
-        KafkaError::INVALID_CONFIG => "; check --config, which goes to every target",
+        KafkaError::INVALID_CONFIG => "; check --config, which applies to every target",
         KafkaError::MESSAGE_TOO_LARGE => "; lower --batch-bytes, or add --config max.message.bytes=BYTES",
-        KafkaError::OFFSET_OUT_OF_RANGE => "; retention overtook the consumer, so lower --rate",
+        KafkaError::OFFSET_OUT_OF_RANGE => "; retention deleted records before they were consumed, so lower --rate",
         _ => "",
     }
 }

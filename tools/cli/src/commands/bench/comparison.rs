@@ -27,7 +27,9 @@ pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
     written?;
     match comparison {
         Comparison { failure: Some(failure), .. } => bail!("{failure}"),
-        Comparison { first_error: Some(first), errors, .. } => bail!("{} errors, the first: {first}", grouped(errors)),
+        Comparison { first_error: Some(first), errors, .. } => {
+            bail!("{} errors; the first was: {first}", grouped(errors))
+        }
         _ => Ok(()),
     }
 }
@@ -67,7 +69,7 @@ fn write_page(path: &Path, comparison: &Comparison) -> Result<()> {
 }
 
 fn cannot_write(path: &Path) -> String {
-    format!("cannot write the --report to {}", path.display())
+    format!("cannot write the report to {}", path.display())
 }
 
 fn print_tables(comparison: &Comparison) -> Result<()> {
@@ -78,7 +80,7 @@ fn print_tables(comparison: &Comparison) -> Result<()> {
         result.notes().iter().try_for_each(|note| print_line(&printable(note)))?;
     }
     if comparison.cancelled {
-        print_line("the run was interrupted, so turns are missing")?;
+        print_line("the run was interrupted, so the results are incomplete")?;
     }
     Ok(())
 }
