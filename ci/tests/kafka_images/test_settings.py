@@ -42,7 +42,7 @@ def test_a_volume_gets_the_records_or_a_warning(testbed, binary, point, inside):
     volume = directory(testbed)
     log = Node(testbed, binary, {point: volume, "/other": directory(testbed)}).ready().output()
     assert inside is None or (volume / inside / "node-state").exists()
-    assert [f"the volume at {path} gets no records" in log for path in (point, "/other")] == [inside is None] * 2
+    assert [f"the volume at {path} is not used for records" in log for path in (point, "/other")] == [inside is None] * 2
 
 
 @pytest.mark.parametrize("point", ["/mnt/shared/config", "/bitnami/kafka/config"])
@@ -97,8 +97,8 @@ def test_variables_declare_users(testbed, binary, users):
 @isolated
 def test_a_mounted_file_never_loses_its_protection(testbed, binary):
     file = {"/bitnami/kafka/config": directory(testbed, "listeners=SASL_SSL://:9092")}
-    assert "security is asked for" in Node(testbed, binary, file).run("config", status=1)
-    assert "would replace" in Node(testbed, binary, file, KAFKA_CFG_LISTENERS="PLAINTEXT://:9092").run("config", status=1)
+    assert "this asks for security" in Node(testbed, binary, file).run("config", status=1)
+    assert "would override" in Node(testbed, binary, file, KAFKA_CFG_LISTENERS="PLAINTEXT://:9092").run("config", status=1)
     assert "only one" in Node(testbed, binary, {**file, "/mnt/shared/config": directory(testbed, SASL)}).run("config", status=1)
 
 

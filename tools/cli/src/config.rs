@@ -78,11 +78,7 @@ impl EffectiveSettings {
                 continue;
             }
             let (Some(name), Some(text)) = (name.to_str(), text.to_str()) else {
-                bail!(
-                    "environment variable {} is not UTF-8: {}; set it to text, or unset it",
-                    name.display(),
-                    text.display()
-                );
+                bail!("environment variable {} is not UTF-8: {}; fix or unset it", name.display(), text.display());
             };
             match SETTINGS.iter().find(|setting| setting::variable(setting) == name) {
                 // Kubernetes sets the variable of a label that a pod lacks to an empty text.
@@ -271,7 +267,7 @@ mod tests {
             ("spin.us = \"auto\"", "spin.us"),
             ("cpus = \"0;1\"", "list of cores"),
             ("executor = \"tokio\"", "unknown executor \"tokio\""),
-            ("shards = ", "not TOML"),
+            ("shards = ", "not valid TOML"),
             ("log.retention.ms = \"a week\"", "`log.retention.ms` from file"),
             ("unclean.leader.election.enable = 1", "expected true or false"),
         ] {

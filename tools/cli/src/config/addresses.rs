@@ -30,7 +30,7 @@ pub(super) fn check_listeners(list: &str) -> Result<(), String> {
         check_address(address)?;
         match name {
             Some(name) if index == 0 => {
-                return Err(format!("the first address must not have a name; leave out `{name}=`"));
+                return Err(format!("the first address must not have a name; remove `{name}=`"));
             }
             None if index > 0 => return Err(format!("{address} needs a name: NAME={address}")),
             _ => {}

@@ -104,8 +104,8 @@ impl EffectiveSettings {
         cluster.join = addresses::peers(text).expect("checked when it was read");
         if !cluster.join.is_empty() && self.value("node.id").source == DEFAULT {
             bail!(
-                "`join` from {source}: a node that joins needs --node-id (`node.id`); choose a number that no other \
-                 node has, because the number of a node that is down replaces that node"
+                "`join` from {source}: joining a cluster needs --node-id (`node.id`); choose an unused id, because \
+                 reusing the id of a node that is down replaces that node"
             );
         }
         cluster.peer = match self.value("peer").text.as_str() {
@@ -163,7 +163,7 @@ impl EffectiveSettings {
         match key {
             "advertise" => "the address that the client connected to".to_owned(),
             "peer" => config.cluster.peer.map_or_else(|| "none".to_owned(), |peer| peer.to_string()),
-            "default.replication.factor" => "3 in a cluster of three nodes or more, else 1".to_owned(),
+            "default.replication.factor" => "3 with three or more nodes, otherwise 1".to_owned(),
             "security.mode" if config.security.token.is_some() => "enforcing".to_owned(),
             "security.mode" => "open, for this host only".to_owned(),
             "tls.key.file" => self.value("tls.cert.file").shown(),
@@ -229,12 +229,11 @@ impl EffectiveSettings {
 
     fn resolve(&self, key: &str, address: &str) -> Result<SocketAddr> {
         let source = &self.value(key).source;
-        let mut addresses = address
-            .to_socket_addrs()
-            .with_context(|| format!("`{key}` from {source}: cannot find the address {address}"))?;
+        let mut addresses =
+            address.to_socket_addrs().with_context(|| format!("`{key}` from {source}: cannot resolve {address}"))?;
         match addresses.next() {
             Some(address) => Ok(address),
-            None => bail!("`{key}` from {source}: {address} resolves to no address"),
+            None => bail!("`{key}` from {source}: {address} does not resolve to any address"),
         }
     }
 }
@@ -266,7 +265,7 @@ mod tests {
             ),
             (&[("remote.storage.url", "gs://b")], "`remote.storage.url` from flag --set remote.storage.url: expected"),
             (&[("remote.storage.url", "s3://b"), ("remote.storage.endpoint", "a:1")], "`remote.storage.endpoint` from"),
-            (&[("join", "a")], "`join` from flag --set join: a node that joins needs --node-id"),
+            (&[("join", "a")], "`join` from flag --set join: joining a cluster needs --node-id"),
             (&[("peer", "0.0.0.0:9492")], "`peer` from flag --set peer: no node can connect"),
             (&[("native", "127.0.0.1:9091"), ("shards", "1")], "`kafka` from default: port 9092"),
             (&[("group.consumer.session.timeout.ms", "5000")], "`group.consumer.heartbeat.interval.ms` from default"),

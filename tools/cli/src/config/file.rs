@@ -28,7 +28,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Entry>> {
 
 /// Returns the message for a file that cannot be read.
 pub(super) fn cannot_read(path: &Path) -> String {
-    format!("cannot read the configuration file {}; name another with --config, or leave it out", path.display())
+    format!("cannot read the configuration file {}; check the path given to --config", path.display())
 }
 
 fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
@@ -37,9 +37,9 @@ fn parse(file_name: &str, text: &str) -> Result<Vec<Entry>> {
         // The line may come from Kafka's server.properties.
         let pair = text.lines().nth(line - 1).and_then(|line| line.split_once('='));
         let unknown = pair.map(|(key, _)| key.trim()).filter(|key| ouzel_broker::Setting::find(key).is_none());
-        let with_name = |hint| format!("{hint}; the name of a file in Kafka's format must end in .properties");
+        let with_name = |hint| format!("{hint}; if the file is in Kafka's format, its name must end in .properties");
         let hint = unknown.and_then(of_kafka).map(with_name).unwrap_or_default();
-        anyhow!("{file_name}:{line} is not TOML: {}{hint}", error.message())
+        anyhow!("{file_name}:{line} is not valid TOML: {}{hint}", error.message())
     })?;
     let mut entries = Vec::new();
     flatten(file_name, text, "", table.get_ref(), &mut entries)?;
@@ -61,8 +61,8 @@ fn flatten(file_name: &str, text: &str, prefix: &str, table: &DeTable<'_>, entri
             None => {
                 let kind = value.get_ref().type_str();
                 bail!(
-                    "`{key}` in {file_name}:{line} is of type {kind}, but settings are text, numbers, switches or \
-                     lists of these"
+                    "`{key}` in {file_name}:{line} is of type {kind}, but a setting must be a string, number, boolean \
+                     or list"
                 );
             }
         }
@@ -120,7 +120,9 @@ mod tests {
 
     #[test]
     fn an_invalid_value_is_refused_with_its_line() {
-        for (text, words) in [("\nshards = ", "f:2 is not TOML"), ("\n\na = []", "f:3"), ("a = 07:30:00", "datetime")] {
+        for (text, words) in
+            [("\nshards = ", "f:2 is not valid TOML"), ("\n\na = []", "f:3"), ("a = 07:30:00", "datetime")]
+        {
             let error = parse("f", text).expect_err(text).to_string();
             assert!(error.contains(words), "{error}");
         }

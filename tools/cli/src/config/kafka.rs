@@ -91,13 +91,17 @@ impl<'a> Translation<'a> {
         let old = self.take("broker.id");
         // With ZooKeeper, -1 asks for a generated id.
         if let Some(old) = old.as_ref().filter(|old| old.text == "-1") {
-            self.remarks.add(Verdict::NotNeeded, old, "a single node has the id 0");
+            self.remarks.add(Verdict::NotNeeded, old, "a single node uses id 0");
         }
         let ids: Vec<KafkaSetting> =
             self.take("node.id").into_iter().chain(old.filter(|old| old.text != "-1")).collect();
         match &ids[..] {
             [new, old] if new.text != old.text => {
-                self.remarks.add(Verdict::Refused, old, format!("{} has another id; remove one of the two", new.name));
+                self.remarks.add(
+                    Verdict::Refused,
+                    old,
+                    format!("{} sets a different id; remove one of the two", new.name),
+                );
             }
             _ => ids.iter().for_each(|id| self.offer("node.id", id.text.clone(), id)),
         }
@@ -109,13 +113,13 @@ impl<'a> Translation<'a> {
         let Some((_, given)) = self.take_first(["log.dirs", "log.dir"]) else { return self.volume() };
         let first = first_directory(&given.text);
         if self.has_data_dir_of_image() && volume::misses_volume(&given.name, Path::new(first)) {
-            let reason = format!("{first} is in no volume, so the records go to the volume for Kafka's data");
+            let reason = format!("{first} is not on a volume, so records are stored on the Kafka data volume instead");
             self.remarks.add(Verdict::NotObeyed, &given, reason);
             return self.volume();
         }
 
         if items(&given.text).count() > 1 && !self.is_overridden("data_dir") {
-            let reason = format!("a node has one data directory, so all records are in {first}");
+            let reason = format!("ouzel uses only one data directory, so all records go to {first}");
             self.remarks.add(Verdict::NotObeyed, &given, reason);
         }
         self.offer("data_dir", first.to_owned(), &given);

@@ -29,34 +29,37 @@ const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("log.roll.jitter.hours", "log.roll.jitter.ms", ", with a value like 2h"),
     ("max.connections", "connections.max", ""),
     ("max.connections.per.ip", "connections.per.source.max", ""),
-    ("ssl.client.auth", "tls.client.ca.file", ": with it, clients may authenticate with a certificate"),
-    ("ssl.keystore.certificate.chain", "tls.cert.file", ", with a file in PEM"),
-    ("ssl.keystore.key", "tls.key.file", ", with a file in PEM"),
-    ("ssl.keystore.location", "tls.cert.file", ", with a file in PEM"),
-    ("ssl.truststore.certificates", "tls.client.ca.file", ", with a file in PEM"),
-    ("ssl.truststore.location", "tls.client.ca.file", ", with a file in PEM"),
+    ("ssl.client.auth", "tls.client.ca.file", ", which lets clients authenticate with a certificate"),
+    ("ssl.keystore.certificate.chain", "tls.cert.file", ", with a PEM file"),
+    ("ssl.keystore.key", "tls.key.file", ", with a PEM file"),
+    ("ssl.keystore.location", "tls.cert.file", ", with a PEM file"),
+    ("ssl.truststore.certificates", "tls.client.ca.file", ", with a PEM file"),
+    ("ssl.truststore.location", "tls.client.ca.file", ", with a PEM file"),
 ];
 
 /// Families of Kafka's settings that have no counterpart: parts of their names, and the reason.
 const NOT_NEEDED: &[(&[&str], &str)] = &[
-    (&["security.inter.broker.", "inter.broker.listener"], "nodes prove the token of `token.file` to each other"),
+    (
+        &["security.inter.broker.", "inter.broker.listener"],
+        "nodes authenticate to each other with the token in `token.file`",
+    ),
     (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
-    (&[".threads", ".fetchers"], "`shards` is the number of threads"),
+    (&[".threads", ".fetchers"], "`shards` sets the number of threads"),
     (&["share."], "share groups are always on, and each group has its own settings"),
-    (&["replication.factor"], "internal topics get three replicas from three nodes on"),
+    (&["replication.factor"], "internal topics get three replicas once there are three nodes"),
     (
         &["transaction.", "transactional.id."],
-        "transactions have only `transaction.max.timeout.ms` and `transactional.id.expiration.ms`",
+        "the only transaction settings are `transaction.max.timeout.ms` and `transactional.id.expiration.ms`",
     ),
-    (&["ssl.keystore.", "ssl.truststore.", "ssl.key."], "certificates and keys are files in PEM, without a password"),
-    (&["kerberos", "delegation.token."], "this version has neither Kerberos nor delegation tokens"),
+    (&["ssl.keystore.", "ssl.truststore.", "ssl.key."], "certificates and keys are unencrypted PEM files"),
+    (&["kerberos", "delegation.token."], "ouzel does not support Kerberos or delegation tokens"),
     (&["jaas."], "users are created with `ouzel user create`"),
     (&["allow.everyone."], "a request without an ACL is denied; `security.mode=permissive` only lists denials"),
     (
         &["ssl.", "sasl.", "security.protocol", "authorizer.", "principal.builder."],
         "`token.file` turns on TLS, authentication and ACLs on all listeners",
     ),
-    (&["socket."], "the kernel sizes the buffers of sockets, and `memory.bytes.max` limits requests"),
+    (&["socket."], "the kernel sizes socket buffers, and `memory.bytes.max` limits requests"),
 ];
 
 /// Returns `; use ...` for one of Kafka's settings that has another name here, or the reason to remove it.
@@ -70,7 +73,7 @@ pub(super) fn of_kafka(word: &str) -> Option<String> {
 /// Returns the advice for a key that is the name of a topic setting.
 pub(super) fn of_topics(word: &str) -> Option<String> {
     let setting = TopicConfig::settings().iter().find(|setting| setting.name == word)?;
-    let of_topic = || "; set it for each topic, with `ouzel topic alter`".to_owned();
+    let of_topic = || "; set it per topic with `ouzel topic alter`".to_owned();
     Some(setting.broker_name.map_or_else(of_topic, |name| format!("; use `{name}`")))
 }
 

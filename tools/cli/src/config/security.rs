@@ -51,7 +51,7 @@ impl EffectiveSettings {
         let with_token = if config.cluster.join.is_empty() {
             "add --secure for TLS and authentication (or --token-file FILE)"
         } else {
-            "write one with `ouzel token create` and give it to every node with --token-file FILE"
+            "create one with `ouzel token create` and give it to every node with --token-file FILE"
         };
         Some(ExposedListeners {
             problem,
@@ -73,14 +73,14 @@ impl EffectiveSettings {
         }
         if arguments.secure {
             if self.given(TOKEN_FILE).is_some_and(|file| file != GENERATED) {
-                return Err(self.refusal(TOKEN_FILE, "--secure would create another token; leave out one of the two"));
+                return Err(self.refusal(TOKEN_FILE, "--secure would create a second token; use only one of the two"));
             }
             self.set(TOKEN_FILE, GENERATED.to_owned(), Layer::Flag, "flag --secure".to_owned())?;
         }
         let is_insecure = match variable(INSECURE_VARIABLE).map(|text| text.as_encoded_bytes()) {
             Some(b"1" | b"true") => true,
             Some(b"0" | b"false" | b"") | None => false,
-            Some(_) => bail!("environment variable {INSECURE_VARIABLE} is neither 1 nor 0; set it to 1, or unset it"),
+            Some(_) => bail!("environment variable {INSECURE_VARIABLE} must be 1 or 0; set it to 1, or unset it"),
         };
         if arguments.insecure {
             self.set(MODE, INSECURE.to_owned(), Layer::Flag, "flag --insecure".to_owned())?;
@@ -103,12 +103,17 @@ impl EffectiveSettings {
             let mut keys = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
             return keys.find(is_needless).map_or_else(
                 || Ok(SecurityConfig::default()),
-                |key| Err(self.refusal(key, "it needs a token; add --token-file FILE, or --secure on a single node")),
+                |key| {
+                    Err(self.refusal(
+                        key,
+                        "this setting needs a token; add --token-file FILE, or --secure on a single node",
+                    ))
+                },
             );
         };
         let client_ca_file = self.given("tls.client.ca.file").map(PathBuf::from);
         if client_ca_file.is_none() && self.given(MAPPING_RULES).is_some() {
-            let reason = "no client authenticates with a certificate; name the clients' CAs in `tls.client.ca.file`";
+            let reason = "client certificates are not enabled; set `tls.client.ca.file` to your clients' CAs";
             return Err(self.refusal(MAPPING_RULES, reason));
         }
         let mapping_rules = self.value(MAPPING_RULES).text.parse();
@@ -119,7 +124,7 @@ impl EffectiveSettings {
             names: self.names()?,
             client_ca_file,
             mapping_rules: mapping_rules.map_err(|error| {
-                self.refusal(MAPPING_RULES, format!("{error}; write rules like RULE:^CN=([^,]+).*$/$1/,DEFAULT"))
+                self.refusal(MAPPING_RULES, format!("{error}; expected rules like RULE:^CN=([^,]+).*$/$1/,DEFAULT"))
             })?,
             super_users: self.super_users()?,
             bearer: self.bearer()?,
@@ -132,7 +137,7 @@ impl EffectiveSettings {
         let Some(file) = self.given(TOKEN_FILE) else { return Ok(None) };
         if self.value(MODE).text == INSECURE {
             let reason = format!(
-                "`insecure` is for a node without a token, but {} gives one; leave out one of the two, or use \
+                "`insecure` is for a node without a token, but {} sets one; remove one of the two, or use \
                  security.mode=permissive while clients get their credentials",
                 self.value(TOKEN_FILE).source
             );
@@ -142,8 +147,8 @@ impl EffectiveSettings {
             return Ok(Some(TokenSource::File(file.into())));
         }
         if self.given("join").is_some() {
-            let reason = "the nodes of a cluster need the same token, but each would create its own; write one with \
-                          `ouzel token create`, and give it to every node with --token-file FILE";
+            let reason = "all nodes need the same token, but each would generate its own; create one with `ouzel token \
+                          create` and give it to every node with --token-file FILE";
             return Err(self.refusal(TOKEN_FILE, reason));
         }
         Ok(Some(TokenSource::Generated))
@@ -174,7 +179,7 @@ impl EffectiveSettings {
         let principals = split(list.as_deref(), ';');
         match principals.iter().find(|principal| principal.strip_prefix("User:").is_none_or(str::is_empty)) {
             Some(principal) => {
-                let reason = format!("`{principal}` is no principal; write a list like User:alice;User:bob");
+                let reason = format!("`{principal}` is not a principal; expected a list like User:alice;User:bob");
                 Err(self.refusal("super.users", reason))
             }
             None => Ok(principals),
@@ -190,7 +195,7 @@ impl EffectiveSettings {
         };
         if !is_protected(url) {
             let reason =
-                "anybody who can replace the keys on their way can authenticate as any user; use an https:// URL";
+                "anyone who can tamper with the keys in transit could authenticate as any user; use an https:// URL";
             return Err(self.refusal(KEY_SET_URL, reason));
         }
         let claims = ExpectedClaims { issuer: issuer.to_owned(), audiences: split(Some(audience), ',') };
@@ -255,18 +260,18 @@ mod tests {
             ("--advertise a.example", "(native, kafka), and without a token"),
             ("--admin 0.0.0.0:1", "add --secure"),
             ("--advertise a --node-id 0 --join a,b", "give it to every node"),
-            ("--set tls.names=a", "`tls.names` from flag --set tls.names: it needs a token"),
-            ("--insecure --set super.users=User:a", "it needs a token"),
-            ("--set security.mode=permissive", "it needs a token"),
+            ("--set tls.names=a", "`tls.names` from flag --set tls.names: this setting needs a token"),
+            ("--insecure --set super.users=User:a", "this setting needs a token"),
+            ("--set security.mode=permissive", "this setting needs a token"),
             ("--set security.mode=open", "expected permissive, insecure, or auto"),
             ("--token-file t --insecure", "flag --token-file gives one"),
-            ("--token-file t --secure", "another token"),
+            ("--token-file t --secure", "a second token"),
             ("--secure --node-id 0 --join a,b", "need the same token"),
             ("--secure --set tls.key.file=k", "set `tls.cert.file`"),
             ("--secure --set tls.names=a:9092", "without ports"),
-            ("--secure --set super.users=User:a;b", "`b` is no principal"),
+            ("--secure --set super.users=User:a;b", "`b` is not a principal"),
             ("--secure --set ssl.principal.mapping.rules=RULE:a/b/", "`tls.client.ca.file`"),
-            ("--secure --set tls.client.ca.file=c --set ssl.principal.mapping.rules=a", "write rules like"),
+            ("--secure --set tls.client.ca.file=c --set ssl.principal.mapping.rules=a", "expected rules like"),
             (OAUTH, "set `sasl.oauthbearer.jwks.endpoint.url`"),
             (&format!("{OAUTH} --set {KEY_SET_URL}=http://localhost.example/keys"), "use an https:// URL"),
             (&format!("{OAUTH} --set {KEY_SET_URL}=http://127.0.0.1:1@a.example/keys"), "use an https:// URL"),

@@ -40,9 +40,11 @@ pub(super) const INSECURE_VARIABLE: &str = "OUZEL_INSECURE";
 pub(crate) fn heading(scope: Scope) -> &'static str {
     match scope {
         Scope::Cluster => {
-            "Cluster settings: a cluster takes its bootstrap node's values, and `ouzel cluster config` changes them"
+            "Cluster settings: initially taken from the bootstrap node; change them with `ouzel cluster config`"
         }
-        Scope::Topics => "Topic defaults: shared in the same way, and changeable on a single node too",
+        Scope::Topics => {
+            "Topic defaults: also cluster-wide; `ouzel cluster config` can change these even on a single node"
+        }
         Scope::Node => "Node settings: addresses, paths and resources of this host",
     }
 }
@@ -64,13 +66,13 @@ pub(crate) fn unit(setting: &Setting) -> &'static str {
         Kind::Path | Kind::File => "path",
         Kind::Text { unit, .. } => unit,
         Kind::Address => "host:port",
-        Kind::Listeners => "host:port, and for each further listener name=host:port",
+        Kind::Listeners => "host:port, plus name=host:port for each additional listener",
         Kind::Topics => "topics, separated by commas",
         Kind::Peers => "host:port, separated by commas",
-        Kind::AdvertisedAddress => "host or host:port, and for single listeners name=host:port",
+        Kind::AdvertisedAddress => "host or host:port, plus name=host:port to override it for one listener",
         Kind::Number { unit, .. } => unit,
         Kind::Bytes { .. } => "bytes, like 65536, 64MiB or 1GiB",
-        Kind::Cores => "numbers of cores, like 0,1",
+        Kind::Cores => "core numbers, like 0,1",
         Kind::Executor | Kind::Name | Kind::Choice(_) => "name",
         Kind::Url => "URL",
         Kind::Switch => "switch",
@@ -99,10 +101,10 @@ pub(crate) fn range(setting: &Setting) -> String {
         Kind::Topics => "NAME[:PARTITIONS[:REPLICAS]][:KEY=VALUE]..., or none".to_owned(),
         Kind::Url => "http://HOST:PORT with an optional path, or none".to_owned(),
         Kind::Name => "1 to 255 bytes, or none".to_owned(),
-        Kind::AdvertisedAddress => "a name or address by which clients reach this host".to_owned(),
+        Kind::AdvertisedAddress => "a name or address that clients use to reach this host".to_owned(),
         Kind::Number { least, most, .. } => format!("{least} to {most}"),
-        Kind::Bytes { least_a_shard } => format!("{} for each shard, or more", human_bytes(least_a_shard)),
-        Kind::Cores => "one for each shard, or any".to_owned(),
+        Kind::Bytes { least_a_shard } => format!("at least {} per shard", human_bytes(least_a_shard)),
+        Kind::Cores => "one per shard, or any".to_owned(),
         Kind::Executor => {
             ExecutorKind::COMPILED.iter().map(|executor| executor.name()).collect::<Vec<_>>().join(" or ")
         }
@@ -142,7 +144,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
         }
         Kind::Path | Kind::File | Kind::Name | Kind::Url | Kind::Text { .. } | Kind::Choice(_) => Ok(()),
         // The log and the metadata would repeat it.
-        _ if urls::has_login(text) => Err(format!("a URL with a password is invalid: expected {}", range(setting))),
+        _ if urls::has_login(text) => Err(format!("the URL must not contain a password: expected {}", range(setting))),
         Kind::Topics => DeclaredTopic::parse_list(text).map(drop),
         Kind::Peers => addresses::peers(text).map(drop),
         Kind::Address => addresses::check_address(text),
@@ -155,7 +157,7 @@ pub(crate) fn check(setting: &Setting, text: &str) -> Result<(), String> {
         },
         Kind::Bytes { least_a_shard } => match parse_bytes(text)? {
             bytes if bytes < least_a_shard => {
-                Err(format!("{bytes} bytes are too few: {least_a_shard} for each shard are needed"))
+                Err(format!("{bytes} bytes is too small: each shard needs at least {least_a_shard}"))
             }
             _ => Ok(()),
         },

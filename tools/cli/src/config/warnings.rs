@@ -11,7 +11,7 @@ use crate::units::human_bytes;
 /// Returns the warning for a setting of a broker; `None` if the broker obeys its value.
 pub(super) fn of_setting(key: &str, config: &BrokerConfig) -> Option<String> {
     if key == "rack" && config.cluster.rack.is_some() && config.cluster.peer.is_none() {
-        return Some("rack has no effect: without `peer` or `join`, this node is in no cluster".to_owned());
+        return Some("rack has no effect: without `peer` or `join`, this node is not part of a cluster".to_owned());
     }
     if key == "memory.bytes.max" {
         return of_memory(config, host::measure_memory());

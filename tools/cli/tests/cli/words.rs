@@ -114,7 +114,7 @@ fn every_setting_is_shown_with_its_source_and_the_line() {
     }
     assert!(stdout_of(&run(&["config", "--shards", "2"])).contains("auto (512MiB)"));
     let explained = stdout_of(&run(&["config", "--explain"]));
-    assert!(explained.contains("Cluster settings") && explained.contains("16.0 MiB for each shard"), "{explained}");
+    assert!(explained.contains("Cluster settings") && explained.contains("16.0 MiB per shard"), "{explained}");
 }
 
 #[test]

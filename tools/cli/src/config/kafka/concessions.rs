@@ -117,8 +117,9 @@ impl Translation<'_> {
             found.push((given, users.map(|users| vec![(listener, users)])));
         }
         for (path, given) in self.jaas_files() {
-            let text = std::fs::read_to_string(path)
-                .map_err(|error| format!("cannot read the JAAS file: {error}; mount it, readable for the broker"));
+            let text = std::fs::read_to_string(path).map_err(|error| {
+                format!("cannot read the JAAS file: {error}; mount it and make it readable by the broker")
+            });
             found.push((given, text.and_then(|text| jaas::of_file(&text).map_err(|error| error.to_string()))));
         }
         for keys in [["client.users", "client.passwords"], ["client.user", "client.password"]] {
@@ -183,7 +184,7 @@ impl Translation<'_> {
         let used: Vec<_> = in_force.iter().flatten().collect();
         for Declaration { given, .. } in all {
             if !used.iter().any(|one| one.given.name == given.name && !one.users.is_empty()) {
-                let reason = "no listener for clients gets a user from this; see `ouzel user create --help`";
+                let reason = "this does not define a user for any client listener; see `ouzel user create --help`";
                 self.remarks.add(Verdict::NotObeyed, given, reason);
             }
         }
@@ -194,7 +195,11 @@ impl Translation<'_> {
                 if [TOKEN_USER, ANONYMOUS_USER, WILDCARD, ""].contains(&&**user) || password.expose().is_empty() {
                     self.remarks.add(Verdict::Refused, given, "a user has a reserved name or no password; change it");
                 } else if passwords.insert(user, password).is_some_and(|other| other != password) {
-                    self.remarks.add(Verdict::Refused, given, "a user has two passwords; give each its own user");
+                    self.remarks.add(
+                        Verdict::Refused,
+                        given,
+                        "a user has two passwords; create a separate user for each",
+                    );
                 }
             }
         }

@@ -19,9 +19,9 @@ pub(super) type Users = Vec<(String, Secret)>;
 pub(super) enum JaasError {
     #[error("expected JAAS like `{PLAIN} required user_alice=\"secret\";`")]
     Syntax,
-    #[error("ouzel has only Kafka's login modules for PLAIN, SCRAM and OAUTHBEARER; remove the others")]
+    #[error("ouzel only supports Kafka's login modules for PLAIN, SCRAM and OAUTHBEARER; remove the others")]
     UnknownModule,
-    #[error("a password has a placeholder or an escape that ouzel does not expand; write the password itself")]
+    #[error("a password has a placeholder or an escape that ouzel does not expand; use the literal password")]
     Unexpanded,
 }
 

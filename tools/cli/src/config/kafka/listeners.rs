@@ -166,7 +166,7 @@ impl Listeners {
                 !is_overridden || index == 0 || addresses::named(&in_use.text).any(|(at, _)| at == Some(&name));
             match advertised {
                 Some((_, given)) if !exists => {
-                    let reason = format!("{} has no listener `{name}`", in_use.source);
+                    let reason = format!("{} has no listener named `{name}`", in_use.source);
                     translation.remarks.add(Verdict::NotObeyed, given, reason);
                 }
                 Some((listener, _)) if !listener.host.is_empty() => {
@@ -242,7 +242,7 @@ impl List {
         let listeners: Option<Vec<_>> = items(&given.text).map(parse).collect();
         let is_once = |all: &[Listener], one: &Listener| all.iter().filter(|other| other.name == one.name).count() == 1;
         let Some(listeners) = listeners.filter(|all| all.iter().all(|one| is_once(all, one))) else {
-            let reason = "expected a list like PLAINTEXT://:9092,EXTERNAL://localhost:9094, with each name once";
+            let reason = "expected a list like PLAINTEXT://:9092,EXTERNAL://localhost:9094, without duplicate names";
             translation.remarks.add(Verdict::Refused, &given, reason);
             return None;
         };

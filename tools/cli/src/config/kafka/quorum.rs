@@ -38,7 +38,11 @@ impl Translation<'_> {
         };
         let own = own_voter(&voters, node, listeners);
         if own.is_none() && is_controller && key == VOTERS {
-            self.remarks.add(Verdict::Refused, &given, "no voter has the id of this node; correct node.id or the list");
+            self.remarks.add(
+                Verdict::Refused,
+                &given,
+                "this node's id is not in the list of voters; fix node.id or the list",
+            );
             return None;
         }
         let is_alone = own.is_some() && voters.len() == 1;
@@ -47,8 +51,8 @@ impl Translation<'_> {
             return None;
         }
         if own.is_none() && voters.len() == 1 {
-            let reason = "a sole voter runs alone and opens no port for others, so this node waits until that one has \
-                          OUZEL_PEER; list all nodes as voters instead";
+            let reason = "a single voter runs standalone and does not listen for other nodes, so this node will wait \
+                          until you set OUZEL_PEER on the voter; list all nodes as voters instead";
             self.remarks.add(Verdict::NotObeyed, &given, reason);
         }
         let controller = listeners.controller();

@@ -87,7 +87,7 @@ impl Remarks {
         }
         others.iter().filter(|remark| remark.verdict != Verdict::Obeyed).for_each(|remark| tracing::warn!("{remark}"));
         let each = refusals.iter().map(|remark| format!("{}: {}.", remark.names.join(", "), remark.reason));
-        bail!("cannot start with Kafka's settings. {} See {PAGE}", each.collect::<Vec<_>>().join(" "))
+        bail!("cannot start with these Kafka settings. {} See {PAGE}", each.collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -95,11 +95,11 @@ impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = self.names.join(", ");
         let verdict = match self.verdict {
-            Verdict::Obeyed => return write!(f, "Kafka's settings, obeyed: {names}"),
+            Verdict::Obeyed => return write!(f, "Kafka settings applied: {names}"),
             Verdict::NotNeeded => "not needed",
-            Verdict::NotObeyed => "not obeyed as written",
+            Verdict::NotObeyed => "not applied as written",
             Verdict::Refused => "refused",
         };
-        write!(f, "Kafka's settings, {verdict}: {names}: {}", self.reason)
+        write!(f, "Kafka settings {verdict}: {names}: {}", self.reason)
     }
 }

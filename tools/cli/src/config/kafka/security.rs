@@ -25,11 +25,11 @@ const AUTHORIZERS: [&str; 3] = [
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
-const NO_TOKEN: &str = "security is asked for, but this node would let everybody in; turn on TLS, authentication and \
-                        ACLs with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the request";
-const NO_SHARED_TOKEN: &str = "security is asked for, so the nodes of this cluster need one token; write it with \
-                               `ouzel token create`, and name its file in OUZEL_TOKEN_FILE on every node";
-const PERMISSIVE: &str = "security is asked for, but security.mode=permissive lets everybody in; remove one of the two";
+const NO_TOKEN: &str = "this asks for security, but the node would let anyone in; turn on TLS, authentication and ACLs \
+                        with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the setting";
+const NO_SHARED_TOKEN: &str = "this asks for security, which needs a token that all nodes share; create one with \
+                               `ouzel token create`, and point OUZEL_TOKEN_FILE at it on every node";
+const PERMISSIVE: &str = "this asks for security, but security.mode=permissive lets anyone in; remove one of the two";
 
 impl Translation<'_> {
     /// Takes all settings that ask for security. Call it after all other sources of the token and the mode.
@@ -71,7 +71,7 @@ impl Translation<'_> {
                     self.remarks.add(
                         Verdict::NotObeyed,
                         &given,
-                        "ouzel does not make the connections that this is for",
+                        "this applies to outgoing connections that ouzel does not make",
                     );
                 }
                 _ if is_idle(&key, &given.text) => {
@@ -97,7 +97,7 @@ impl Translation<'_> {
         let is_open = text(ALLOW_EVERYONE).eq_ignore_ascii_case("true")
             || text("super.users").split(';').any(|principal| principal.trim() == "User:ANONYMOUS");
         if is_open && AUTHORIZERS.contains(&text(AUTHORIZER)) {
-            let reason = "everybody may do everything, and ACLs need a token or a listener with SASL_PLAINTEXT";
+            let reason = "everyone has full access, because ACLs need a token or a SASL_PLAINTEXT listener";
             for given in [self.take(AUTHORIZER), self.take(ALLOW_EVERYONE)].into_iter().flatten() {
                 self.remarks.add(Verdict::NotObeyed, &given, reason);
             }
@@ -109,14 +109,16 @@ impl Translation<'_> {
         let (verdict, reason) = match (&**name, lack) {
             (PLAINTEXT, Some(_)) => return,
             (_, Some(_)) if *is_of_controller && self.is_alone() => {
-                (Verdict::NotObeyed, "a single node has no port for controllers to protect")
+                (Verdict::NotObeyed, "a single node has no controller port to protect")
             }
             (_, Some(lack)) => (Verdict::Refused, lack),
             // The token protects the links between nodes.
             _ if *is_of_controller => return,
             (PLAINTEXT, None) => (Verdict::NotObeyed, "with a token, every listener needs TLS and authentication"),
             ("SSL", None) => (Verdict::NotObeyed, "every client must authenticate, with a certificate or with SASL"),
-            (SASL_PLAINTEXT, None) => (Verdict::Refused, "SASL_PLAINTEXT needs its listener; add that to `listeners`"),
+            (SASL_PLAINTEXT, None) => {
+                (Verdict::Refused, "the SASL_PLAINTEXT listener is not defined; add it to `listeners`")
+            }
             _ => return,
         };
         self.remarks.add(verdict, given, reason);
@@ -134,7 +136,7 @@ impl Translation<'_> {
                     if is_replaced {
                         self.remarks.overridden(&given, &self.settings.value(key).source);
                     } else {
-                        self.remarks.add(Verdict::NotNeeded, &given, "no client is asked for a certificate");
+                        self.remarks.add(Verdict::NotNeeded, &given, "clients are not asked for certificates");
                     }
                 }
             } else if self.given.get(&format!("{store}type")).is_some_and(|kind| kind.text.eq_ignore_ascii_case("PEM"))
@@ -162,32 +164,34 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
     match key {
         AUTHORIZER if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
         "sasl.mechanism" | "security.protocol" if MECHANISMS.contains(&text) || text == SASL_PLAINTEXT => {
-            (Verdict::NotNeeded, "only clients have this setting")
+            (Verdict::NotNeeded, "this is a client setting")
         }
-        "client.sasl.mechanism" | "client.sasl.mechanisms" => (Verdict::NotNeeded, "only clients have this setting"),
+        "client.sasl.mechanism" | "client.sasl.mechanisms" => (Verdict::NotNeeded, "this is a client setting"),
         ALLOW_PLAINTEXT => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE => refused("the value must be true or false"),
         "sasl.enabled.mechanisms" if items(text).all(|name| MECHANISMS.contains(&name)) => {
-            (Verdict::NotObeyed, "clients may use PLAIN and both kinds of SCRAM, always inside TLS")
+            (Verdict::NotObeyed, "clients can use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, always over TLS")
         }
-        "sasl.enabled.mechanisms" => refused("the mechanisms are PLAIN, SCRAM and OAUTHBEARER; remove the others"),
+        "sasl.enabled.mechanisms" => {
+            refused("the supported mechanisms are PLAIN, SCRAM and OAUTHBEARER; remove the others")
+        }
         _ if has(&["inter.broker.", "controller.protocol", "controller.user", "controller.password"]) => {
-            (Verdict::NotNeeded, "nodes prove the token to each other, inside TLS")
+            (Verdict::NotNeeded, "nodes authenticate to each other with the cluster token, over TLS")
         }
         _ if has(&["client.auth"]) => refused(
-            "every client must authenticate, but a password serves as well as a certificate; set \
-             ssl.client.auth=requested, with a truststore in PEM",
+            "ouzel cannot require certificates, because clients can also authenticate with a password; set \
+             ssl.client.auth=requested and use a PEM truststore",
         ),
         _ if has(&["keystore", "truststore", "ssl.key.", "certificate.", "tls.type"]) => refused(
-            "ouzel reads only files in PEM without a password; name them in OUZEL_TLS_CERT_FILE and \
-             OUZEL_TLS_CLIENT_CA_FILE, or remove the setting and let the node issue its certificate",
+            "ouzel only reads unencrypted PEM files; point OUZEL_TLS_CERT_FILE and OUZEL_TLS_CLIENT_CA_FILE at them, \
+             or remove the setting and let the node issue its own certificate",
         ),
         _ if has(&["jaas", "opts", "user", "password"]) => {
-            refused("ouzel cannot take users from this setting; remove it, and see `ouzel user create --help`")
+            refused("ouzel cannot import users from this setting; remove it, and see `ouzel user create --help`")
         }
-        _ => {
-            refused("ouzel cannot obey this setting of security; remove it if docs/guides/security.md meets your needs")
-        }
+        _ => refused(
+            "ouzel does not support this security setting; remove it if docs/guides/security.md meets your needs",
+        ),
     }
 }

@@ -37,7 +37,7 @@ pub(super) fn collect(
     let mut by_key = BTreeMap::new();
     for (key, given) in all {
         if given.is_variable && is_of_a_service(&given.name, &given.text) {
-            remarks.add(Verdict::NotNeeded, &given, "Kubernetes or Docker describes a service with these variables");
+            remarks.add(Verdict::NotNeeded, &given, "Kubernetes or Docker sets these variables for service discovery");
         // An empty cleanup policy keeps all records.
         } else if given.text.is_empty() && key != "log.cleanup.policy" {
             remarks.add(Verdict::NotNeeded, &given, "the value is empty");
@@ -45,7 +45,7 @@ pub(super) fn collect(
             // Bitnami's image ignores the variables beside a mounted file, so the file's protection was in force.
             let was_in_force = given.is_variable && weaker.source.contains("/bitnami/") && weaker.text != given.text;
             if was_in_force && asks_for_security(&key, &weaker.text) {
-                let reason = format!("{} would replace this setting of security; remove one of the two", given.name);
+                let reason = format!("{} would override this security setting; remove one of the two", given.name);
                 remarks.add(Verdict::Refused, &weaker, reason);
             } else {
                 remarks.overridden(&weaker, &given.source);
@@ -72,7 +72,8 @@ fn guard_file_of_bitnami(all: &[(String, KafkaSetting)], remarks: &mut Remarks) 
             _ => false,
         };
         if is_guarded && given.is_variable && !given.text.is_empty() && given.text != text(key) {
-            let reason = "this would change the security of server.properties; remove it, or move it into that file";
+            let reason =
+                "this would change the security settings in server.properties; remove it, or move it into that file";
             remarks.add(Verdict::Refused, given, reason);
         }
     }

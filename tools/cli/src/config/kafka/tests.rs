@@ -118,13 +118,13 @@ fn a_request_for_security_that_is_not_met_stops_the_start_and_shows_no_value() {
 #[test]
 fn sasl_plaintext_stops_the_start_if_its_protection_would_have_a_gap() {
     for (more, words) in [
-        ("OUZEL_TOKEN_FILE=t OUZEL_SECURITY_MODE=permissive", "lets everybody in"),
+        ("OUZEL_TOKEN_FILE=t OUZEL_SECURITY_MODE=permissive", "lets anyone in"),
         ("KAFKA_NODE_ID=1 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:1,2@b:1", "OUZEL_TOKEN_FILE"),
         ("KAFKA_CLIENT_USERS=ouzel-node KAFKA_CLIENT_PASSWORDS=hunter2", "reserved"),
         ("KAFKA_CLIENT_USERS=a,b KAFKA_CLIENT_PASSWORDS=hunter2", "one password"),
         ("KAFKA_CLIENT_USERS=a,a KAFKA_CLIENT_PASSWORDS=hunter2,b", "two passwords"),
-        ("KAFKA_LISTENER_NAME_SSL_PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=a", "cannot obey"),
-        ("KAFKA_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", "cannot obey"),
+        ("KAFKA_LISTENER_NAME_SSL_PLAIN_SASL_SERVER_CALLBACK_HANDLER_CLASS=a", "does not support this"),
+        ("KAFKA_AUTHORIZER_CLASS_NAME=a KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND=true", "does not support this"),
     ] {
         let error = load(&format!("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 {more}"), None).expect_err(more).to_string();
         assert!(error.contains(words) && !error.contains(SECRET), "{error}");
@@ -143,7 +143,7 @@ fn a_setting_that_protects_nothing_gets_a_warning() {
         "KAFKA_LISTENERS=SASL_PLAINTEXT://:1 KAFKA_SSL_KEYSTORE_LOCATION=hunter2",
     ] {
         let said = remarks(&load(variables, None).expect(variables));
-        assert!(said.contains("not obeyed as written") && !said.contains(SECRET), "{said}");
+        assert!(said.contains("not applied as written") && !said.contains(SECRET), "{said}");
     }
 }
 
@@ -184,7 +184,7 @@ fn differences_that_an_operator_may_notice_get_a_warning() {
         [("KAFKA_AUTO_LEADER_REBALANCE_ENABLE=false", "`balance.enable`"), ("KAFKA_PORT=9095", "`listeners`")]
     {
         let said = remarks(&load(variable, None).expect("possible"));
-        assert!(said.contains("not obeyed as written") && said.contains(advice), "{said}");
+        assert!(said.contains("not applied as written") && said.contains(advice), "{said}");
     }
 }
 

@@ -46,7 +46,7 @@ impl Translation<'_> {
             return self.remarks.overridden(given, &self.settings.value(key).source);
         }
         if text.contains(char::REPLACEMENT_CHARACTER) {
-            return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; set it to text");
+            return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; check its encoding");
         }
         match self.settings.try_set(key, text, Layer::Kafka, given.source.clone()) {
             Ok(()) => self.remarks.obeyed(given),

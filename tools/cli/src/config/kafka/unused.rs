@@ -8,30 +8,33 @@ use crate::config::nearest;
 
 /// Families of settings that nobody misses: parts of their keys, and the reason.
 const NOT_NEEDED: &[(&[&str], &str)] = &[
-    (&["log4j", "loglevel"], "OUZEL_LOG sets the level of the log"),
-    (&["jmx", "metric"], "the admin port has metrics for Prometheus"),
+    (&["log4j", "loglevel"], "use OUZEL_LOG to set the log level"),
+    (&["jmx", "metric"], "Prometheus metrics are served on the admin port"),
     (&["opts", "heap", "jvm", "daemon."], "ouzel has no JVM"),
-    (&["zookeeper", "kraft.storage", "enable.kraft", "initial.controllers"], "ouzel keeps its metadata itself"),
+    (&["zookeeper", "kraft.storage", "enable.kraft", "initial.controllers"], "ouzel manages its own metadata"),
     (&["cluster.id"], "a cluster chooses its own id"),
-    (&["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"], "the value asks for no security"),
+    (
+        &["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"],
+        "this value does not turn on any security",
+    ),
     (&["share."], "share groups are always on, and each group has its own settings"),
     (&["confluent."], "only Confluent Server has these features"),
     (
         &["offsets.topic.", "transaction.state.log."],
-        "ouzel sizes its internal topics itself, with three replicas from three nodes on",
+        "ouzel sizes its internal topics itself, and gives them three replicas once there are three nodes",
     ),
     (&["replica.", "controller.", "leader.", "controlled.shutdown", "inter.broker."], "replication needs no tuning"),
     (
         &["log.cleaner.threads", "log.cleaner.backoff", "log.cleaner.dedupe", "log.cleaner.io"],
         "compaction needs no tuning",
     ),
-    (&["max.request.size", "max.partition.fetch.bytes", "bootstrap.servers"], "only clients have this setting"),
+    (&["max.request.size", "max.partition.fetch.bytes", "bootstrap.servers"], "this is a client setting"),
 ];
 
 /// Features that are always on.
 const ALWAYS_ON: [(&str, &str); 3] = [
     ("auto.leader.rebalance.enable", "the cluster still moves leaders; see `balance.enable`"),
-    ("delete.topic.enable", "topics can always be deleted; ACLs can forbid that"),
+    ("delete.topic.enable", "topic deletion is always enabled; use ACLs to restrict it"),
     ("log.cleaner.enable", "topics with the cleanup policy `compact` are always compacted"),
 ];
 
@@ -54,7 +57,7 @@ fn verdict_on(key: &str, text: &str) -> (Verdict, String) {
         return if is_on { (Verdict::Obeyed, String::new()) } else { (Verdict::NotObeyed, (*reason).to_owned()) };
     }
     if OLD_ADDRESS.contains(&key) {
-        return (Verdict::NotObeyed, "write the address in `listeners` and `advertised.listeners`".to_owned());
+        return (Verdict::NotObeyed, "set the address in `listeners` and `advertised.listeners`".to_owned());
     }
     let family = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| key.contains(part)));
     if let Some(reason) = family.map(|(_, reason)| *reason).or_else(|| nearest::not_needed(key)) {
@@ -63,5 +66,5 @@ fn verdict_on(key: &str, text: &str) -> (Verdict, String) {
     let shared = SETTINGS.iter().filter(|setting| setting.scope != Scope::Node).map(|setting| setting.key);
     let others = ["listeners", "advertised.listeners", "log.dirs", "log.retention.hours", "log.retention.minutes"];
     let hint = nearest::of_topics(key).unwrap_or_else(|| nearest::suggestion(key, shared.chain(others)));
-    (Verdict::NotObeyed, format!("ouzel has no such setting of Kafka{hint}"))
+    (Verdict::NotObeyed, format!("ouzel does not recognize this setting{hint}"))
 }

@@ -49,7 +49,7 @@ pub(super) fn properties_files(named: Option<&Path>) -> Result<Vec<PathBuf>> {
         is_in_image(&mounts) && named != Some(*file) && file.try_exists().unwrap_or_else(|_| is_mounted(file))
     });
     if let [one, other, ..] = files[..] {
-        bail!("{} and {} both have Kafka's settings; mount only one of the two", one.display(), other.display());
+        bail!("{} and {} both contain Kafka settings; mount only one of the two", one.display(), other.display());
     }
     Ok(files.into_iter().chain(named).map(Path::to_owned).collect())
 }
@@ -70,12 +70,13 @@ pub(crate) fn check_remains_of_kafka(data_dir: &Path) -> Result<()> {
     let shown = data_dir.display();
     ensure!(
         !data_dir.join(KAFKA_MARK).exists() || data_dir.join(FILE_NAME).exists(),
-        "{shown} has the data of Kafka, which ouzel cannot read; use an empty directory or a new volume, and see \
-         docs/guides/migration.md for copying the records"
+        "{shown} contains Kafka's data, which ouzel cannot read; use an empty directory or a new volume, and see \
+         docs/guides/migration.md for how to copy the records"
     );
     for volume in unused_volumes(&data_dir.canonicalize().or_else(|_| std::path::absolute(data_dir))?) {
         tracing::warn!(
-            "the volume at {} gets no records, because they are in {shown}; if it is meant for them, mount it there",
+            "the volume at {} is not used for records, which are stored in {shown}; to keep them on the volume, mount \
+             it there",
             volume.display()
         );
     }

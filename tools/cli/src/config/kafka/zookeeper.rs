@@ -16,7 +16,7 @@ impl Translation<'_> {
     pub(super) fn zookeeper(&mut self, has_quorum: bool, node: Option<u64>, listeners: &Listeners) {
         let Some(given) = self.take("zookeeper.connect") else { return };
         if has_quorum || self.is_overridden("join") || self.settings.value("join").text != "none" {
-            return self.remarks.add(Verdict::NotNeeded, &given, "ouzel uses no ZooKeeper");
+            return self.remarks.add(Verdict::NotNeeded, &given, "ouzel does not use ZooKeeper");
         }
         let key = if given.is_variable { "KAFKA_CONTROLLER_QUORUM_VOTERS" } else { "controller.quorum.voters" };
         let voters = [1, 2, 3].map(|id| format!("{id}@kafka-{id}:{PEER_PORT}")).join(",");
@@ -25,11 +25,11 @@ impl Translation<'_> {
             Some(sign) => (
                 Verdict::Refused,
                 format!(
-                    "{sign} suggests several brokers, but ouzel uses no ZooKeeper to find them; {remedy}; for a \
+                    "{sign} suggests several brokers, but ouzel does not use ZooKeeper to find them; {remedy}; for a \
                      single broker, add OUZEL_JOIN=none"
                 ),
             ),
-            None => (Verdict::NotObeyed, format!("ouzel uses no ZooKeeper, so this node runs alone; {remedy}")),
+            None => (Verdict::NotObeyed, format!("ouzel does not use ZooKeeper, so this node runs alone; {remedy}")),
         };
         self.remarks.add(verdict, &given, reason);
     }
@@ -43,8 +43,8 @@ impl Translation<'_> {
         }
         match node {
             Some(id) if FIRST_IDS.contains(&id) => None,
-            Some(1..) => Some("the id"),
-            None if self.given.contains_key("broker.id.command") => Some("the computed id"),
+            Some(1..) => Some("the broker id"),
+            None if self.given.contains_key("broker.id.command") => Some("the computed broker id"),
             // Of the brokers 0, 1 and 2, only one may start.
             _ => {
                 let number = listeners.own_hosts().into_iter().find_map(number_of);
