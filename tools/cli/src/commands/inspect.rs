@@ -36,18 +36,18 @@ const VANISHED_COUNT_MAX: usize = 20;
 
 /// `ouzel inspect`.
 #[derive(Debug, Args)]
-#[command(after_help = "Reads only; the broker may be running or stopped.\n\nExamples:\n  \
+#[command(after_help = "Never writes anything, so it is safe to use while the broker is running.\n\nExamples:\n  \
                         ouzel inspect ./ouzel-data\n  \
                         ouzel inspect --verify ./ouzel-data\n  \
                         ouzel inspect ./ouzel-data/journals/0000000000000001-0000/00000000.journal")]
 pub(crate) struct InspectArgs {
-    /// A data directory, a directory in it, or one file: journal, checkpoint, segment, check, index, metadata log
+    /// A data directory, one of its subdirectories, or a single file such as a journal, segment or metadata log
     #[arg(value_name = "FILE|DIR")]
     pub(crate) path: PathBuf,
-    /// Check every checksum; exits 1 on damage and names file and offset
+    /// Verify every checksum; if anything is damaged, print the file and position and exit with 1
     #[arg(long)]
     pub(crate) verify: bool,
-    /// Print the intact records of a segment, or of the directory of a partition or a journal, as lines of JSON
+    /// Print the intact records in a segment, partition directory or journal directory as JSON lines
     #[arg(long, conflicts_with = "verify")]
     pub(crate) records: bool,
 }
@@ -98,7 +98,7 @@ pub(crate) fn run(args: &InspectArgs, json: bool) -> Result<()> {
             Kind::PartitionDir => records::print_segments(&segment::segments_of(path)?),
             Kind::JournalDir => records::print_journal(path),
             _ => bail!(
-                "--records cannot read {}: name a segment, or a directory in partitions or journals",
+                "--records cannot read {}; specify a segment, or a directory under partitions/ or journals/",
                 path.display()
             ),
         };
@@ -174,7 +174,7 @@ fn kind_of(path: &Path) -> Result<Kind> {
         ];
         return kinds.into_iter().find(|(is_it, _)| *is_it).map(|(_, kind)| kind).with_context(|| {
             format!(
-                "{} is neither an ouzel data directory nor a part of one: name the directory given to --data-dir",
+                "{} is neither an ouzel data directory nor part of one; specify the broker's --data-dir",
                 path.display()
             )
         });

@@ -36,14 +36,14 @@ const UNTRANSLATED: [(&str, &str); 4] = [
 pub(crate) enum Tool {
     /// List, create, describe and delete topics
     KafkaTopics(topics::TopicsArgs),
-    /// Print the brokers and the versions of their APIs
+    /// List the brokers and their API versions
     KafkaBrokerApiVersions(bootstrap::BootstrapArgs),
-    /// Print the id of the cluster
+    /// Print the cluster id
     #[command(subcommand)]
     KafkaCluster(cluster::ClusterCommand),
-    /// Send lines from stdin, one record each
+    /// Send each line of stdin as a record
     KafkaConsoleProducer(producer::ProducerArgs),
-    /// Print records, one line each
+    /// Print records, one per line
     KafkaConsoleConsumer(consumer::ConsumerArgs),
     /// Wait for brokers
     #[command(subcommand)]
@@ -70,7 +70,7 @@ pub(crate) fn run(words: &[OsString]) -> Result<()> {
 /// Prints the help or the version. For an invalid command line, fails with the name of ouzel's own command.
 fn explain_usage(tool: &str, error: &clap::Error) -> Result<()> {
     if let Some((_, command)) = UNTRANSLATED.iter().find(|(name, _)| *name == tool) {
-        bail!("this image has no {tool}; run it from an image of Kafka, or use {command}");
+        bail!("this image does not include {tool}; run it from a Kafka image, or use {command}");
     }
 
     let text = error.to_string();
@@ -88,7 +88,7 @@ fn explain_usage(tool: &str, error: &clap::Error) -> Result<()> {
         "kafka-console-consumer" => "`ouzel consume`",
         _ => bail!("{problem}; see `ouzel kafka-tool --help` and `ouzel --help`"),
     };
-    bail!("{problem}; ouzel's {tool} has only the options in `{tool} --help`, so use {command} for more")
+    bail!("{problem}; ouzel's {tool} supports only the options in `{tool} --help`, so use {command} for anything else")
 }
 
 #[cfg(test)]

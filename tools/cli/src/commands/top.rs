@@ -41,18 +41,18 @@ use crate::connect::{AdminArgs, block_on};
 /// `ouzel top`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Keys: 1-4 or Tab choose a list, arrows and PgUp/PgDn move, s sorts by the next column, / filters, p pauses, ? explains, q quits.
-Topics and groups are those of the whole cluster; shards and connections are those of the asked node.
-If stdout is not a terminal, or with --json, it prints once and exits. NO_COLOR turns colours off.
+Keys: 1-4 or Tab to switch lists, arrows or PgUp/Dn to move, s to sort, / to filter, p to pause, ? for help, q to quit.
+Topics and groups cover the whole cluster, while shards and connections are for the node that you connect to.
+With --json, or if stdout is not a terminal, prints once and exits. Set NO_COLOR to turn off colors.
 
 Examples:
   ouzel top
-  ouzel top --admin 10.0.0.7:9191 --interval-ms 5000
+  ouzel top -b 10.0.0.7 --interval-ms 5000
   ouzel top --once --json | jq .produce_p99_ms")]
 pub(crate) struct TopArgs {
     #[command(flatten)]
     pub(crate) port: AdminArgs,
-    /// Time between two samples; rates are computed over this interval
+    /// Time between samples, over which rates are averaged
     #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(100..))]
     pub(crate) interval_ms: u64,
     /// Take two samples, print everything as text, and exit

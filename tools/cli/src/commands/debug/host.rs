@@ -66,7 +66,7 @@ fn variable_names() -> String {
 /// Runs a program. Its output counts even if it fails, as `ouzel inspect` does after it has described a damage.
 async fn stdout_of(command: &mut Command) -> Result<Vec<u8>> {
     let output = timeout(PROGRAM_TIME_MAX, command.kill_on_drop(true).output()).await;
-    let output = output.with_context(|| format!("it took more than {PROGRAM_TIME_MAX:?}"))??;
+    let output = output.with_context(|| format!("timed out after {PROGRAM_TIME_MAX:?}"))??;
     ensure!(output.status.success() || !output.stdout.is_empty(), "{}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(if output.status.success() { output.stdout } else { [output.stdout, output.stderr].concat() })
 }

@@ -36,7 +36,7 @@ pub(super) async fn collect(mut port: Http) -> Result<Parts> {
             // A node that starts or stops lists no members, but responds to some requests.
             let is_running = matches!(error.downcast_ref(), Some(HttpError::Refused { .. } | HttpError::Late { .. }));
             let mut parts = if is_running { read(&mut port, "node", &OF_NODE).await } else { Parts::default() };
-            parts.problems.push(format!("no list of nodes: {error:#}; name another node with --admin"));
+            parts.problems.push(format!("cannot list the nodes: {error:#}; try a different node with -b"));
             return Ok(parts);
         }
     };
@@ -66,7 +66,7 @@ async fn read(port: &mut Http, directory: &str, paths: &[(&str, &str)]) -> Parts
     for (name, path) in paths {
         match port.get(path).await {
             Err(error @ (HttpError::Connect { .. } | HttpError::Late { .. })) => {
-                parts.miss(&format!("{directory}/{name}, nor the rest of {directory}"), &error.into());
+                parts.miss(&format!("{directory}/{name} or the rest of {directory}"), &error.into());
                 break;
             }
             body => parts.add(&format!("{directory}/{name}"), body.map_err(Into::into)),

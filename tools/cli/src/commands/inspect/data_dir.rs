@@ -56,7 +56,7 @@ pub(super) fn inspect(path: &Path, verify: bool) -> Result<Inspection> {
     let (mut journals, retired) = read_journals(&path.join("journals"), incarnation, &mut findings)?;
     journals.iter_mut().for_each(Journal::forget_dropped);
     if retired > 0 {
-        findings.notes.push(format!("{retired} journal(s) of other starts are obsolete and were not read"));
+        findings.notes.push(format!("skipped {retired} obsolete journal(s) from other runs of the broker"));
     }
 
     let mut partitions = log.image.as_ref().map(|image| stored_here(image, last, &mut findings)).unwrap_or_default();
@@ -181,8 +181,9 @@ fn read_journals(
         let Some(start) = hex_name(start, "") else { continue };
         if incarnation.is_some_and(|incarnation| incarnation.0 < start) {
             findings.notes.push(format!(
-                "journal {name} is from a later start and was not read; unless that start was interrupted, older files \
-                 were copied over this directory, and `--records` reads the newer records from it"
+                "skipped journal {name}, which is from a later run of the broker; unless that run was interrupted \
+                 during startup, older files were copied over this directory, and you can recover the newer records \
+                 from the journal with `--records`"
             ));
             continue;
         }

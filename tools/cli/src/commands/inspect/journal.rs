@@ -122,7 +122,7 @@ pub(super) fn read(directory: &Path) -> Result<Journal> {
 fn check_size(path: &Path, mark: SizeMark, findings: &mut Findings) {
     let bytes = std::fs::metadata(path).map_or(0, |about| about.len());
     if bytes < mark.bytes {
-        findings.damage(path, bytes, format!("the file is missing or was cut short: it had {} bytes", mark.bytes));
+        findings.damage(path, bytes, format!("the file is missing or truncated: expected {} bytes", mark.bytes));
     }
 }
 
@@ -130,7 +130,7 @@ pub(super) fn inspect_size_mark(path: &Path, mark: SizeMark) -> Inspection {
     let name = mark.journal_name();
     let mut findings = Findings::default();
     check_size(&path.with_file_name(&name), mark, &mut findings);
-    let title = format!("the journal file {name} must have {}", human_bytes(mark.bytes));
+    let title = format!("the expected size of journal file {name} is {}", human_bytes(mark.bytes));
     let json = json!({ "kind": "size mark", "file": name, "bytes": mark.bytes });
     Inspection { sections: vec![Section::line(title)], json, findings }
 }
@@ -234,19 +234,19 @@ fn check_chain(journal: &mut Journal, broken: &[DamagedCommit], witnessed: u64) 
         let Some(commit) = journal.commits.get(&sequence) else {
             match remains_of(broken, sequence, previous) {
                 Some(DamagedCommit { file, position, salvage, why }) => {
-                    let what = format!("commit {sequence}, known durable: {why}: {salvage}");
+                    let what = format!("durable commit {sequence} is damaged: {why}: {salvage}");
                     journal.findings.damage(file, *position, what);
                 }
                 None => {
                     let (path, position) = last_position.clone().unwrap_or_else(|| (journal.directory.clone(), 0));
-                    journal.findings.damage(&path, position, format!("commit {sequence}, known durable, is missing"));
+                    journal.findings.damage(&path, position, format!("durable commit {sequence} is missing"));
                 }
             }
             // The first break is enough: later commits cannot be replayed anyway.
             return;
         };
         if previous.is_some_and(|checksum| checksum != commit.header.fields.previous_checksum) {
-            let what = format!("commit {sequence} does not continue the chain");
+            let what = format!("commit {sequence} does not follow from the previous commit");
             journal.findings.damage(&commit.file, commit.position, what);
             return;
         }
@@ -263,8 +263,8 @@ fn check_chain(journal: &mut Journal, broken: &[DamagedCommit], witnessed: u64) 
     if let Some(DamagedCommit { file, position, salvage, .. }) = remains_of(broken, next, previous) {
         let file = file.display();
         journal.findings.notes.push(format!(
-            "{file} at byte {position}: commit {next}: {salvage}; it is not proven durable, so the next start \
-             discards it, as after a crash"
+            "{file} at byte {position}: commit {next}: {salvage}; it may never have been fsynced, so the broker will \
+             discard it at startup as it would after a crash"
         ));
     }
 }
@@ -301,7 +301,7 @@ fn read_checkpoints(directory: &Path, findings: &mut Findings) -> Result<Option<
     for (path, error) in problems {
         if best.is_some() {
             let path = path.display();
-            findings.notes.push(format!("{path}: {error}; another copy is intact and is used"));
+            findings.notes.push(format!("{path}: {error}; using another copy, which is intact"));
         } else {
             findings.damage(&path, 0, error);
         }
@@ -563,7 +563,7 @@ mod tests {
         write_witness(2);
         std::fs::write(&file, &sound[..BLOCK]).expect("written");
         let journal = read(directory.path()).expect("readable");
-        assert_eq!(journal.findings.damage[0].what, "commit 2, known durable, is missing");
+        assert_eq!(journal.findings.damage[0].what, "durable commit 2 is missing");
         write_witness(1);
 
         let mut damaged = sound.clone();
@@ -579,6 +579,8 @@ mod tests {
         std::fs::write(&file, &damaged).expect("written");
         let journal = read(directory.path()).expect("readable");
         let [damage] = journal.findings.damage.as_slice() else { panic!("{:?}", journal.findings) };
-        assert!(damage.what.contains("commit 1, known durable") && damage.what.contains("partition 5 offsets 10..20"));
+        assert!(
+            damage.what.contains("durable commit 1 is damaged") && damage.what.contains("partition 5 offsets 10..20")
+        );
     }
 }

@@ -49,9 +49,10 @@ pub(super) fn read(directory: &Path) -> Result<Log> {
         if copy_path.exists() {
             let mut copy = read_file(&copy_path)?;
             if !log.findings.damage.is_empty() && copy.findings.damage.is_empty() {
-                log.findings
-                    .notes
-                    .push(format!("{} is intact: the next start repairs the log from it", copy_path.display()));
+                log.findings.notes.push(format!(
+                    "{} is intact, so the broker will repair the log from it at startup",
+                    copy_path.display()
+                ));
                 copy.findings = log.take_findings();
                 log = copy;
             } else {
@@ -84,7 +85,10 @@ fn read_file(path: &Path) -> Result<Log> {
                 let chains =
                     entry.header.kind == MetadataKind::Snapshot || previous == Some(entry.header.previous_checksum);
                 if broken.is_none() && !chains {
-                    broken = Some((position, format!("entry {} does not continue the chain", entry.header.index)));
+                    broken = Some((
+                        position,
+                        format!("entry {} does not follow from the previous entry", entry.header.index),
+                    ));
                 }
                 if broken.is_none() {
                     if entry.header.kind != MetadataKind::SyncMarker {
@@ -171,7 +175,7 @@ fn describe(record: &Record) -> String {
         Record::NodeRegistered { member } => {
             format!("node {} registered: directory {}", member.id.node(), member.registration.directory_id)
         }
-        Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
+        Record::BatchLimitsSet { node, limits } => format!("node {node} accepts {limits}"),
         Record::SetsCreated { sets } => format!("{} replica sets created", sets.len()),
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!(
@@ -185,9 +189,9 @@ fn describe(record: &Record) -> String {
         }
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
-        Record::ClusterNamed { cluster_id } => format!("cluster named {cluster_id}"),
-        Record::ClusterConfigured { settings } => format!("settings of the cluster changed: {settings}"),
-        Record::SettingsBootstrapped { settings } => format!("settings of the bootstrap node recorded: {settings}"),
+        Record::ClusterNamed { cluster_id } => format!("cluster id set to {cluster_id}"),
+        Record::ClusterConfigured { settings } => format!("cluster settings changed: {settings}"),
+        Record::SettingsBootstrapped { settings } => format!("bootstrap node's settings recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
         }
@@ -196,7 +200,7 @@ fn describe(record: &Record) -> String {
         Record::NodeAltered { node, traits } => format!("node {node} altered: {traits:?}"),
         Record::NodeRemoved { node } => format!("node {node} removed"),
         Record::Moved(step) => step.to_string(),
-        Record::PredecessorsForgotten => "the chunks of earlier clusters were taken over".to_owned(),
+        Record::PredecessorsForgotten => "chunks from earlier clusters taken over".to_owned(),
         Record::BucketOwnerSet { owner } => format!("owner id for the bucket set to {owner}"),
         Record::GroupConfigured { group } => format!("settings of group {:?}: {}", group.id, group.settings),
         Record::TiersChanged { tiers } => format!("{} changed", counted(tiers.len(), "tier")),

@@ -33,7 +33,7 @@ pub(super) fn read(path: &Path, findings: &mut Findings) -> Result<Option<NodeSt
 pub(super) fn section(state: Option<NodeState>) -> Section {
     Section::line(match state {
         Some(state) => format!("node {} of cluster {}, directory {}", state.node, state.cluster_id, state.directory_id),
-        None => "no node state: the next start writes it".to_owned(),
+        None => "no node state yet; the broker will write it at startup".to_owned(),
     })
 }
 

@@ -40,7 +40,7 @@ pub(super) fn print_segments(paths: &[PathBuf]) -> Result<()> {
                 continue;
             };
             if header.base_offset > next && id.generation == 0 {
-                print_note(&format!("{} lacks the offsets {next}..{}", path.display(), header.base_offset));
+                print_note(&format!("{} is missing offsets {next}..{}", path.display(), header.base_offset));
             }
             if header.base_offset >= next {
                 print_batch(&mut output, id.partition, batch)?;

@@ -20,7 +20,7 @@ pub(super) fn is_reserve(path: &Path) -> bool {
 pub(super) fn inspect(path: &Path) -> Result<Inspection> {
     let about = std::fs::metadata(path).with_context(|| format!("cannot inspect {}", path.display()))?;
     let bytes = about.len();
-    let title = format!("the reserve of a shard for a full disk: {bytes} bytes held, never read");
+    let title = format!("{bytes} bytes that a shard keeps in reserve in case the disk fills up; contains no data");
     let json = json!({ "kind": "reserve", "bytes": bytes });
     Ok(Inspection { sections: vec![Section::line(title)], json, findings: Findings::default() })
 }

@@ -28,7 +28,7 @@ pub(super) fn verify(segment: &Path, id: SegmentId, bytes: Option<u64>, findings
     }
     if !check_path.exists() {
         if bytes.is_some() {
-            findings.damage(&check_path, 0, "the side file of the segment is missing");
+            findings.damage(&check_path, 0, "the segment's side file is missing");
         }
         return Ok(());
     }
@@ -89,7 +89,7 @@ fn verify_index(path: &Path, id: SegmentId, bytes: u64, findings: &mut Findings)
     }
     if let (_, IndexEnd::BadSlot(slot)) = IndexMap::from_bytes(id, &read_file(path, SIDE_BYTES_MAX)?, bytes) {
         let offset = (slot * ouzel_storage::format::index::INDEX_SLOT_BYTES) as u64;
-        findings.damage(path, offset, format!("slot {slot} of the index is not valid; it is rebuilt from the segment"));
+        findings.damage(path, offset, format!("index slot {slot} is invalid and will be rebuilt from the segment"));
     }
     Ok(())
 }
@@ -188,7 +188,7 @@ pub(super) fn id_of(path: &Path, suffix: &str) -> Result<SegmentId> {
     match copy.zip(stem).and_then(|((id, arrival), stem)| SegmentId::parse_file_stem(id, arrival, stem)) {
         Some(id) => Ok(id),
         None => bail!(
-            "{} is not at a segment's path: DATA_DIR/partitions/<partition id>/<base offset>{suffix}",
+            "{} is not a segment path: expected DATA_DIR/partitions/<partition id>/<base offset>{suffix}",
             path.display()
         ),
     }
@@ -258,7 +258,7 @@ pub(super) fn inspect_check(path: &Path) -> Result<Inspection> {
     };
     let rows =
         slots.iter().map(|slot| vec![slot.position.to_string(), slot.length.to_string(), format!("{:08x}", slot.crc)]);
-    let title = format!("Ranges, {} in all", human_bytes(covered));
+    let title = format!("Ranges ({} total)", human_bytes(covered));
     let section = Section::new(title, &["byte", "bytes", "CRC-32C"], 0..2, rows);
     let json = json!({ "kind": "check", "bytes": covered, "ranges": slots.len() });
     Ok(Inspection { sections: vec![section], json, findings })

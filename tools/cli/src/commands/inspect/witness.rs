@@ -14,13 +14,13 @@ use super::findings::{Findings, Section};
 pub(super) fn read(path: &Path, journal_id: Option<u64>, findings: &mut Findings) -> Option<Witness> {
     let mut bytes = Vec::new();
     if let Err(error) = File::open(path).and_then(|file| file.take(FILE_BYTES as u64).read_to_end(&mut bytes)) {
-        findings.notes.push(format!("{}: {error}; a lost end of its journal may go unnoticed", path.display()));
+        findings.notes.push(format!("{}: {error}; without it, a truncated journal may go unnoticed", path.display()));
         return None;
     }
 
     let (witness, error) = Witness::decode(&bytes, journal_id);
     match (error, &witness) {
-        (Some(error), Some(_)) => findings.notes.push(format!("{}: {error}; the other slot is used", path.display())),
+        (Some(error), Some(_)) => findings.notes.push(format!("{}: {error}; using the other slot", path.display())),
         (Some(error), None) => findings.damage(path, 0, error.to_string()),
         (None, _) => {}
     }
@@ -34,7 +34,7 @@ pub(super) fn inspect(path: &Path) -> Inspection {
         return Inspection { sections, json: json!({ "kind": "witness" }), findings };
     };
 
-    let end = if witness.is_closed { "has stopped cleanly" } else { "runs, or has crashed" };
+    let end = if witness.is_closed { "stopped cleanly" } else { "is still running or crashed" };
     let title = format!("all commits up to {} were durable; the shard {end}", witness.durable_sequence);
     let mut sections = vec![Section::line(title)];
     let mut segments = Vec::new();
@@ -42,7 +42,7 @@ pub(super) fn inspect(path: &Path) -> Inspection {
         let id = damage.partition.0;
         let from = damage.offsets.start.0;
         let end = damage.offsets.end.0;
-        sections.push(Section::line(format!("partition id {id} was damaged in the offsets {from}..{end}")));
+        sections.push(Section::line(format!("partition id {id} was damaged at offsets {from}..{end}")));
         segments.push(json!({ "partition_id": id, "base_offset": damage.base.0, "from": from, "end": end }));
     }
     let json = json!({

@@ -24,13 +24,13 @@ const TIMEOUT_DEFAULT_MS: u64 = 60_000;
 /// The options that all tools have.
 #[derive(Args)]
 pub(crate) struct BootstrapArgs {
-    /// Kafka ports of brokers, separated by commas
+    /// Brokers to connect to, separated by commas
     #[arg(short, long, aliases = ["broker-list", "bootstrap_broker_list"], value_name = "HOST:PORT")]
     bootstrap_server: Option<String>,
-    /// File with the properties of a Kafka client
+    /// Kafka client properties file
     #[arg(short, long, aliases = ["producer.config", "consumer.config"], value_name = "FILE")]
     command_config: Option<PathBuf>,
-    /// One such property, may be repeated
+    /// Kafka client property, may be repeated
     #[arg(long, aliases = ["producer-property", "consumer-property"])]
     #[arg(value_name = "KEY=VALUE", value_parser = parse_pair)]
     command_property: Vec<(String, String)>,
@@ -50,11 +50,11 @@ pub(super) struct Bootstrap {
 impl Bootstrap {
     pub(super) fn new(args: &BootstrapArgs) -> Result<Bootstrap> {
         if !args.ignored.is_empty() {
-            print_note(&format!("warning: words without an option are ignored: {}", args.ignored.join(" ")));
+            print_note(&format!("warning: ignoring extra arguments: {}", args.ignored.join(" ")));
         }
         let properties = Properties::read(args.command_config.as_deref(), &args.command_property)?;
         let list = args.bootstrap_server.as_deref().or(properties.get("bootstrap.servers"));
-        let list = list.context("no broker is named; add --bootstrap-server HOST:PORT")?;
+        let list = list.context("no broker specified; add --bootstrap-server HOST:PORT")?;
         let list = list.trim_end_matches(',').split(',').map(host_and_port).collect::<Vec<_>>().join(",");
 
         let broker = BrokerArgs { bootstrap: Some(list), profile: None, login: properties.login()? };
@@ -66,7 +66,7 @@ impl Bootstrap {
     /// Returns the time limit in a property.
     pub(super) fn time_limit(&self, key: &str) -> Result<Duration> {
         let ms = self.properties.get(key).map_or(Ok(TIMEOUT_DEFAULT_MS), str::parse);
-        Ok(Duration::from_millis(ms.with_context(|| format!("{key} needs a number of milliseconds"))?))
+        Ok(Duration::from_millis(ms.with_context(|| format!("{key} must be a number of milliseconds"))?))
     }
 
     /// Repeats an operation while its errors are retriable, as Kafka's admin client does.
@@ -80,7 +80,7 @@ impl Bootstrap {
         limit: Duration,
         operation: impl AsyncFn(&mut Connection) -> Result<T, RunError>,
     ) -> Result<T> {
-        let mut last = anyhow!("no broker has responded; check --bootstrap-server");
+        let mut last = anyhow!("no broker responded; check --bootstrap-server");
         let attempts = async {
             loop {
                 match self.try_each(&operation).await {

@@ -16,7 +16,7 @@ use crate::output::print_line;
 /// `kafka-cluster ...`.
 #[derive(Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Print the id of the cluster
+    /// Print the cluster id
     #[command(mut_args(with_config_alias))]
     ClusterId(BootstrapArgs),
 }
@@ -24,7 +24,7 @@ pub(crate) enum ClusterCommand {
 /// `cub ...`.
 #[derive(Subcommand)]
 pub(crate) enum CubCommand {
-    /// Wait until the cluster has a number of brokers
+    /// Wait until enough brokers have joined the cluster
     #[command(mut_args(with_config_alias))]
     KafkaReady(ReadyArgs),
 }
@@ -32,9 +32,9 @@ pub(crate) enum CubCommand {
 /// `cub kafka-ready`.
 #[derive(Args)]
 pub(crate) struct ReadyArgs {
-    /// Least number of brokers
+    /// Minimum number of brokers
     brokers: usize,
-    /// Time limit
+    /// Timeout in seconds
     seconds: u64,
     #[command(flatten)]
     bootstrap: BootstrapArgs,

@@ -33,7 +33,7 @@ pub(crate) struct ConsumerArgs {
     /// Name of the topic
     #[arg(long, required_unless_present = "include")]
     topic: Option<String>,
-    /// Regular expression for the names of topics
+    /// Regular expression that selects the topics to read
     #[arg(long, alias = "whitelist", value_name = "PATTERN", conflicts_with = "topic")]
     include: Option<String>,
     /// Start at the first record, unless the group has an offset
@@ -45,7 +45,7 @@ pub(crate) struct ConsumerArgs {
     /// Read only this partition
     #[arg(long)]
     partition: Option<String>,
-    /// Start of that partition: a number, earliest or latest
+    /// Where to start in that partition: an offset, earliest or latest
     #[arg(long, requires = "partition", conflicts_with = "from_beginning")]
     offset: Option<String>,
     /// Exit after this many records
@@ -57,7 +57,7 @@ pub(crate) struct ConsumerArgs {
     /// read_committed or read_uncommitted [default: read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
-    /// Property of the output, like print.key=true, may be repeated
+    /// Formatter property such as print.key=true, may be repeated
     #[arg(long, visible_alias = "formatter-property", value_name = "KEY=VALUE", value_parser = parse_untrimmed)]
     property: Vec<(String, String)>,
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub(super) fn run(args: &ConsumerArgs) -> Result<()> {
     let group = args.group.as_deref().or(client.get("group.id").filter(|_| args.partition.is_none()));
     ensure!(
         group.is_none() || client.switch("enable.auto.commit", true),
-        "{COMMAND} always commits the offsets of a group; leave out the group or enable.auto.commit"
+        "{COMMAND} always commits offsets when it reads in a group; remove either the group or enable.auto.commit"
     );
 
     let start = args.offset.as_deref().or(args.from_beginning.then_some("earliest"));

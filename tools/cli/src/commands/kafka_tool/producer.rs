@@ -27,7 +27,7 @@ pub(crate) struct ProducerArgs {
     /// 0, 1 or all
     #[arg(long, value_name = "ACKS", allow_negative_numbers = true)]
     request_required_acks: Option<String>,
-    /// No effect: the exit code always covers all records
+    /// Ignored, because the exit code always tells you whether every record was sent
     #[arg(long = "sync")]
     _sync: bool,
     #[command(flatten)]

@@ -31,7 +31,7 @@ impl Properties {
     /// Refuses all other keys than the known ones. The error names ouzel's own command.
     pub(super) fn check_keys(&self, known: &[&str], command: &str) -> Result<()> {
         let Some(key) = self.0.keys().find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
-        bail!("--property {key} is not supported, only {}; use {command} for more", known.join(", "))
+        bail!("--property {key} is not supported (supported: {}); use {command} for anything else", known.join(", "))
     }
 
     /// Returns the settings for TLS and SASL.
@@ -66,7 +66,7 @@ impl Properties {
     fn pem_file(&self, store: &str) -> Result<Option<PathBuf>> {
         let Some(path) = self.get(&format!("{store}.location")) else { return Ok(None) };
         let is_pem = self.get(&format!("{store}.type")).is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
-        ensure!(is_pem, "ouzel reads neither JKS nor PKCS12; convert {path} to PEM, and set {store}.type=PEM");
+        ensure!(is_pem, "ouzel cannot read JKS or PKCS12 files; convert {path} to PEM and set {store}.type=PEM");
         Ok(Some(path.into()))
     }
 
@@ -95,6 +95,6 @@ fn read_client_section() -> Result<String> {
     let options = variable("KAFKA_OPTS").unwrap_or_default();
     let path = options.split_whitespace().find_map(|word| word.strip_prefix("-Djava.security.auth.login.config="));
     let Some(path) = path else { return Ok(String::new()) };
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}, which KAFKA_OPTS names"))?;
+    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path} (from KAFKA_OPTS)"))?;
     Ok(client_section(&text))
 }

@@ -20,13 +20,13 @@ use crate::selection::parse_pattern;
 #[derive(Args)]
 #[command(group = ArgGroup::new("action").required(true), allow_negative_numbers = true)]
 pub(crate) struct TopicsArgs {
-    /// Print the names of topics
+    /// List topics
     #[arg(long, group = "action")]
     list: bool,
     /// Create a topic
     #[arg(long, group = "action", requires = "topic")]
     create: bool,
-    /// Print the partitions and the settings of topics
+    /// Show each topic's partitions and settings
     #[arg(long, group = "action")]
     describe: bool,
     /// Delete topics
@@ -38,7 +38,7 @@ pub(crate) struct TopicsArgs {
     /// Number of partitions of the new topic [default: the broker's]
     #[arg(long, value_name = "N")]
     partitions: Option<i32>,
-    /// Number of replicas of the new topic [default: the broker's]
+    /// Replication factor of the new topic [default: the broker's]
     #[arg(long, value_name = "R")]
     replication_factor: Option<i16>,
     /// Setting of the new topic, may be repeated
@@ -50,10 +50,10 @@ pub(crate) struct TopicsArgs {
     /// Succeed if no topic matches
     #[arg(long)]
     if_exists: bool,
-    /// Leave out the internal topics
+    /// Exclude internal topics
     #[arg(long)]
     exclude_internal: bool,
-    /// Describe only partitions with a replica that is not in sync
+    /// Describe only under-replicated partitions
     #[arg(long)]
     under_replicated_partitions: bool,
     /// Describe only partitions without a leader

@@ -76,11 +76,7 @@ pub(super) fn draw(frame: &mut Frame, view: &mut View, styles: &Styles, now: Ins
 fn alarms(view: &View, now: Instant) -> Vec<String> {
     let away = view.outage.as_ref().map(|outage| {
         let age_ms = now.saturating_duration_since(outage.since).as_millis();
-        format!(
-            "no response for {}, trying again: {}",
-            human_age(u64::try_from(age_ms).unwrap_or(u64::MAX)),
-            outage.why
-        )
+        format!("no response for {}, retrying: {}", human_age(u64::try_from(age_ms).unwrap_or(u64::MAX)), outage.why)
     });
     let mut warnings = view.picture.as_ref().map(warnings).unwrap_or_default();
     if warnings.len() > WARNING_COUNT_MAX {
@@ -112,7 +108,7 @@ fn wrapped(texts: &[String], width: u16) -> Vec<String> {
 
 fn draw_head(frame: &mut Frame, area: Rect, view: &View, styles: &Styles) {
     let Some(picture) = &view.picture else {
-        let asking = format!("ouzel top: asking {} ...", view.address);
+        let asking = format!("ouzel top: connecting to {} ...", view.address);
         return frame.render_widget(Line::styled(asking, styles.strong), area);
     };
     let overview = &picture.overview;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// A line that is not valid in this format.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} of the metrics cannot be read: {text}")]
+#[error("cannot parse line {line} of the metrics: {text}")]
 pub(super) struct ParseError {
     /// Number of the line, from 1.
     line: usize,

@@ -11,15 +11,15 @@ const FILTER_CHARS_MAX: usize = 249;
 /// All keys and their meanings, as the help shows them.
 pub(super) const HELP: [(&str, &str); 10] = [
     ("1 2 3 4", "shards, topics, groups, connections"),
-    ("Tab, Left, Right", "the next list, the one before"),
+    ("Tab, Left, Right", "next or previous list"),
     ("Up, Down, PgUp, PgDn", "move; also k and j, Home and End"),
     ("s", "sort by the next column"),
     ("r", "reverse the order"),
-    ("/", "filter by part of a name; Enter keeps, Esc drops it"),
+    ("/", "filter by name; Enter applies, Esc clears"),
     ("p", "pause screen updates"),
     ("?", "this help"),
     ("q, Esc, Ctrl-C", "quit"),
-    ("-", "not known, or not yet: rates need two samples"),
+    ("-", "unknown, or waiting for a second sample"),
 ];
 
 /// Whether the program continues after a key.

@@ -90,7 +90,7 @@ impl Sampler {
         match self.json(path).await {
             Err(error) => match error.downcast_ref() {
                 Some(HttpError::Refused { said, .. }) => {
-                    notes.push(format!("{what} cannot be listed now: {said}"));
+                    notes.push(format!("cannot list {what} right now: {said}"));
                     Ok(T::default())
                 }
                 _ => Err(error),

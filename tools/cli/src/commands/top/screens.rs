@@ -119,11 +119,11 @@ fn an_unreachable_broker_is_reported_above_its_last_state() {
         why: "cannot reach the admin port of a broker at 127.0.0.1:9191: Connection refused".to_string(),
     });
     let lines = screen(&mut view, 80, 24, &[]);
-    assert!(lines[3].starts_with("no response for 1m 05s, trying again: cannot reach"), "{lines:#?}");
+    assert!(lines[3].starts_with("no response for 1m 05s, retrying: cannot reach"), "{lines:#?}");
     assert!(lines[4].ends_with("Connection refused") && lines[5].contains("Shards"), "{lines:#?}");
     assert_eq!(words(&lines, "0")[1], "online");
     let blank = screen(&mut View::new("127.0.0.1:9191"), 80, 24, &[]);
-    assert_eq!(blank[0], "ouzel top: asking 127.0.0.1:9191 ...");
+    assert_eq!(blank[0], "ouzel top: connecting to 127.0.0.1:9191 ...");
 }
 
 #[test]

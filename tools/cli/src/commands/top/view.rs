@@ -128,7 +128,7 @@ impl TopSnapshot {
                     self.notes.push(format!("{left_out} more connections are not shown"));
                 }
             }
-            Err(error) => self.notes.push(format!("connections cannot be listed now: {}", said(&error))),
+            Err(error) => self.notes.push(format!("cannot list connections right now: {}", said(&error))),
         }
     }
 }
