@@ -126,6 +126,8 @@ pub struct AclsDeleted {
 /// The security mode of the node, the user, and the user's operations on the cluster.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Session {
+    /// Null while the node is starting.
+    pub cluster_id: Option<String>,
     pub mode: String,
     pub user: Option<String>,
     pub cluster: Vec<String>,

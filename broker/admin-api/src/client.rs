@@ -85,6 +85,8 @@ impl HttpError {
 
 /// The path of the status of the cluster.
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
+/// The path that describes the current user and names the cluster.
+pub const SESSION_PATH: &str = "/api/v1/session";
 /// The request header with the id of the intended cluster. Nodes of any other cluster respond with 421.
 pub const CLUSTER_HEADER: &str = "x-ouzel-cluster";
 

@@ -19,7 +19,9 @@ pub(super) async fn describe(
     State(admin): State<Arc<Admin>>,
     HttpClient { authorizer, .. }: HttpClient,
 ) -> Json<api::Session> {
+    let view = admin.calls().view().await.ok();
     Json(api::Session {
+        cluster_id: view.and_then(|view| view.image.cluster_id()).map(|id| id.to_string()),
         mode: admin.broker.security().mode().to_string(),
         user: authorizer.identity().map(|identity| identity.user.to_string()),
         cluster: operations(&authorizer, Resource::CLUSTER),

@@ -1,27 +1,72 @@
-//! Asks the person at a terminal before a command deletes data. Never asks a script. Runs on the CLI's main thread.
+//! Names the cluster before a command deletes or drains something in it, and asks for confirmation on a terminal.
+//! Scripts are never asked, but the name still ends up in their logs.
 
 use std::io::{IsTerminal, Write};
 
 use anyhow::{Context, Result, ensure};
+use clap::Args;
+use ouzel_admin_api::Session;
+use ouzel_admin_api::client::{Http, SESSION_PATH};
+use ouzel_client::Admin;
 
+use crate::connect::{AdminArgs, BrokerArgs, parse};
+use crate::output::print_note;
 use crate::printable::printable;
 
-/// Asks a question, unless `yes` is set or no person could respond. Fails if the person does not agree.
-pub(crate) fn confirm(question: &str, yes: bool) -> Result<()> {
-    if yes || !has_terminal() {
-        return Ok(());
-    }
-    write!(std::io::stderr(), "{} [y/N] ", printable(question)).context("cannot ask on the terminal; add --yes")?;
-    let mut line = String::new();
-    std::io::stdin().read_line(&mut line).context("cannot read the terminal; add --yes")?;
-    ensure!(matches!(&*line.trim().to_lowercase(), "y" | "yes"), "nothing was deleted; type y, or add --yes");
-    Ok(())
+/// The `--yes` flag.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct ConfirmArgs {
+    /// Skip the confirmation prompt, which only appears on a terminal
+    #[arg(short, long)]
+    yes: bool,
 }
 
-/// Asks before the deletion of all matches of a pattern. A script needs `yes`, because a pattern may match too much.
-pub(crate) fn confirm_matches(deletion: &str, yes: bool) -> Result<()> {
-    ensure!(yes || has_terminal(), "nothing was deleted; add --yes to delete {deletion}");
-    confirm(&format!("Delete {deletion}?"), yes)
+impl ConfirmArgs {
+    /// Prepares the prompt for a command that talks to the brokers.
+    pub(crate) async fn prompt(self, admin: &Admin, broker: &BrokerArgs, json: bool) -> Result<Prompt> {
+        let cluster = format!("cluster {} at {}", admin.cluster_id().await?, broker.target()?);
+        Ok(Prompt { cluster, yes: self.yes, json })
+    }
+
+    /// Prepares the prompt for a command that talks to the admin port.
+    pub(crate) async fn admin_prompt(self, http: &mut Http, port: &AdminArgs, json: bool) -> Result<Prompt> {
+        let session: Session = parse(&http.get(SESSION_PATH).await?)?;
+        let cluster_id = session.cluster_id.as_deref().unwrap_or("with an unknown id");
+        Ok(Prompt { cluster: format!("cluster {cluster_id} at {}", port.cluster()?), yes: self.yes, json })
+    }
+}
+
+/// A confirmation prompt for changes to one cluster.
+pub(crate) struct Prompt {
+    cluster: String,
+    yes: bool,
+    json: bool,
+}
+
+impl Prompt {
+    /// Names the cluster on stderr and, on a terminal, asks the question. Fails unless the user agrees.
+    pub(crate) fn confirm(&self, question: &str) -> Result<()> {
+        let is_interactive = !self.yes && has_terminal();
+        // With `--json`, programs expect nothing but JSON on stderr.
+        if is_interactive || !self.json {
+            print_note(&format!("using {}", self.cluster));
+        }
+        if !is_interactive {
+            return Ok(());
+        }
+
+        write!(std::io::stderr(), "{} [y/N] ", printable(question)).context("cannot show the prompt; add --yes")?;
+        let mut line = String::new();
+        std::io::stdin().read_line(&mut line).context("cannot read your answer; add --yes")?;
+        ensure!(matches!(&*line.trim().to_lowercase(), "y" | "yes"), "cancelled, and nothing was changed");
+        Ok(())
+    }
+
+    /// Confirms a deletion. If it is by pattern, a script needs `--yes`, because a pattern may match too much.
+    pub(crate) fn confirm_deletion(&self, what: &str, is_by_pattern: bool) -> Result<()> {
+        ensure!(!is_by_pattern || self.yes || has_terminal(), "nothing was deleted; add --yes to delete {what}");
+        self.confirm(&format!("Delete {what}?"))
+    }
 }
 
 fn has_terminal() -> bool {

@@ -14,6 +14,7 @@ use ouzel_protocol::access::{
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
+use crate::confirm::ConfirmArgs;
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::login::parse_user;
 use crate::output::{print_json, print_line, print_note, table};
@@ -60,7 +61,12 @@ pub(crate) enum AclCommand {
     /// if nothing matches.
     #[command(after_help = "Examples:\n  ouzel acl delete --user alice --preset producer --topic orders\n  \
                             ouzel acl delete --user bob\n  ouzel acl delete --topic payments --deny")]
-    Delete(AclArgs),
+    Delete {
+        #[command(flatten)]
+        args: AclArgs,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
 }
 
 /// `ouzel acl add` and `ouzel acl delete`.
@@ -129,9 +135,11 @@ pub(crate) fn run(command: &AclCommand, broker: &BrokerArgs, json: bool) -> Resu
                 warn_of_no_effect(args);
                 print(Some("added"), acls, json)
             }
-            AclCommand::Delete(args) => {
+            AclCommand::Delete { args, confirm } => {
                 let filters = filters(args)?;
-                delete(&connect(broker).await?.admin(), args, &filters, json).await
+                let admin = connect(broker).await?.admin();
+                confirm.prompt(&admin, broker, json).await?.confirm("Delete all ACLs that match these flags?")?;
+                delete(&admin, args, &filters, json).await
             }
         }
     })

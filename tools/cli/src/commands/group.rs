@@ -21,7 +21,6 @@ use tokio::time::timeout;
 use self::args::{GroupCommand, GroupDeleteArgs, GroupListArgs, GroupNameArgs, GroupResetArgs};
 use super::topic::is_online;
 use crate::bounds::check_partitions;
-use crate::confirm::confirm_matches;
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
@@ -41,8 +40,12 @@ pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Res
             GroupCommand::Settings { group } => settings::show(&admin, &group, json).await,
             GroupCommand::Alter(args) => settings::alter(&admin, args, json).await,
             GroupCommand::ResetOffsets(args) => reset(&admin, &args, json).await,
-            GroupCommand::DeleteOffsets { group, topics } => delete_offsets(&admin, &group, &topics, json).await,
-            GroupCommand::Delete(args) => delete_all(&admin, &args, json).await,
+            GroupCommand::DeleteOffsets { group, topics, confirm } => {
+                let question = format!("Delete the offsets of group {group} for {}?", topics.join(", "));
+                confirm.prompt(&admin, broker, json).await?.confirm(&question)?;
+                delete_offsets(&admin, &group, &topics, json).await
+            }
+            GroupCommand::Delete(args) => delete_all(&admin, broker, &args, json).await,
         }
     })
 }
@@ -394,12 +397,11 @@ async fn named_partitions(admin: &Admin, topics: &[String], indexes: &[u32]) -> 
 }
 
 /// Deletes each group. A group that the broker refuses does not keep the others from being deleted.
-async fn delete_all(admin: &Admin, args: &GroupDeleteArgs, json: bool) -> Result<()> {
+async fn delete_all(admin: &Admin, broker: &BrokerArgs, args: &GroupDeleteArgs, json: bool) -> Result<()> {
     let groups = Vec::from_iter(selected(admin, &args.names).await?);
-    if args.names.regex {
-        let deletion = format!("{} and all committed offsets: {}", counted(groups.len(), "group"), groups.join(", "));
-        confirm_matches(&deletion, args.yes)?;
-    }
+    let what = format!("{}, including all committed offsets: {}", counted(groups.len(), "group"), groups.join(", "));
+    args.confirm.prompt(admin, broker, json).await?.confirm_deletion(&what, args.names.regex)?;
+
     let mut refusals = Vec::new();
     for group in &groups {
         let Err(error) = delete(admin, group, json).await else { continue };

@@ -8,6 +8,7 @@ use ouzel_admin_api::ListedQuota;
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use serde_json::json;
 
+use crate::confirm::ConfirmArgs;
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::login::parse_user;
 use crate::output::{print_json, print_line, table};
@@ -49,6 +50,8 @@ pub(crate) enum QuotaCommand {
         /// Only delete the consume quota
         #[arg(long)]
         consume: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
@@ -87,12 +90,13 @@ pub(crate) fn run(command: &QuotaCommand, broker: &BrokerArgs, json: bool) -> Re
                     quotas.entry(entity.clone()).or_default().insert(key, rate);
                 }
             }
-            QuotaCommand::Delete { clients, produce, consume } => {
+            QuotaCommand::Delete { clients, produce, consume, confirm } => {
                 let entity = entity(clients);
                 let rates = quotas.entry(entity.clone()).or_default();
                 let keys = KEYS.into_iter().zip([*produce || !consume, *consume || !produce]);
                 let keys: Vec<_> = keys.filter(|(key, is_named)| *is_named && rates.remove(key).is_some()).collect();
                 ensure!(!keys.is_empty(), "{entity} has no such quota; see `ouzel quota list`");
+                confirm.prompt(&admin, broker, json).await?.confirm(&format!("Delete the quota for {entity}?"))?;
                 for (key, _) in keys {
                     admin.set_quota(&entity, key, None).await?;
                     deleted.push(format!("deleted {key} for {entity}"));

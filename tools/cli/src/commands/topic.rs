@@ -22,7 +22,6 @@ use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
 use self::args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
-use crate::confirm::{confirm, confirm_matches};
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::output::{listed, print_json, print_line, print_note, table};
 use crate::refusal::{explained, is_broken_pipe};
@@ -57,8 +56,8 @@ pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Res
             TopicCommand::Describe(args) => describe_all(&admin, &args.topics, json).await,
             TopicCommand::Alter(args) => alter(&admin, args, json).await,
             TopicCommand::Reassign(args) => reassign::run(&admin, &args, json).await,
-            TopicCommand::Delete(args) => delete_all(&admin, &args, json).await,
-            TopicCommand::DeleteRecords(args) => delete_records::run(&admin, &args, json).await,
+            TopicCommand::Delete(args) => delete_all(&admin, broker, &args, json).await,
+            TopicCommand::DeleteRecords(args) => delete_records::run(&admin, broker, &args, json).await,
         }
     })
 }
@@ -414,17 +413,15 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
     print_line(&format!("altered topic {}", args.topic))
 }
 
-async fn delete_all(admin: &Admin, args: &TopicDeleteArgs, json: bool) -> Result<()> {
+async fn delete_all(admin: &Admin, broker: &BrokerArgs, args: &TopicDeleteArgs, json: bool) -> Result<()> {
     let selection = Selection::parse(args.topics.iter())?;
-    let words =
-        |topics: &[String]| format!("{} and all records: {}", counted(topics.len(), "topic"), topics.join(", "));
     let mut topics = args.topics.clone();
     if selection.has_patterns() {
         topics = selection.existing(admin).await?.into_keys().collect();
-        confirm_matches(&words(&topics), args.yes)?;
-    } else {
-        confirm(&format!("Delete {}?", words(&topics)), args.yes)?;
     }
+
+    let what = format!("{}, including all records: {}", counted(topics.len(), "topic"), topics.join(", "));
+    args.confirm.prompt(admin, broker, json).await?.confirm_deletion(&what, selection.has_patterns())?;
     for_each(&topics, |name| delete(admin, name, json)).await
 }
 

@@ -12,6 +12,7 @@ use ouzel_protocol::native::PurgeRequest;
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
 use serde_json::{Value, json};
 
+use crate::confirm::ConfirmArgs;
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::login::parse_user;
 use crate::output::{print_json, print_line, print_note, print_secret, table};
@@ -42,6 +43,8 @@ pub(crate) enum UserCommand {
         /// User name
         #[arg(value_name = "NAME", value_parser = parse_user)]
         name: String,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Delete a user's idle groups and transactional ids
     ///
@@ -54,6 +57,8 @@ pub(crate) enum UserCommand {
         /// Delete the groups, their committed offsets and the ids, instead of only listing them
         #[arg(long)]
         execute: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
 }
 
@@ -75,8 +80,17 @@ pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Resu
             UserCommand::List => list(&admin, json).await,
             UserCommand::Create(args) => set_password(&admin, &args, true, json).await,
             UserCommand::Password(args) => set_password(&admin, &args, false, json).await,
-            UserCommand::Delete { name } => delete(&admin, &name, json).await,
-            UserCommand::Purge { holder, execute } => purge(&admin, &holder, execute, json).await,
+            UserCommand::Delete { name, confirm } => {
+                confirm.prompt(&admin, broker, json).await?.confirm(&format!("Delete user {name}?"))?;
+                delete(&admin, &name, json).await
+            }
+            UserCommand::Purge { holder, execute, confirm } => {
+                if execute {
+                    let question = format!("Delete the idle groups and transactional ids of {holder}?");
+                    confirm.prompt(&admin, broker, json).await?.confirm(&question)?;
+                }
+                purge(&admin, &holder, execute, json).await
+            }
         }
     })
 }

@@ -1,6 +1,6 @@
 //! The commands that delete records, topics and groups: their patterns, and their question on a terminal.
 
-use crate::common::{Broker, assert_refused, directory, ouzel, stdout_of, words};
+use crate::common::{Broker, assert_refused, directory, ouzel, stderr_of, stdout_of, words};
 use crate::terminal::Terminal;
 
 #[test]
@@ -72,4 +72,34 @@ fn a_terminal_is_asked_before_a_deletion() {
         assert_eq!(terminal.status().success(), is_done, "{line}");
     }
     assert_refused(&broker.run(&words("topic describe orders")), &["does not exist"]);
+}
+
+#[test]
+fn commands_that_remove_or_drain_name_the_cluster_and_ask_first() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("quota set --client-id slow --produce 1MiB"));
+    let status = broker.json(&words("cluster status"));
+    let cluster = format!("cluster {} at {}", status["cluster_id"].as_str().expect("an id"), broker.native);
+
+    for line in [
+        "cluster drain 0",
+        "cluster remove 0",
+        "cluster maintenance 0",
+        "topic delete orders",
+        "group delete billing",
+        "group delete-offsets billing --topic orders",
+        "user delete alice",
+        "user purge alice --execute",
+        "acl delete --user alice",
+        "quota delete --client-id slow",
+    ] {
+        let mut terminal = Terminal::start(ouzel(&words(&format!("{line} -b {}", broker.native))));
+        assert!(terminal.wait_for("[y/N] ").contains(&cluster), "{line}");
+        terminal.press("\n");
+        terminal.wait_for("nothing was changed");
+
+        let in_script = stderr_of(&broker.run(&words(line)));
+        assert!(in_script.contains(&cluster) && !in_script.contains("[y/N]"), "{line}: {in_script}");
+    }
 }

@@ -7,6 +7,7 @@ use ouzel_protocol::ClusterId;
 use ouzel_toolkit::flags::parse_pair;
 
 use crate::bucket::BucketArgs;
+use crate::confirm::ConfirmArgs;
 use crate::connect::{AdminArgs, BrokerArgs};
 use crate::logging::parse_level;
 use crate::units::{parse_cluster_id, parse_time};
@@ -277,6 +278,8 @@ pub(crate) struct MaintenanceArgs {
     #[arg(long, default_value_t = 60, value_name = "SECONDS", conflicts_with_all = ["end", "no_wait"])]
     pub(crate) timeout: u32,
     #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
     pub(crate) port: AdminArgs,
 }
 
@@ -293,6 +296,8 @@ pub(crate) struct DepartureArgs {
     #[arg(long)]
     pub(crate) no_wait: bool,
     #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
     pub(crate) port: AdminArgs,
 }
 
@@ -302,6 +307,8 @@ pub(crate) struct ShrinkArgs {
     /// Remove all nodes with this id or higher
     #[arg(long, value_name = "NODE")]
     pub(crate) from_id: u32,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
     pub(crate) port: AdminArgs,
 }

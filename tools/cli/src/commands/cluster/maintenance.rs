@@ -35,6 +35,11 @@ async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
     let node = args.node;
     let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
     let mut http = args.port.http().await?;
+    if !args.end {
+        let question = format!("Put node {node} into maintenance and move all leadership off it?");
+        args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
+    }
+
     let mut now: Maintenance = parse(&http.post(&path, &MaintenanceChange { maintenance: !args.end }).await?)?;
 
     let deadline = Instant::now() + Duration::from_secs(args.timeout.into());

@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use ouzel_admin_api::client::Http;
+use ouzel_admin_api::client::{Http, SESSION_PATH};
 use ouzel_admin_api::{
     Balance, BalancePlan, Decommission, Move, Moves, NewDecommission, NodeShare, PlannedMove, Session, Upgrade,
 };
@@ -48,8 +48,13 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         );
         let before: Moves = parse(&http.get(MOVES).await?)?;
         let leaving: Vec<&NodeShare> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
-        begin_removals(&mut http, &leaving).await?;
         let ids: Vec<u32> = leaving.iter().map(|node| node.id).collect();
+        if !ids.is_empty() {
+            let question = format!("Permanently remove {}: {}?", counted(ids.len(), "node"), listed(&ids));
+            args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
+        }
+
+        begin_removals(&mut http, &leaving).await?;
         let left = |now: &Moves| {
             let mut copies = None;
             for node in now.nodes.iter().filter(|node| ids.contains(&node.id)) {
@@ -141,6 +146,14 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
 async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<()> {
     let id = args.node;
     let mut http = args.port.http().await?;
+    if !args.cancel {
+        let question = match way {
+            Decommission::Drain => format!("Move all partitions off node {id}?"),
+            Decommission::Removal => format!("Permanently remove node {id} from the cluster?"),
+        };
+        args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
+    }
+
     let before: Moves = parse(&http.get(MOVES).await?)?;
     let advises_rotation = way == Decommission::Removal && !args.cancel && has_token(&mut http).await;
     let body = set_decommission(&mut http, id, (!args.cancel).then_some(way)).await?;
@@ -173,7 +186,7 @@ async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<(
 
 /// Returns whether the asked node has a token. The result only decides about advice, so a failure counts as none.
 async fn has_token(http: &mut Http) -> bool {
-    let session = http.get("/api/v1/session").await.ok().and_then(|body| parse::<Session>(&body).ok());
+    let session = http.get(SESSION_PATH).await.ok().and_then(|body| parse::<Session>(&body).ok());
     session.is_some_and(|session| matches!(session.mode.as_str(), "permissive" | "enforcing"))
 }
 

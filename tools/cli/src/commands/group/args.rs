@@ -4,6 +4,7 @@
 use clap::{ArgGroup, Args, Subcommand};
 use ouzel_toolkit::flags::parse_pair;
 
+use crate::confirm::ConfirmArgs;
 use crate::position::parse_time;
 
 /// `ouzel group ...`.
@@ -52,6 +53,8 @@ pub(crate) enum GroupCommand {
         /// Topic, optionally with partitions as in orders:0,1 (can be repeated)
         #[arg(short, long = "topic", value_name = "TOPIC", required = true)]
         topics: Vec<String>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
     },
     /// Delete groups and their committed offsets
     ///
@@ -99,9 +102,8 @@ pub(crate) struct GroupAlterArgs {
 pub(crate) struct GroupDeleteArgs {
     #[command(flatten)]
     pub(crate) names: GroupNameArgs,
-    /// Skip the confirmation prompt for --regex
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }
 
 /// `ouzel group reset-offsets`.

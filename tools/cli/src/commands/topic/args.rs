@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use ouzel_broker_core::limits::TOPIC_PARTITION_COUNT_MAX;
 use ouzel_toolkit::flags::parse_pair;
 
+use crate::confirm::ConfirmArgs;
 use crate::position::Position;
 
 /// `ouzel topic ...`.
@@ -100,9 +101,8 @@ pub(crate) struct DeleteRecordsArgs {
     /// Show the new start offsets without deleting anything
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Skip the confirmation prompt
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }
 
 /// `ouzel topic delete`.
@@ -111,9 +111,8 @@ pub(crate) struct TopicDeleteArgs {
     /// Topic names, or regular expressions that match the whole name; patterns never match internal topics
     #[arg(value_name = "TOPIC", required = true)]
     pub(crate) topics: Vec<String>,
-    /// Skip the confirmation prompt; required to delete by pattern in a script
-    #[arg(short, long)]
-    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
     /// Allow deleting an internal topic, along with the group or transaction state stored in it
     #[arg(long)]
     pub(crate) force: bool,

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use super::args::DeleteRecordsArgs;
 use crate::bounds::{Bounds, check_partitions};
-use crate::confirm::confirm;
+use crate::connect::BrokerArgs;
 use crate::output::{print_json, print_line, table};
 use crate::position::Position;
 
-pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> Result<()> {
+pub(super) async fn run(admin: &Admin, broker: &BrokerArgs, args: &DeleteRecordsArgs, json: bool) -> Result<()> {
     let topic = &args.topic;
     ensure!(!is_internal(topic), "topic {topic} is internal, and only the broker can delete its records");
     let count = admin.partition_count(topic).await?;
@@ -29,7 +29,7 @@ pub(super) async fn run(admin: &Admin, args: &DeleteRecordsArgs, json: bool) -> 
     let offsets: u64 = starts.iter().zip(&log.bounds).map(|(new, (old, _))| new.0 - old).sum();
     let amount = format!("the records at {} of topic {topic}", counted(offsets, "offset"));
     if !args.dry_run && offsets > 0 {
-        confirm(&format!("Delete {amount}?"), args.yes)?;
+        args.confirm.prompt(admin, broker, json).await?.confirm(&format!("Delete {amount}?"))?;
         let wanted: Vec<_> = log.partitions.iter().copied().zip(starts).collect();
         starts = admin.delete_records(topic, &wanted).await.map_err(|error| with_remedy(error, topic))?;
     }
