@@ -3,7 +3,7 @@
 /// Sums over the lines that a broker logs after each recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recoveries {
-    /// Number of recoveries. Includes the first start in an empty directory if the broker logs it.
+    /// Number of recoveries after a crash.
     pub count: u64,
     /// Journals whose last commit was torn and was cut off.
     pub torn_tails: u64,
@@ -22,9 +22,9 @@ impl Recoveries {
         for line in text.lines().filter(|line| line.contains("torn_tails=")) {
             sums.count += 1;
             sums.torn_tails += field(line, "torn_tails=");
-            sums.unproven += field(line, "unproven=");
-            sums.wraps += field(line, "wraps=");
-            sums.commits += field(line, "commits=");
+            sums.unproven += field(line, "interrupted_writes=");
+            sums.wraps += field(line, "journal_wraps=");
+            sums.commits += field(line, "replayed_commits=");
         }
         sums
     }
@@ -51,9 +51,9 @@ mod tests {
     #[test]
     fn recovery_lines_are_summed_and_other_lines_are_ignored() {
         let log = "\
-            2026-01-01T00:00:00Z  INFO ouzel_broker: recovered journals=4 commits=10 torn_tails=1 unproven=2 wraps=3 bytes=5\n\
-            2026-01-01T00:00:00Z  INFO ouzel_broker: listening wraps=9\n\
-            2026-01-01T00:00:01Z  INFO ouzel_broker: recovered journals=1 commits=7 torn_tails=0 unproven=1 wraps=0 bytes=5\n";
+            INFO recovered replayed_commits=10 torn_tails=1 interrupted_writes=2 journal_wraps=3 bytes=5\n\
+            2026-01-01T00:00:00Z  INFO ouzel_broker: listening journal_wraps=9\n\
+            INFO recovered replayed_commits=7 torn_tails=0 interrupted_writes=1 journal_wraps=0 bytes=5\n";
         let sums = Recoveries { count: 2, torn_tails: 1, unproven: 3, wraps: 3, commits: 17 };
         assert_eq!(Recoveries::of_log(log), sums);
     }

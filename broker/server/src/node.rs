@@ -47,7 +47,7 @@ use crate::node::liveness::LivenessProbe;
 use crate::node::recovery::RecoverySummary;
 use crate::node::spare_inodes::ReleasedInodes;
 use crate::node::supervise::StartOutcome;
-use crate::security::node_security::Security;
+use crate::security::node_security::{Security, SecurityMode};
 use crate::startup::data_dir::DataDir;
 use crate::startup::error::{StartError, StopError};
 use crate::startup::listeners::{self, BoundSockets};
@@ -241,6 +241,16 @@ impl RunningBroker {
     /// Returns the addresses that the broker listens on, with the ports that were bound.
     pub fn addresses(&self) -> &Addresses {
         self.handle.addresses()
+    }
+
+    /// Returns the executor that the shards run on, after any fallback to epoll.
+    pub fn executor(&self) -> ExecutorKind {
+        self.executor
+    }
+
+    /// Returns whether the node currently enforces authentication and ACLs.
+    pub fn security_mode(&self) -> SecurityMode {
+        self.handle.security().mode()
     }
 
     /// Returns the findings of recovery at this start.

@@ -40,11 +40,11 @@ pub(crate) async fn measure(shard: &Shard, journal: &JournalFile) -> Result<usiz
     }
     // A disk that only merges cache flushes needs two writes' time for four. One larger commit does better there.
     let commits = if four < one * 3 / 2 { COMMITS_IN_FLIGHT_MAX } else { 1 };
-    tracing::info!(
-        one_us = one.as_micros(),
-        four_us = four.as_micros(),
-        commits,
-        "measured synced writes: commits in flight"
+    tracing::debug!(
+        one_write_us = one.as_micros(),
+        four_writes_us = four.as_micros(),
+        concurrent_commits = commits,
+        "measured the disk's fsync latency"
     );
     Ok(commits)
 }

@@ -497,7 +497,7 @@ impl Lifecycle {
         let Some(store) = self.store.take() else { return Ok(()) };
         let stats = store.stats();
         let closed = store.close().await;
-        tracing::info!(
+        tracing::debug!(
             shard = self.setup.index.0,
             journal_commits = stats.journal_commits,
             journal_bytes = stats.journal_bytes,

@@ -31,8 +31,7 @@ use crate::startup::data_dir::{groups_dir, incarnation_of, journals_dir, partiti
 use crate::startup::error::{MetadataMismatch, StartError};
 
 /// The way in which the start before this one ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
-#[strum(serialize_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PreviousShutdown {
     /// There was no start before this one.
     #[default]
@@ -71,25 +70,25 @@ pub struct RecoverySummary {
 }
 
 impl RecoverySummary {
-    /// Writes the log line that scripts look for.
+    /// Logs how the previous run ended. `ouzel bench verify` reads the details that follow a crash.
     pub(crate) fn log(&self, incarnation: Incarnation) {
-        let Self { after, journals, commits, bytes, entries, torn_tails, unproven, wraps, partitions, elapsed } = self;
-        let elapsed_ms = elapsed.as_millis() as u64;
-        let incarnation = incarnation.0;
-        tracing::info!(
-            incarnation,
-            journals,
-            commits,
-            bytes,
-            entries,
-            torn_tails,
-            unproven,
-            wraps,
-            partitions,
-            elapsed_ms,
-            after = <&str>::from(after),
-            "recovered"
-        );
+        tracing::debug!(incarnation = incarnation.0, summary = ?self, "recovery finished");
+        let partitions = self.partitions;
+        let elapsed_ms = self.elapsed.as_millis() as u64;
+        match self.after {
+            PreviousShutdown::Nothing => tracing::info!("starting this node for the first time"),
+            PreviousShutdown::CleanStop => tracing::info!(partitions, elapsed_ms, "recovered after a clean shutdown"),
+            PreviousShutdown::Crash | PreviousShutdown::Unknown => tracing::info!(
+                partitions,
+                elapsed_ms,
+                replayed_commits = self.commits,
+                replayed_bytes = self.bytes,
+                interrupted_writes = self.unproven,
+                torn_tails = self.torn_tails,
+                journal_wraps = self.wraps,
+                "recovered after an unclean shutdown"
+            ),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! `ouzel serve`: starts a broker from the settings, reports when it is ready, and ends with it. This module prints the
 //! ready line and notifies systemd; the broker is a library. Runs on the process's main thread, which only waits.
 
+mod banner;
 mod data_dir_marker;
 mod notify;
 mod watchdog;
@@ -36,39 +37,38 @@ const EXTEND_TIMEOUT_US: u64 = 300_000_000;
 /// `ouzel serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Precedence: flags, then OUZEL_* variables (OUZEL_DATA_DIR, OUZEL_MEMORY_BYTES_MAX, ...), then the KAFKA_* variables of
-Kafka's images, then the file, then defaults.
-`ouzel config --explain` lists every key. Port 0 picks a free port.
+Settings come from flags first, then from OUZEL_* variables (such as OUZEL_DATA_DIR), then from the KAFKA_* variables
+that Kafka's container images use, and finally from the config file. `ouzel config --explain` lists every setting.
+Use port 0 to pick a free port.
 
 Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
   ouzel serve --set journal.bytes.max=1GiB
-  ouzel serve --advertise broker.example --secure         clients on other hosts, with TLS and authentication
-  ouzel serve --advertise broker.example --insecure       without them: only on a trusted network
+  ouzel serve --advertise broker.example --secure         accept remote clients, with TLS and authentication
+  ouzel serve --advertise broker.example --insecure       accept them without security (trusted networks only)
   ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
-                                                          a cluster node; one list and token for all
+                                                          run a cluster node; all nodes share the list and token
   ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
   ouzel serve --config /etc/ouzel/ouzel.toml
-  ouzel serve --config server.properties --insecure       the settings of a Kafka broker
-  ouzel doctor --data-dir /var/lib/ouzel                  before the first start")]
+  ouzel serve --config server.properties --insecure       reuse a Kafka broker's configuration
+  ouzel doctor --data-dir /var/lib/ouzel                  check the host before the first start")]
 pub(crate) struct ServeArgs {
     #[command(flatten)]
     pub(crate) settings: SettingArgs,
-    /// Start without acknowledged records that are damaged in the journal; the log names each lost range. In a cluster,
-    /// only partitions with one replica need it. Also lets an empty, copied or old data directory replace a node that
-    /// has the only replica of a partition
+    /// Start even if that loses acknowledged records, and log the lost offsets. You need this if the journal is damaged,
+    /// or if an empty or outdated data directory replaces a node, and a partition has no other replica
     #[arg(long)]
     pub(crate) accept_loss: bool,
-    /// Keep the replicas of a data directory that was moved while its node was stopped; never for a backup. Also lets
-    /// a cluster that may only read its bucket take it over
+    /// Confirm that the data directory was moved while the node was stopped, so that its replicas are kept. Never use
+    /// this for a backup. It also lets a cluster take over a bucket that it has only been allowed to read
     #[arg(long)]
     pub(crate) moved: bool,
-    /// Treat the data directory as a copy, because it is from a snapshot of the disk. If all nodes of a cluster have
-    /// copies, they restore the cluster; otherwise this node joins as a new member. Give it for one start only
+    /// Declare that the data directory was restored from a disk snapshot; pass this for one start only. If all nodes
+    /// were restored, they restore the cluster together, and otherwise this node rejoins as a new member
     #[arg(long, conflicts_with = "moved")]
     pub(crate) restored: bool,
-    /// File outside of the data directory that remembers it; the start is refused if the data are gone, as on a missing
-    /// mount
+    /// Keep a marker file outside the data directory, and refuse to start if the marker exists but the data is gone,
+    /// for example because a volume is not mounted
     #[arg(long, value_name = "FILE")]
     pub(crate) data_dir_marker: Option<PathBuf>,
     /// Stop when stdin is closed: for programs that start a broker and must not leave it behind
@@ -113,13 +113,14 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     if needs_nocow(&data_dir)
         && let Err(error) = create_with_nocow(&data_dir)
     {
-        tracing::warn!(%error, "cannot turn off copy-on-write for the data directory; `ouzel doctor` names the cost");
+        tracing::warn!(%error, "cannot turn off copy-on-write for the data directory; `ouzel doctor` explains the cost");
     }
     warn_of_data_in_memory(&data_dir);
     warn_of_unreachable_addresses(&config);
     for warning in config.settings.iter().filter_map(|shown| shown.warning.as_ref()) {
         tracing::warn!("{warning}");
     }
+    let node = config.node;
     let stop_with_stdin = args.stop_with_stdin;
     notify("STATUS=recovering");
     let mut bytes_reported = 0;
@@ -133,8 +134,9 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         },
         |broker| {
             if let Some(Err(error)) = marker.as_ref().map(DataDirMarker::record) {
-                tracing::warn!(%error, "cannot write the file of --data-dir-marker: a missing mount may go unnoticed");
+                tracing::warn!(%error, "cannot write the --data-dir-marker file, so a missing mount may go unnoticed");
             }
+            banner::print(broker, node, &data_dir, json);
             ready(broker, stop_with_stdin, json);
         },
         || notify("STOPPING=1\nSTATUS=finishing requests"),
@@ -157,7 +159,7 @@ fn warn_of_data_in_memory(data_dir: &Path) {
     if let Some(point) = mount_in_memory(data_dir) {
         tracing::warn!(
             data_dir = %data_dir.display(), mount = %point.display(),
-            "the data directory is in memory: a restart of the host loses everything; choose a --data-dir on a disk"
+            "the data directory is in memory, so a reboot will lose all data; choose a --data-dir on a disk"
         );
     }
 }
@@ -205,7 +207,7 @@ fn ready(broker: &RunningBroker, stop_with_stdin: bool, json: bool) {
     let printed = if json { print_json(&as_json(broker.addresses())) } else { print_line(&line) };
     // The parent process may have closed stdout. The broker serves nevertheless.
     if let Err(error) = printed {
-        tracing::warn!(%error, "the ready line has no reader");
+        tracing::warn!(%error, "cannot print the ready line");
     }
     notify(&format!("READY=1\nSTATUS={line}"));
     watchdog::start(broker.liveness());
@@ -231,14 +233,14 @@ fn with_next_step(error: ServeError, data_dir: &Path) -> anyhow::Error {
     if is_host {
         let said = error.to_string();
         let said = said.trim_end_matches('.');
-        anyhow!("{said}; `ouzel doctor --data-dir {}` checks all requirements for a start", data_dir.display())
+        anyhow!("{said}; `ouzel doctor --data-dir {}` checks everything that the broker needs", data_dir.display())
     } else if matches!(
         error,
         ServeError::Start(StartError::Storage(StorageError::Corrupt { what: "journal commit" | "partition", .. }))
     ) {
         let path = data_dir.display();
         anyhow!(
-            "{error}; keep a copy of {path}, then `ouzel serve --data-dir {path} --accept-loss` starts without the damaged records and names them"
+            "{error}; keep a copy of {path}, then `ouzel serve --data-dir {path} --accept-loss` starts without the damaged records and logs their offsets"
         )
     } else {
         error.into()

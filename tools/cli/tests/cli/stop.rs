@@ -41,6 +41,15 @@ impl LoggedBroker {
         LoggedBroker { child, native, log, _stdout: stdout }
     }
 
+    /// Returns the log up to the banner's last row that every build prints.
+    fn startup_log(&mut self) -> String {
+        let mut log = String::new();
+        while !log.contains("  Security") {
+            log += &self.line_with("");
+        }
+        log
+    }
+
     /// Returns the next line of the log that contains `words`.
     fn line_with(&mut self, words: &str) -> String {
         loop {
@@ -72,14 +81,28 @@ impl Drop for LoggedBroker {
 }
 
 #[test]
+fn the_banner_says_what_is_running_and_where() {
+    let directory = directory();
+    let mut broker = LoggedBroker::start(directory.path());
+    let log = broker.startup_log();
+    let data_dir = directory.path().to_str().expect("text");
+    for fact in [env!("CARGO_PKG_VERSION"), "1 shard on ", &broker.native, "http://127.0.0.1:", data_dir] {
+        assert!(log.contains(fact), "{fact}: {log}");
+    }
+}
+
+#[test]
 fn the_log_tells_a_start_after_a_clean_stop_from_one_after_a_crash() {
     let directory = directory();
-    for (after, signal) in
-        [("nothing", Signal::TERM), ("clean-stop", Signal::KILL), ("crash", Signal::INT), ("clean-stop", Signal::TERM)]
-    {
+    for (logged, signal) in [
+        ("for the first time", Signal::TERM),
+        ("after a clean shutdown", Signal::KILL),
+        ("after an unclean shutdown", Signal::INT),
+        ("after a clean shutdown", Signal::TERM),
+    ] {
         let mut broker = LoggedBroker::start(directory.path());
-        let line = broker.line_with("recovered");
-        assert!(line.contains(&format!("after=\"{after}\"")), "{line}");
+        let log = broker.startup_log();
+        assert!(log.contains(logged), "{log}");
         broker.signal(signal);
         let is_kill = signal == Signal::KILL;
         assert_eq!(broker.end().0.success(), !is_kill);
@@ -121,7 +144,7 @@ fn a_signal_before_the_broker_serves_ends_the_start_in_good_order() {
     }
     drop(other);
     let mut broker = LoggedBroker::start(directory.path());
-    assert!(broker.line_with("recovered").contains("after=\"nothing\""));
+    assert!(broker.startup_log().contains("for the first time"));
     broker.signal(Signal::TERM);
     assert!(broker.end().0.success());
 }
@@ -140,7 +163,7 @@ fn a_second_signal_ends_a_stop_that_waits_for_a_reader() {
     assert_eq!(status.code(), Some(1), "{log}");
     assert!(log.contains("a second signal was received"), "{log}");
     let mut broker = LoggedBroker::start(directory.path());
-    assert!(broker.line_with("recovered").contains("after=\"crash\""));
+    assert!(broker.startup_log().contains("after an unclean shutdown"));
     broker.signal(Signal::TERM);
     assert!(broker.end().0.success());
 }

@@ -17,7 +17,7 @@ pub(crate) fn start(liveness: LivenessProbe) {
     let Some(period) = period(variable("WATCHDOG_USEC"), variable("WATCHDOG_PID"), std::process::id()) else { return };
     let thread = std::thread::Builder::new().name("watchdog".to_owned());
     if let Err(error) = thread.spawn(move || feed(liveness, period / FEEDS_PER_PERIOD)) {
-        tracing::error!(%error, "the watchdog cannot be fed: systemd will restart the broker");
+        tracing::error!(%error, "cannot ping the watchdog, so systemd will restart the broker");
     }
 }
 
