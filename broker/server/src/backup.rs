@@ -36,7 +36,7 @@ pub(crate) async fn create(state: &ShardState, is_full: bool) -> PeerResponse<Ma
         return Err(RoundError::OldLevel.into());
     }
     match calls::metadata_leader(state) {
-        None => Err((ErrorCode::NotController, "the metadata has no leader; see `ouzel cluster status`".to_owned())),
+        None => Err((ErrorCode::NotController, "there is no metadata leader; see `ouzel cluster status`".to_owned())),
         Some(leader) if leader == state.node => Ok(Box::pin(round::run(state, Trigger::Operator { is_full })).await?),
         Some(leader) => calls::send(state, leader, &CreateBackup(is_full)).await,
     }

@@ -122,7 +122,7 @@ def check_missing_mount(systemd):
     systemd.execute("sh", "-ec", "systemctl stop ouzel; umount /var/lib/ouzel")
     try:
         systemd.execute("systemctl", "start", "ouzel", status=1)
-        assert "does not have the data of the last start" in install.contents(f"{systemd.place}/broker.log")
+        assert "is missing the data from the last run" in install.contents(f"{systemd.place}/broker.log")
         assert systemd.execute("ls", "-A", "/var/lib/ouzel") == ""
     finally:
         systemd.execute("sh", "-c", "systemctl stop ouzel; systemctl reset-failed ouzel; mount --bind data /var/lib/ouzel; systemctl start ouzel")

@@ -128,12 +128,12 @@ fn the_watchdog_is_notified_only_while_every_shard_responds() {
     ptrace::seize(shard, ptrace::Options::empty()).expect("a child may be traced");
     ptrace::interrupt(shard).expect("it is traced");
     waitpid(shard, Some(WaitPidFlag::__WALL)).expect("it stands still");
-    service.log_line_with("the watchdog is not fed");
+    service.log_line_with("skipping the watchdog ping");
     // Discards the notifications from before the shard stopped. They have arrived by now.
     service.socket.set_nonblocking(true).expect("set");
     while service.socket.recv(&mut [0; 4096]).is_ok() {}
     for _ in 0..3 {
-        service.log_line_with("the watchdog is not fed");
+        service.log_line_with("skipping the watchdog ping");
     }
     assert!(service.socket.recv(&mut [0; 4096]).is_err(), "fed although a shard stands still");
     service.socket.set_nonblocking(false).expect("set");

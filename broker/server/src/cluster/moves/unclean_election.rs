@@ -71,7 +71,7 @@ fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<ReplicaAssignment>> {
     if !leaders.is_started || !leaders.is_informed || leaders.leader(SetId::METADATA).is_none() {
         let remedy = "start a majority of the nodes; if the majority is permanently lost or all journals are damaged, \
             run `ouzel cluster recover` on the survivors";
-        return Err((ErrorCode::NotController, format!("the metadata has no leader: {remedy}")));
+        return Err((ErrorCode::NotController, format!("there is no metadata leader: {remedy}")));
     }
     let of_partitions = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
     let assignments = image.sets().skip(1).map(|(set, _)| ReplicaAssignment::Set(set)).chain(of_partitions);

@@ -25,7 +25,7 @@ impl DataDirMarker {
             && marker.directory_id()?.as_deref() != Some(id)
         {
             bail!(
-                "{path} does not have the data of the last start; if its file system is not mounted, mount it; to \
+                "{path} is missing the data from the last run; if its file system is not mounted, mount it; to \
                  start with the directory as it is, delete {}",
                 file.display()
             );

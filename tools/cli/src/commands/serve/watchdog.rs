@@ -37,7 +37,7 @@ fn feed(mut liveness: LivenessProbe, interval: Duration) {
                 notify("WATCHDOG=1");
                 std::thread::sleep(interval);
             }
-            Err(silent @ LivenessError::Silent { .. }) => tracing::warn!(%silent, "the watchdog is not fed"),
+            Err(silent @ LivenessError::Silent { .. }) => tracing::warn!(%silent, "skipping the watchdog ping"),
             // The broker stops and reports the reason. systemd limits the time for that.
             Err(LivenessError::Ended { .. }) => return,
         }
