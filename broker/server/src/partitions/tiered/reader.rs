@@ -44,7 +44,9 @@ impl<'a> TierReader<'a> {
     pub(crate) async fn verify(&self, mut report: impl FnMut(Result<u32, ChunkError>)) {
         let mut walk = self.walk(self.tier.start);
         while let Some(next) = self.chunks.next(&mut walk, |_| true).await.transpose() {
-            let verified = async { self.verify_chunk(next?).await }.await;
+            let verified =
+                async { self.verify_chunk(next.map_err(|error| self.failed_check(error.offsets.start, error))?).await }
+                    .await;
             let is_down = verified.as_ref().is_err_and(|error| !error.is_damage());
             report(verified);
             if is_down {
@@ -54,17 +56,29 @@ impl<'a> TierReader<'a> {
     }
 
     async fn verify_chunk(&self, chunk: ChunkEntry) -> Result<u32, ChunkError> {
-        for entry in self.chunks.footer(&chunk).await?.blocks() {
+        let footer = self.chunks.footer(&chunk).await.map_err(|error| self.failed_check(error.offsets.start, error))?;
+        for entry in footer.blocks() {
             // A large block takes its loan in `load`.
             let _loan = if is_large(entry) {
                 None
             } else {
                 Some(self.state.memory.borrow_for_read(entry.bytes as usize).await)
             };
-            self.load(&chunk, entry).await?;
+            self.load(&chunk, entry).await.map_err(|error| self.failed_check(entry.offsets.start, error))?;
             pace().await;
         }
         Ok(chunk.bytes)
+    }
+
+    /// Reports damage that a verification found to the status, as a consumer's read would. Ignores a chunk that has
+    /// expired since the verification began.
+    fn failed_check(&self, offset: Offset, error: ChunkError) -> ChunkError {
+        match self.state.topics.tier(self.id) {
+            Some(now) if now.generation == self.tier.generation && now.start < error.offsets.end => {
+                self.failed(offset.max(now.start), error)
+            }
+            _ => error,
+        }
     }
 
     /// Returns the block with an offset, if it is in memory.
