@@ -145,6 +145,14 @@ codes! {
     ShuttingDown = 1003, true, "the broker is shutting down";
     MissingKey = 1004, false, "a compacted topic cannot accept a record without a key";
     TlsRequired = 1005, false, "the broker requires TLS";
+    AwaitingRepair = 1006, true, "the records are damaged on this broker and are waiting for a repair from a replica";
+    BucketUnavailable = 1007, true, "the records are in tiered storage, and the bucket is unavailable";
+    BucketTimedOut = 1008, true, "the records are in tiered storage, and reading from the bucket timed out";
+    BucketThrottled = 1009, true, "the records are in tiered storage, and the bucket is throttling requests";
+    BucketAccessDenied = 1010, true, "the records are in tiered storage, and the bucket denies the broker access";
+    BucketNotConfigured = 1011, true, "the records are in tiered storage, but the broker has no remote.storage.url";
+    ChunkMissing = 1012, true, "the chunk that holds the records is missing from the bucket";
+    ChunkDamaged = 1013, true, "the chunk that holds the records in the bucket is damaged or has an unknown format";
     Unknown = 65535, false, "an unknown error code";
 }
 
@@ -159,6 +167,24 @@ impl ErrorCode {
     #[must_use]
     pub const fn is_none(self) -> bool {
         matches!(self, ErrorCode::None)
+    }
+
+    /// Returns whether this is one of the causes that Kafka's protocol lumps together as `KAFKA_STORAGE_ERROR`. Each
+    /// has its own code here, so that the cause reaches the user wherever a code does, and nobody has to guess it.
+    #[must_use]
+    pub const fn is_storage_error(self) -> bool {
+        matches!(
+            self,
+            ErrorCode::StorageError
+                | ErrorCode::AwaitingRepair
+                | ErrorCode::BucketUnavailable
+                | ErrorCode::BucketTimedOut
+                | ErrorCode::BucketThrottled
+                | ErrorCode::BucketAccessDenied
+                | ErrorCode::BucketNotConfigured
+                | ErrorCode::ChunkMissing
+                | ErrorCode::ChunkDamaged
+        )
     }
 }
 

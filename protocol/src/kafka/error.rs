@@ -92,7 +92,7 @@ numbers! {
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED = 53, false, "not authorized for this transactional id";
     SECURITY_DISABLED = 54, false, "security is disabled on the broker";
     OPERATION_NOT_ATTEMPTED = 55, false, "not attempted, because another part of the request was rejected";
-    KAFKA_STORAGE_ERROR = 56, true, "the broker cannot write to or read from its disk";
+    KAFKA_STORAGE_ERROR = 56, true, "the broker cannot access its disk or its tiered storage";
     SASL_AUTHENTICATION_FAILED = 58, false, "authentication failed";
     UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
     REASSIGNMENT_IN_PROGRESS = 60, false, "the partition is being reassigned";

@@ -60,7 +60,7 @@ pub(super) async fn handle(
         permit.begin_rows(body.topics.len(), |topics| ListOffsetsResponse { topics, ..Default::default() })?;
     for topic in &body.topics {
         let rows = topic.partitions.iter().zip(&mut outcomes);
-        let rows = rows.map(|(row, outcome)| partition_response(&state.topics, &row, &outcome, request.version));
+        let rows = rows.map(|(row, outcome)| partition_response(connection, &row, &outcome, request.version));
         permit
             .push_nested(&mut writer, rows, |partitions| ListOffsetsTopicResponse { name: topic.name, partitions })
             .await?;
@@ -83,7 +83,7 @@ fn point_of(timestamp: i64, version: i16) -> Option<LogPoint> {
 }
 
 fn partition_response(
-    topics: &TopicTable,
+    connection: &KafkaConnection,
     partition: &ListOffsetsPartition,
     outcome: &OffsetOutcome,
     version: i16,
@@ -97,14 +97,19 @@ fn partition_response(
         return refused(KafkaError::UNSUPPORTED_VERSION);
     }
     if outcome.error != ErrorCode::None {
-        return refused(error_map::of_partition(outcome.error));
+        return refused(error_map::for_client(
+            connection.protocol,
+            outcome.error,
+            error_map::of_partition(outcome.error),
+        ));
     }
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let named = names::named_epoch(partition.current_leader_epoch);
     if let Some(error) = error_map::of_epoch(named, outcome.current_epoch) {
         // librdkafka's admin client forgets the epoch of a deleted topic only at this code (decision 51).
-        let is_outlived =
-            named.is_some_and(|named| named < outcome.current_epoch && may_be_of_deleted_topic(topics, named));
+        let is_outlived = named.is_some_and(|named| {
+            named < outcome.current_epoch && may_be_of_deleted_topic(&connection.state.topics, named)
+        });
         return refused(if is_outlived { KafkaError::NOT_LEADER_OR_FOLLOWER } else { error });
     }
     ListOffsetsPartitionResponse {

@@ -119,7 +119,7 @@ async fn try_fetch(
         let terms = (demand, deadline(request, fetch, &rows));
         let fetched = acquire(connection, open, terms).await.map_err(Failure::Closed)?;
         permit.resources.records = fetched.permits;
-        rows.add_results(fetched.results).await;
+        rows.add_results(connection, fetched.results).await;
     }
     Ok(rows)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use ouzel_protocol::{Offset, PartitionId};
+use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_remote::{BLOCK_BYTES_MAX, Block, ChunkError, Footer};
 use ouzel_runtime::sync::{Event, Semaphore};
 use ouzel_runtime::{Instant, Shard};
@@ -31,8 +31,8 @@ pub(crate) struct RemoteReads {
     pub(crate) read_aheads: Semaphore,
     /// Limits the requests that may wait for a lookup in the bucket. Other descriptions do not wait behind them.
     pub(crate) lookup_requests: FairSemaphore,
-    /// After a failure of the bucket, the time until which lookups fail at once.
-    pub(crate) lookups_paused_until: Cell<Option<Instant>>,
+    /// After a failure of the bucket, the time until which lookups fail immediately, and the error they get.
+    pub(crate) lookups_paused_until: Cell<Option<(Instant, ErrorCode)>>,
     /// The last chunk of each partition that was missing or damaged.
     pub(crate) unreadable: RefCell<BTreeMap<PartitionId, UnreadableChunk>>,
 }
@@ -42,8 +42,15 @@ pub(crate) struct Load {
     /// The connection whose fetch has begun the load.
     pub(crate) client: Option<SocketAddr>,
     pub(crate) ended: Rc<Event>,
-    pub(crate) failed_at: Option<Instant>,
+    pub(crate) failure: Option<LoadFailure>,
     pub(crate) _place: FairPermit,
+}
+
+/// The result of a failed load, which is kept for the consumer's next fetch.
+#[derive(Clone, Copy)]
+pub(crate) struct LoadFailure {
+    pub(crate) at: Instant,
+    pub(crate) cause: ErrorCode,
 }
 
 /// The blocks that were last read ahead for a consumer.
@@ -82,7 +89,7 @@ impl RemoteReads {
     /// Returns the end of one of a connection's loads, if the connection may begin no further one.
     pub(crate) fn blocking_load(&self, client: SocketAddr) -> Option<Rc<Event>> {
         let loads = self.loads.borrow();
-        let mut running = loads.values().filter(|load| load.client == Some(client) && load.failed_at.is_none());
+        let mut running = loads.values().filter(|load| load.client == Some(client) && load.failure.is_none());
         running.nth(limits::FETCH_LOAD_COUNT_MAX - 1).map(|load| Rc::clone(&load.ended))
     }
 

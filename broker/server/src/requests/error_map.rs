@@ -6,9 +6,10 @@ use ouzel_groups::queue::{AcknowledgeError, SessionError};
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::records::RecordFault;
 use ouzel_protocol::{BatchError, CodecError, ErrorCode, LeaderEpoch};
+use ouzel_remote::{BucketFault, ChunkFault};
 use ouzel_storage::{ProducerError, StorageError};
 
-use crate::requests::wire_protocol::TopicNaming;
+use crate::requests::wire_protocol::{TopicNaming, WireProtocol};
 
 /// Maps an error of a shard's store to the native code.
 pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
@@ -16,10 +17,9 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         // At this code, consumers end their poll with an error that names the offset.
         StorageError::Corrupt { .. } | StorageError::DamagedRecords { .. } => ErrorCode::CorruptMessage,
         StorageError::Io { .. } if error.is_damage() => ErrorCode::CorruptMessage,
-        // Clients retry this code, and never skip records because of it.
-        StorageError::Poisoned { .. } | StorageError::Io { .. } | StorageError::AwaitsRepair { .. } => {
-            ErrorCode::StorageError
-        }
+        // Clients retry these codes, and never skip records because of them.
+        StorageError::Poisoned { .. } | StorageError::Io { .. } => ErrorCode::StorageError,
+        StorageError::AwaitsRepair { .. } => ErrorCode::AwaitingRepair,
         StorageError::DiskFull { .. } => ErrorCode::DiskFull,
         StorageError::UnknownPartition { .. } => ErrorCode::UnknownTopicOrPartition,
         StorageError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
@@ -29,6 +29,27 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         // Only a start reads these formats.
         StorageError::OlderFormat { .. } => ErrorCode::Unknown,
         StorageError::Closing => ErrorCode::ShuttingDown,
+    }
+}
+
+/// Maps a failed read from the bucket to the native code. The store's own message can contain endpoints and key ids, so
+/// it goes only to the log and the cluster status, and never to a consumer.
+pub(crate) fn of_chunk(fault: &ChunkFault) -> ErrorCode {
+    match fault {
+        ChunkFault::Bucket(error) => match error.fault {
+            BucketFault::Unavailable => ErrorCode::BucketUnavailable,
+            BucketFault::TimedOut => ErrorCode::BucketTimedOut,
+            BucketFault::Throttled => ErrorCode::BucketThrottled,
+            BucketFault::Denied | BucketFault::ReadOnly => ErrorCode::BucketAccessDenied,
+            BucketFault::Missing => ErrorCode::ChunkMissing,
+            BucketFault::Short => ErrorCode::ChunkDamaged,
+        },
+        ChunkFault::Missing => ErrorCode::ChunkMissing,
+        ChunkFault::Short
+        | ChunkFault::Checksum { .. }
+        | ChunkFault::Version { .. }
+        | ChunkFault::Malformed(_)
+        | ChunkFault::Invalid { .. } => ErrorCode::ChunkDamaged,
     }
 }
 
@@ -86,8 +107,16 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
         ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
         ErrorCode::TlsRequired => KafkaError::SASL_AUTHENTICATION_FAILED,
         ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
+        code if code.is_storage_error() => KafkaError::KAFKA_STORAGE_ERROR,
         code => KafkaError(i16::try_from(code.to_wire()).unwrap_or(KafkaError::UNKNOWN_SERVER_ERROR.0)),
     }
+}
+
+/// Returns the code for a failed read in one of Kafka's responses. Native clients send those requests too, and get the
+/// exact `cause` of a storage error instead of the code that it was `mapped` to.
+pub(crate) fn for_client(protocol: WireProtocol, cause: ErrorCode, mapped: KafkaError) -> KafkaError {
+    let keeps_cause = protocol == WireProtocol::Native && cause.is_storage_error();
+    if keeps_cause { KafkaError(cause.to_wire().cast_signed()) } else { mapped }
 }
 
 /// Maps the error of a request that only the leader of a partition handles. Kafka's brokers never respond with
@@ -127,8 +156,8 @@ pub(crate) fn of_fetch(code: ErrorCode, topics_by: TopicNaming) -> KafkaError {
         | ErrorCode::UnknownTopicOrPartition
         | ErrorCode::UnknownTopicId
         | ErrorCode::NotLeader
-        | ErrorCode::TopicAuthorizationFailed
-        | ErrorCode::StorageError => kafka(code),
+        | ErrorCode::TopicAuthorizationFailed => kafka(code),
+        code if code.is_storage_error() => kafka(code),
         // At this code, the consumer looks for the leader again and retries.
         code if code.is_retriable() => KafkaError::NOT_LEADER_OR_FOLLOWER,
         _ => KafkaError::UNKNOWN_SERVER_ERROR,
@@ -385,6 +414,13 @@ mod tests {
                 waiting_helps,
                 "{error} is told as {code:?}"
             );
+        }
+    }
+
+    #[test]
+    fn kafka_clients_never_get_a_native_code() {
+        for &code in ErrorCode::ALL {
+            assert!(for_client(WireProtocol::Kafka, code, kafka(code)).0 < 1000, "{code:?}");
         }
     }
 

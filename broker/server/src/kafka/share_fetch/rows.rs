@@ -41,6 +41,8 @@ struct Row {
     acknowledgements: Acknowledgements,
     acknowledge_error: Option<ApiError>,
     fetch_error: KafkaError,
+    /// The cause of `fetch_error`, which is often more specific than Kafka's code.
+    fetch_cause: Option<ErrorCode>,
     delivery: Delivery,
 }
 
@@ -96,13 +98,21 @@ impl Rows {
         outcomes.for_each_paced(|(outcome, row)| outcome.unwrap_or_else(|error| row.refuse(error))).await;
     }
 
-    pub(super) async fn add_results(&mut self, results: Vec<(PartitionRef, Result<Delivery, ErrorCode>)>) {
+    pub(super) async fn add_results(
+        &mut self,
+        connection: &KafkaConnection,
+        results: Vec<(PartitionRef, Result<Delivery, ErrorCode>)>,
+    ) {
         for (index, (at, result)) in results.into_iter().enumerate() {
             pace_at(index).await;
             let row = self.0.entry(at).or_default();
             match result {
                 Ok(delivery) => row.delivery = delivery,
-                Err(error) => row.fetch_error = error_map::of_fetch(error, TopicNaming::Id),
+                Err(cause) => {
+                    let mapped = error_map::of_fetch(cause, TopicNaming::Id);
+                    row.fetch_error = error_map::for_client(connection.protocol, cause, mapped);
+                    row.fetch_cause = Some(cause);
+                }
             }
         }
     }
@@ -199,7 +209,7 @@ impl Row {
         ShareFetchPartitionResponse {
             partition_index,
             error_code: self.fetch_error,
-            error_message: None,
+            error_message: self.fetch_cause.map(ErrorCode::sentence),
             acknowledge_error_code: self.acknowledge_code(),
             acknowledge_error_message: self.acknowledge_message(),
             current_leader,

@@ -16,8 +16,9 @@ use ouzel_runtime::{Account, timeout_at};
 use super::read_ahead;
 use super::reader::TierReader;
 use crate::partitions::committed::truncate;
-use crate::remote::reads::Load;
+use crate::remote::reads::{Load, LoadFailure};
 use crate::requests::batch_walk::Walk;
+use crate::requests::error_map;
 use crate::shard::state::ShardState;
 
 /// Longest time of a load, with its waits for a turn and for memory.
@@ -115,7 +116,7 @@ pub(crate) async fn until_loaded(state: &ShardState, client: SocketAddr, id: Par
 
     // The read may have skipped placeholder batches.
     let rest_of_log = (id, offset)..=(id, Offset::MAX);
-    let is_awaited = |(key, load): &(&(PartitionId, Offset), &Load)| **key == (id, offset) || load.failed_at.is_none();
+    let is_awaited = |(key, load): &(&(PartitionId, Offset), &Load)| **key == (id, offset) || load.failure.is_none();
     let ended =
         state.remote_reads.loads.borrow().range(rest_of_log).find(is_awaited).map(|(_, load)| Rc::clone(&load.ended));
     match ended.or_else(|| state.remote_reads.blocking_load(client)) {
@@ -131,18 +132,18 @@ fn loaded_block(
     id: PartitionId,
     offset: Offset,
 ) -> Result<Option<(TierReader<'_>, Rc<Block>)>, ErrorCode> {
-    let reader = reader_at(state, id, offset).ok_or(ErrorCode::StorageError)?;
+    let reader = reader_at(state, id, offset).ok_or_else(|| no_reader(state))?;
     let reads = &state.remote_reads;
-    let has_failed = reads.loads.borrow().get(&(id, offset)).is_some_and(|load| load.failed_at.is_some());
-    if has_failed {
+    let failure = reads.loads.borrow().get(&(id, offset)).and_then(|load| load.failure);
+    if failure.is_some() {
         reads.loads.borrow_mut().remove(&(id, offset));
     }
 
     if let Some(block) = reader.cached(offset) {
         return Ok(Some((reader, block)));
     }
-    if has_failed {
-        return Err(ErrorCode::StorageError);
+    if let Some(failure) = failure {
+        return Err(failure.cause);
     }
 
     let is_loading = reads.loads.borrow().contains_key(&(id, offset));
@@ -150,7 +151,7 @@ fn loaded_block(
         && client.is_none_or(|client| reads.blocking_load(client).is_none())
         && let Some(place) = reads.load_places.try_acquire(1)
     {
-        let begun = Load { client, ended: Rc::new(Event::new()), failed_at: None, _place: place };
+        let begun = Load { client, ended: Rc::new(Event::new()), failure: None, _place: place };
         reads.loads.borrow_mut().insert((id, offset), begun);
         state.shard.spawn_for(Account::current(), load(Rc::clone(state), id, offset));
     }
@@ -160,27 +161,35 @@ fn loaded_block(
 async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
     let work = async {
         let _turn = state.remote_reads.turns.acquire(1).await;
-        let reader = reader_at(&state, id, offset)?;
-        let block = Box::pin(reader.block_at(offset)).await.ok()?;
+        // If the records were deleted during the wait, the next read reports that.
+        let Some(reader) = reader_at(&state, id, offset) else { return Ok(()) };
+        let block = Box::pin(reader.block_at(offset)).await.map_err(|error| error_map::of_chunk(&error.fault))?;
         read_ahead::note_wait(&reader, block.entry());
-        Some(())
+        Ok(())
     };
-    let is_loaded = matches!(timeout_at(&state.shard, state.shard.now() + LOAD_TIME_MAX, work).await, Ok(Some(())));
-    if !is_loaded {
+    let deadline = state.shard.now() + LOAD_TIME_MAX;
+    let loaded = timeout_at(&state.shard, deadline, work).await.unwrap_or(Err(ErrorCode::BucketTimedOut));
+    if loaded.is_err() {
         state.shard.sleep(FAILURE_PAUSE).await;
     }
 
     let mut loads = state.remote_reads.loads.borrow_mut();
     let load = loads.remove(&(id, offset)).expect("a load stays until it has ended");
     load.ended.set();
-    if !is_loaded {
-        loads.insert((id, offset), Load { failed_at: Some(state.shard.now()), ..load });
+    if let Err(cause) = loaded {
+        loads.insert((id, offset), Load { failure: Some(LoadFailure { at: state.shard.now(), cause }), ..load });
     }
 }
 
 /// Returns the reader of a tier that has this offset.
 pub(super) fn reader_at(state: &ShardState, id: PartitionId, offset: Offset) -> Option<TierReader<'_>> {
     TierReader::new(state, id).filter(|reader| reader.tier.contains(offset))
+}
+
+/// Returns the error for tiered records that have no reader: either this node has no bucket, or it knows of no chunk
+/// that holds them.
+pub(super) fn no_reader(state: &ShardState) -> ErrorCode {
+    if state.bucket.is_none() { ErrorCode::BucketNotConfigured } else { ErrorCode::ChunkMissing }
 }
 
 impl TieredRecords {

@@ -10,8 +10,9 @@ use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId};
 use ouzel_remote::ChunkError;
 use ouzel_runtime::{cancel_safe, pace, timeout_at};
 
-use super::fetch::{TieredRecords, reader_at};
+use super::fetch::{TieredRecords, no_reader, reader_at};
 use super::reader::{Summary, TierReader};
+use crate::requests::error_map;
 use crate::shard::state::ShardState;
 
 /// Longest time of a lookup, with the wait for its turn. The next attempt finds the footers so far in the cache.
@@ -80,7 +81,7 @@ pub(crate) async fn read(
     offsets: Range<Offset>,
     bytes_max: usize,
 ) -> Result<TieredRecords, ErrorCode> {
-    let reader = reader_at(state, id, offsets.start).ok_or(ErrorCode::StorageError)?;
+    let reader = reader_at(state, id, offsets.start).ok_or_else(|| no_reader(state))?;
     let block = limited(state, reader.block_at(offsets.start)).await?;
     reader.spend(&block);
     Ok(TieredRecords::of(&block, offsets, bytes_max, true).0)
@@ -103,7 +104,7 @@ async fn only_in_bucket(
     }
 
     let Some(tier) = tier().filter(|tier| tier.start < end) else { return Ok(None) };
-    Ok(Some((TierReader::new(state, id).ok_or(ErrorCode::StorageError)?, tier.start..end)))
+    Ok(Some((TierReader::new(state, id).ok_or_else(|| no_reader(state))?, tier.start..end)))
 }
 
 /// Runs a lookup in its turn, for a limited time. After a failure of the bucket, one lookup at a time tries it again,
@@ -113,8 +114,8 @@ async fn limited<T>(state: &ShardState, lookup: impl Future<Output = Result<T, C
     let paused_until = &state.remote_reads.lookups_paused_until;
     let deadline = shard.now() + LOOKUP_TIME_MAX;
     match paused_until.get() {
-        Some(until) if shard.now() < until => return Err(ErrorCode::StorageError),
-        Some(_) => paused_until.set(Some(deadline)),
+        Some((until, cause)) if shard.now() < until => return Err(cause),
+        Some((_, cause)) => paused_until.set(Some((deadline, cause))),
         None => {}
     }
 
@@ -124,8 +125,15 @@ async fn limited<T>(state: &ShardState, lookup: impl Future<Output = Result<T, C
     }));
     let ended = cancel_safe(in_turn).await.ok();
     let has_responded = ended.as_ref().is_some_and(|result| result.as_ref().err().is_none_or(ChunkError::is_damage));
-    paused_until.set((!has_responded).then(|| shard.now() + FAILURE_PAUSE));
-    ended.and_then(Result::ok).ok_or(ErrorCode::StorageError)
+    let result = match ended {
+        Some(result) => result.map_err(|error| error_map::of_chunk(&error.fault)),
+        None => Err(ErrorCode::BucketTimedOut),
+    };
+    paused_until.set(match result {
+        Err(cause) if !has_responded => Some((shard.now() + FAILURE_PAUSE, cause)),
+        _ => None,
+    });
+    result
 }
 
 /// Returns the first record with a timestamp or a later one, in the batches of `offsets`.

@@ -30,7 +30,10 @@ async fn trim(state: &ShardState) {
         reads.footers.trim(|_| false);
         reads.blocks.trim(|block| is_large(block.entry()) && state.memory.is_read_loan_awaited());
         reads.windows.borrow_mut().retain(|_, window| now < window.begun_at + FETCH_PAUSE_MAX);
-        reads.loads.borrow_mut().retain(|_, load| load.failed_at.is_none_or(|at| now < at + FETCH_PAUSE_MAX));
+        reads
+            .loads
+            .borrow_mut()
+            .retain(|_, load| load.failure.is_none_or(|failure| now < failure.at + FETCH_PAUSE_MAX));
         reads.unreadable.borrow_mut().retain(|id, chunk| {
             state
                 .topics

@@ -66,7 +66,7 @@ fn a_repair_gives_nothing_up_while_a_replica_is_silent_even_if_losses_are_accept
             }
             rot::scrub(cluster);
             cluster.world.run_for(Duration::from_secs(3));
-            consume(cluster, ledger, ErrorCode::StorageError);
+            consume(cluster, ledger, ErrorCode::AwaitingRepair);
             cluster.world.heal_links();
         });
     });
