@@ -33,7 +33,7 @@ pub fn fetch_url(url: &str) -> Result<Vec<u8>, String> {
     let fetched = runtime.block_on(async { tokio::time::timeout(TIME_MAX, body(url, BYTES_MAX)).await });
     // A lookup of the name may still run.
     runtime.shutdown_background();
-    let fetched = fetched.map_err(|_| format!("there was no response within {} s", TIME_MAX.as_secs()))?;
+    let fetched = fetched.map_err(|_| format!("the server did not respond within {} s", TIME_MAX.as_secs()))?;
     fetched.map(Vec::from).map_err(|why| why.to_string())
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
     let has_tls = match uri.scheme_str() {
         Some("https") => true,
         Some("http") => false,
-        _ => return Err("the URL must begin with http:// or https://".into()),
+        _ => return Err("the URL must start with http:// or https://".into()),
     };
     let host = authority.host().trim_matches(['[', ']']);
     let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(if has_tls { 443 } else { 80 }))).await?;
@@ -66,7 +66,8 @@ pub(crate) async fn body(url: &str, bytes_max: usize) -> FetchResult {
 fn explained(error: io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
-            "this host does not trust the server's CA; add it to the system's, or set SSL_CERT_FILE".to_owned()
+            "this host does not trust the server's CA; add it to the system trust store, or set SSL_CERT_FILE"
+                .to_owned()
         }
         _ => error.to_string(),
     }

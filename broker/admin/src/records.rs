@@ -29,7 +29,7 @@ use ouzel_runtime::remote_oneshot;
 use super::Admin;
 use super::gate::HttpClient;
 use super::remote::RemoteClient;
-use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes};
+use super::responses::{HandlerResult, HttpError, Json, PathParams, json_bytes, read_failure};
 use super::schemas::{DecodedPayload, Registry};
 use crate::limits;
 use query::{Filter, Query};
@@ -113,7 +113,8 @@ async fn read(
 ) -> Result<ReadPart, HttpError> {
     let location = format!("partition {} of {}", partition.0, topic.name);
     let placed = topic.partition(partition).ok_or_else(|| {
-        HttpError::not_found(format!("there is no {location}"), format!("the topic has {}", topic.partitions.len()))
+        let why = format!("the topic's partition count is {}", topic.partitions.len());
+        HttpError::not_found(format!("{location} does not exist"), why)
     })?;
     let at = PartitionRef { topic_id: topic.topic_id, partition };
     let isolation = gathered.isolation;
@@ -137,13 +138,13 @@ async fn read(
 }
 
 fn refused(location: &str, error: ErrorCode) -> HttpError {
-    let what = format!("{location} was not read");
+    let what = format!("{location} cannot be read");
     let status = match error {
         ErrorCode::OffsetOutOfRange => StatusCode::BAD_REQUEST,
         ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition => StatusCode::NOT_FOUND,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
-    HttpError::of(status, what, error.sentence())
+    HttpError::of(status, what, read_failure(error))
 }
 
 impl<'a> RecordPage<'a> {

@@ -89,6 +89,17 @@ impl IntoResponse for HttpError {
     }
 }
 
+/// Explains why a read failed, in the same words whether this node or the leader tried it.
+pub(super) fn read_failure(error: ErrorCode) -> String {
+    let cause = match error {
+        // The code's own text describes a batch that a producer sent.
+        ErrorCode::CorruptMessage => "the records are damaged on the broker's disk",
+        _ if error.is_storage_error() => error.sentence(),
+        _ => return error.to_string(),
+    };
+    format!("{cause}; see the cluster status for details")
+}
+
 /// The parameters in a request's path. If they cannot be parsed, the client gets an [`HttpError`], as for any other
 /// error.
 #[derive(Debug)]

@@ -3,11 +3,16 @@
 use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::wire::Connection;
 use ouzel_client::{Address, Client};
-use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest};
+use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest, FetchResult};
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec};
 
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
+use crate::responses::read_failure;
+
+/// How long the leader may take to load records from the bucket.
+const LOAD_WAIT_MS: u32 = 5_000;
+const _: () = assert!((LOAD_WAIT_MS as u128) < CLIENT_TIMEOUT.as_millis());
 
 /// Reads whole batches from the native listener at `address`, up to [`ADMIN_READ_BYTES_MAX`] unless the first is
 /// larger.
@@ -42,15 +47,18 @@ pub(super) async fn read(
     // An older node has no transactions.
     let has_transactions = connection.hello().features & FEATURE_TRANSACTIONS != 0;
     let isolation = if has_transactions { isolation } else { IsolationLevel::ReadUncommitted };
-    let request = FetchRequest { max_wait_ms: 0, min_bytes: 0, max_bytes, partitions, isolation };
-    let result = connection
-        .fetch(&request, CLIENT_TIMEOUT)
-        .await?
-        .partitions
-        .pop()
-        .ok_or_else(|| refused(ErrorCode::Unknown))?;
-    if result.error != ErrorCode::None {
-        return Err(refused(result.error));
+    let mut request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes, partitions, isolation };
+    let is_pending = |result: &FetchResult| result.records.is_empty() && from < result.last_stable;
+    let mut result = fetch(&connection, &request).await?;
+    // The first fetch must not wait, because it may be at the end of the partition. For tiered records it only starts
+    // the download, so it takes a second fetch to get them, or the reason why they cannot be read.
+    if is_pending(&result) {
+        request.max_wait_ms = LOAD_WAIT_MS;
+        result = fetch(&connection, &request).await?;
+    }
+    if is_pending(&result) {
+        let message = "the leader is still loading the records from the bucket or its disk; try again".to_owned();
+        return Err(Failure { code: Some(ErrorCode::RequestTimedOut), message });
     }
     Ok(ReadPart {
         from,
@@ -62,6 +70,12 @@ pub(super) async fn read(
     })
 }
 
+async fn fetch(connection: &Connection, request: &FetchRequest) -> Result<FetchResult, Failure> {
+    let mut response = connection.fetch(request, CLIENT_TIMEOUT).await?;
+    let result = response.partitions.pop().ok_or_else(|| refused(ErrorCode::Unknown))?;
+    if result.error.is_none() { Ok(result) } else { Err(refused(result.error)) }
+}
+
 fn refused(error: ErrorCode) -> Failure {
-    Failure { code: Some(error), message: error.sentence().to_owned() }
+    Failure { code: Some(error), message: read_failure(error) }
 }
