@@ -342,11 +342,17 @@ impl FetchState {
             return ApplyOutcome::default();
         }
         assigned.in_flight = false;
-        assigned.obstacle = None;
+        let obstacle = assigned.obstacle.take();
         let error = match result {
             Ok(fetched) if fetched.error.is_none() => match self.store(requested.slot, fetched) {
                 Ok(wake_reader) => {
-                    self.slots[requested.slot].failures = 0;
+                    let assigned = &mut self.slots[requested.slot];
+                    assigned.failures = 0;
+                    // While the broker tries its bucket again, it responds without records. That is not a recovery.
+                    if fetched.records.is_empty() && assigned.end.is_some_and(|end| assigned.fetch_at < end) {
+                        assigned.obstacle =
+                            obstacle.filter(|error| error.code().is_some_and(ErrorCode::is_storage_error));
+                    }
                     return ApplyOutcome { wake_reader, ..ApplyOutcome::default() };
                 }
                 Err(error) => error,

@@ -114,6 +114,13 @@ impl Queue {
         Ok(jobs)
     }
 
+    /// Returns the error of the last fetch if the worker is retrying it, such as an unreachable broker or an
+    /// unavailable bucket. Use it to tell a stalled queue from an empty one. It does not contact the broker.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<ClientError> {
+        self.plan.borrow().obstacle()
+    }
+
     /// Sends the last acknowledgements, releases all other jobs, and leaves the group.
     ///
     /// Dropping the queue does the same in the background. If the runtime shuts down first, for example because `main`

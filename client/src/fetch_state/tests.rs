@@ -167,6 +167,23 @@ fn a_permanent_error_stops_only_its_partition() {
 }
 
 #[test]
+fn a_storage_error_remains_the_obstacle_until_records_arrive() {
+    let mut now = Instant::now();
+    let mut state = state(ConsumerConfig::default(), 1);
+    let outage = ErrorCode::BucketUnavailable;
+    for (error, records, expected) in [
+        (outage, vec![], Some(outage)),
+        (ErrorCode::None, vec![], Some(outage)),
+        (ErrorCode::None, vec![batch(0, 1)], None),
+    ] {
+        let requested = only(state.plan(&image(1), now)).requested[0];
+        state.apply(&requested, Ok(&fetch_result(&requested, error, records)), now, 0.5);
+        assert_eq!(state.statistics(0, &[Offset(0)]).obstacle.and_then(|obstacle| obstacle.code()), expected);
+        now += 2 * SECOND;
+    }
+}
+
+#[test]
 fn damaged_records_stop_their_partition_and_the_error_names_the_offset_to_seek_from() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 1);

@@ -4,6 +4,7 @@
 //! Each request with outcomes waits for a sync. So while single jobs follow each other quickly, the link *gathers*
 //! their acceptances.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub(super) struct Plan {
     pub(super) is_closed: bool,
     /// The number of jobs for which the program waits.
     jobs_wanted: usize,
+    /// The error that each link is retrying.
+    obstacles: BTreeMap<NodeId, ClientError>,
 }
 
 /// A message to the program.
@@ -70,6 +73,11 @@ impl Plan {
     /// Sets the number of jobs for which the program waits. Returns whether the links must wake up.
     pub(super) fn want(&mut self, jobs: usize) -> bool {
         std::mem::replace(&mut self.jobs_wanted, jobs) == 0 && jobs > 0
+    }
+
+    /// Returns an error that is being retried at a node which still leads one of the worker's partitions.
+    pub(super) fn obstacle(&self) -> Option<ClientError> {
+        self.obstacles.iter().find(|(node, _)| self.routes.by_node.contains_key(*node)).map(|(_, error)| error.clone())
     }
 
     /// Returns the partitions and the size of the next fetch at a node, if the program waits.
@@ -202,6 +210,7 @@ impl Link {
 
         let Some(error) = errors.into_iter().min_by_key(ClientError::is_retriable) else {
             self.failures = 0;
+            self.set_obstacle(None);
             return Ok(());
         };
         self.report(error);
@@ -229,14 +238,26 @@ impl Link {
         records.map(drop)
     }
 
-    /// Passes a lasting error to the program, and only logs another.
+    /// Passes a lasting error to the program, and records any other as the link's obstacle.
     fn report(&self, error: ClientError) {
+        self.set_obstacle(error.is_retriable().then(|| error.clone()));
         if error.wants_metadata() {
             self.identity.cluster.refresh_soon();
         } else if !error.is_retriable() {
             return self.deliver(Arrival::Error(error));
         }
         tracing::debug!(group = %self.identity.group, node = %self.node, %error, "queue request failed");
+    }
+
+    fn set_obstacle(&self, obstacle: Option<ClientError>) {
+        self.plan.send_if_modified(|plan| {
+            match obstacle {
+                Some(error) => plan.obstacles.insert(self.node, error),
+                None => plan.obstacles.remove(&self.node),
+            };
+            // The other links have no reason to wake up.
+            false
+        });
     }
 
     /// Wakes the program. If it still waits for jobs, it says so again. So a dropped call causes no further fetch.
