@@ -22,7 +22,7 @@ use self::format::Format;
 use self::member::Member;
 use self::ranges::Ranges;
 use self::schemas::{Decoded, Schemas};
-use self::waiting::{Progress, Waiting};
+use self::waiting::{FetchStatus, Progress, Waiting};
 use self::worker::Worker;
 use crate::connect::{block_on, connect_from};
 use crate::interrupt::Interrupt;
@@ -48,7 +48,8 @@ pub(crate) fn run(args: &ConsumeArgs, json: bool) -> Result<()> {
     print(args, json, true).map(drop)
 }
 
-/// Prints records, and returns their number. With `needs_count`, a timeout before `--count` is an error.
+/// Prints records, and returns their number. With `needs_count`, a timeout is an error if it comes before `--count`, or
+/// while the broker cannot read the records.
 pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result<u64> {
     let selection = Selection::parse(args.names.iter().chain(&args.topics))?;
     check_group(args)?;
@@ -57,7 +58,8 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     let format = Format::new(args, json, std::io::stdout().is_terminal())?;
     let schemas = args.schema_registry.as_deref().map(|url| Schemas::new(url, json)).transpose()?;
     let progress = Progress::default();
-    let mut printer = Printer { args, format, schemas, output: Output::new(), progress: &progress };
+    let mut printer =
+        Printer { args, format, schemas, output: Output::new(), progress: &progress, sampled_at: Instant::now() };
     let end = block_on(async {
         let client = connect_from(&args.broker, args.rack.clone()).await?;
         // A member would wait for a missing topic, but its name is probably misspelt.
@@ -89,6 +91,13 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
         }
         end
     })?;
+    // Records exist but could not be read, so a script must not take the timeout for the end of the topic.
+    if needs_count
+        && end == End::TimedOut
+        && let Some(error) = progress.read_error()
+    {
+        return Err(error.into());
+    }
     if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
         let start = if args.queue.is_some() { "`ouzel group describe`" } else { "--from" };
         bail!(
@@ -147,6 +156,16 @@ enum Source<'a> {
     Worker(Box<Worker>),
 }
 
+impl Source<'_> {
+    fn status(&self) -> FetchStatus {
+        match self {
+            Self::Alone(ranges) => ranges.consumer.statistics().into(),
+            Self::Member(member) => member.consumer.statistics().into(),
+            Self::Worker(worker) => worker.queue.obstacle().map_or(FetchStatus::CaughtUp, FetchStatus::Retrying),
+        }
+    }
+}
+
 /// The output of one run.
 struct Printer<'a> {
     args: &'a ConsumeArgs,
@@ -154,12 +173,14 @@ struct Printer<'a> {
     schemas: Option<Schemas>,
     output: Output,
     progress: &'a Progress,
+    /// When the fetch status in `progress` was last updated.
+    sampled_at: Instant,
 }
 
 impl Printer<'_> {
     /// Prints records until the end. A signal ends only a wait, because a member commits all polled records.
     async fn print_records(&mut self, source: &mut Source<'_>, interrupt: &Interrupt) -> Result<End> {
-        let Progress { printed, waits_since } = self.progress;
+        let Progress { printed, waits_since, .. } = self.progress;
         let mut line = Vec::new();
         while self.left() > 0 {
             let at_hand = match source {
@@ -213,6 +234,10 @@ impl Printer<'_> {
         let patience = self.args.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
         let at_most = |pause: Duration| pause.min(patience.saturating_sub(since.elapsed()));
         loop {
+            if self.sampled_at.elapsed() >= LOOK_EVERY {
+                self.sampled_at = Instant::now();
+                self.progress.fetch_status.replace(source.status());
+            }
             match source {
                 Source::Alone(ranges) => {
                     ranges.update().await?;
@@ -221,13 +246,12 @@ impl Printer<'_> {
                     }
                 }
                 Source::Worker(worker) => {
-                    if let Ok(record) = timeout(at_most(Duration::MAX), worker.poll(self.left())).await {
+                    if let Ok(record) = timeout(at_most(LOOK_EVERY), worker.poll(self.left())).await {
                         return Ok(Ok(record?));
                     }
                 }
                 Source::Member(member) => {
-                    let pause = if self.args.stop().is_some() { LOOK_EVERY } else { Duration::MAX };
-                    let polled = timeout(at_most(pause), member.poll(self.left())).await;
+                    let polled = timeout(at_most(LOOK_EVERY), member.poll(self.left())).await;
                     if let Some(record) = polled.unwrap_or(Ok(None))? {
                         return Ok(Ok(record));
                     }
@@ -237,6 +261,7 @@ impl Printer<'_> {
                 }
             }
             if since.elapsed() >= patience {
+                self.progress.fetch_status.replace(source.status());
                 return Ok(Err(End::TimedOut));
             }
         }

@@ -73,6 +73,7 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
             | ErrorCode::NotController
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::CoordinatorNotAvailable => "`ouzel cluster status` shows the nodes that are down",
+            code if code.is_storage_error() => "see `ouzel cluster status` for details",
             _ => return None,
         },
     })

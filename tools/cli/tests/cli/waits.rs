@@ -32,7 +32,7 @@ fn a_member_without_partitions_says_so() {
     let mut first = RunningCommand::start(&words(&line));
     assert_eq!(first.line(), "tea");
     assert_eq!(broker.stdout(&words("consume orders -g billing -e")), "");
-    Terminal::start(ouzel(&words(&line))).wait_for("group billing: other members have all of them");
+    Terminal::start(ouzel(&words(&line))).wait_for("group billing: they are all assigned to other members");
 }
 
 #[test]
@@ -45,5 +45,5 @@ fn a_consumer_names_a_silent_broker() {
     terminal.wait_for("tea");
     let pid = i32::try_from(broker.pid()).ok().and_then(Pid::from_raw).expect("a process");
     kill_process(pid, Signal::STOP).expect("it runs");
-    terminal.wait_for("waiting for a broker, because none responds");
+    terminal.wait_for("waiting for a broker to respond");
 }

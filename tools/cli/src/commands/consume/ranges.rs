@@ -24,7 +24,7 @@ pub(super) struct Ranges<'a> {
     args: &'a ConsumeArgs,
     selection: &'a Selection,
     admin: Admin,
-    consumer: Consumer,
+    pub(super) consumer: Consumer,
     topics: Topics,
     /// Whether each partition has its last offset. A time in the future has no offsets yet.
     is_bounded: bool,

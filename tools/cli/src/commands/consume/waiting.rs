@@ -1,17 +1,19 @@
 //! Says on stderr why `ouzel consume` gets no records. The search for the reason runs beside the consumer, and never
 //! holds up a record.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use ouzel_client::{Admin, ClientError, IsolationLevel, OffsetSpec, PartitionIndex};
+use ouzel_client::{Admin, ClientError, ConsumerStatistics, ErrorCode, IsolationLevel, OffsetSpec, PartitionIndex};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::ConsumeArgs;
 use crate::output::print_note;
 use crate::position::Position;
+use crate::refusal::explained;
 use crate::selection::Selection;
 
 /// Time without a record after which a terminal gets the reason.
@@ -24,7 +26,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 const SEARCH_EVERY: Duration = Duration::from_secs(5);
 /// Time after which a node counts as silent.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
-const STATUS: &str = "`ouzel cluster status` shows the nodes that are down";
+/// Time after which a read error is printed again if it persists.
+const REPEAT_AFTER: Duration = Duration::from_secs(60);
+const STATUS: &str = "run `ouzel cluster status` to see which nodes are down";
 
 /// The state of the printer.
 #[derive(Default)]
@@ -32,6 +36,40 @@ pub(super) struct Progress {
     /// The beginning of the current wait.
     pub(super) waits_since: Cell<Option<Instant>>,
     pub(super) printed: Cell<u64>,
+    pub(super) fetch_status: RefCell<FetchStatus>,
+}
+
+/// What the consumer's own fetches say about why no records arrive.
+#[derive(Clone, Default)]
+pub(super) enum FetchStatus {
+    /// A partition's first fetch has not returned yet.
+    #[default]
+    Starting,
+    Retrying(ClientError),
+    /// The broker has more records, but responds without them.
+    Behind,
+    CaughtUp,
+}
+
+impl Progress {
+    /// Returns the error that the consumer is retrying, if it means that the broker cannot read the records.
+    pub(super) fn read_error(&self) -> Option<ClientError> {
+        let FetchStatus::Retrying(error) = self.fetch_status.borrow().clone() else { return None };
+        let code = error.code()?;
+        (code.is_storage_error() || code == ErrorCode::CorruptMessage).then_some(error)
+    }
+}
+
+impl From<ConsumerStatistics> for FetchStatus {
+    fn from(statistics: ConsumerStatistics) -> Self {
+        let mut fetched = statistics.partitions.iter().filter(|partition| !partition.is_paused);
+        match statistics.obstacle {
+            Some(error) => Self::Retrying(error),
+            None if fetched.clone().any(|partition| partition.lag() > Some(0)) => Self::Behind,
+            None if fetched.any(|partition| partition.end.is_none()) => Self::Starting,
+            None => Self::CaughtUp,
+        }
+    }
 }
 
 /// The consumer whose waits are explained.
@@ -43,8 +81,13 @@ pub(super) struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    /// Prints each new obstacle. A terminal is also told once that there are no new records. Never returns.
+    /// Prints why records are not arriving. Never returns.
     pub(super) async fn explain(&self, progress: &Progress, json: bool) {
+        tokio::join!(report_read_errors(progress, json), self.explain_silence(progress, json));
+    }
+
+    /// Prints each new obstacle. A terminal is also told once that there are no new records. Never returns.
+    async fn explain_silence(&self, progress: &Progress, json: bool) {
         let is_terminal = std::io::stderr().is_terminal();
         let silence = if is_terminal { SILENCE } else { SILENCE_OF_SCRIPT };
         let mut may_tell_of_end = is_terminal;
@@ -54,9 +97,19 @@ impl Waiting<'_> {
             let Some(since) = progress.waits_since.get().filter(|since| since.elapsed() >= silence) else { continue };
             // The consumer reports a lasting error itself.
             let obstacle = self.obstacle().await.unwrap_or_default();
-            if progress.waits_since.get() == Some(since) {
+            let status = progress.fetch_status.borrow().clone();
+            let is_starting = matches!(status, FetchStatus::Starting);
+            let obstacle = obstacle.or_else(|| match status {
+                FetchStatus::Retrying(error) => Some(retrying(&error)),
+                FetchStatus::Behind => {
+                    Some("waiting for the broker, which has more records but is slow to send them".to_owned())
+                }
+                FetchStatus::Starting | FetchStatus::CaughtUp => None,
+            });
+            if progress.waits_since.get() == Some(since) && progress.read_error().is_none() {
                 let line = match &obstacle {
                     Some(obstacle) => Some(obstacle.as_str()).filter(|_| told.as_ref() != Some(obstacle)),
+                    None if is_starting => None,
                     None => std::mem::take(&mut may_tell_of_end).then(|| self.at_end(progress.printed.get())),
                 };
                 if let Some(line) = line {
@@ -64,14 +117,14 @@ impl Waiting<'_> {
                 }
                 told = obstacle;
             }
-            sleep(SEARCH_EVERY).await;
+            sleep(if is_starting { silence } else { SEARCH_EVERY }).await;
         }
     }
 
     /// Returns the first reason that keeps existing records from the consumer.
     async fn obstacle(&self) -> Result<Option<String>, ClientError> {
         let Some(mut topics) = in_time(self.admin.list_topics()).await? else {
-            return Ok(Some(format!("waiting for a broker, because none responds; {STATUS}")));
+            return Ok(Some(format!("waiting for a broker to respond; {STATUS}")));
         };
         if let Some((group, id)) = self.args.group.as_ref().zip(self.member_id.as_ref())
             && let Some(obstacle) = self.obstacle_of_member(group, id).await?
@@ -95,14 +148,16 @@ impl Waiting<'_> {
             return Ok(Some(format!("waiting for the coordinator of group {group}; {STATUS}")));
         };
         let reason = match described.members.iter().find(|member| member.member_id == id) {
-            None => "the coordinator has not admitted this member yet",
+            None => "this consumer has not joined the group yet",
             Some(member) if member.target.iter().any(|topic| !member.assignment.contains(topic)) => {
-                "other members have yet to give them up, or to expire"
+                "other members must release them or time out first"
             }
-            Some(member) if member.target.is_empty() && described.members.len() > 1 => "other members have all of them",
+            Some(member) if member.target.is_empty() && described.members.len() > 1 => {
+                "they are all assigned to other members"
+            }
             Some(_) => return Ok(None),
         };
-        Ok(Some(format!("waiting for partitions of group {group}: {reason}; see `ouzel group describe {group}`")))
+        Ok(Some(format!("waiting for partitions in group {group}: {reason}; see `ouzel group describe {group}`")))
     }
 
     async fn obstacle_of_topic(&self, topic: &str, count: u32) -> Result<Option<String>, ClientError> {
@@ -110,7 +165,7 @@ impl Waiting<'_> {
         let partitions = (0..count).filter(|partition| only.is_empty() || only.contains(partition));
         let wanted: Vec<_> = partitions.map(|partition| (PartitionIndex(partition), OffsetSpec::Latest)).collect();
         let Some(ends) = in_time(self.admin.list_offsets(topic, &wanted)).await? else {
-            return Ok(Some(format!("waiting for a leader of topic {topic}; {STATUS}")));
+            return Ok(Some(format!("waiting for a partition leader in topic {topic}; {STATUS}")));
         };
         // A consumer with an end stops before an open transaction. A worker has the isolation level of its group.
         if self.args.isolation == IsolationLevel::ReadUncommitted
@@ -130,17 +185,36 @@ impl Waiting<'_> {
 
     fn at_end(&self, printed: u64) -> &'static str {
         if self.args.stop().is_some() {
-            "waiting for records; Ctrl-C stops"
+            "waiting for records; press Ctrl-C to stop"
         } else if self.args.queue.is_some() {
-            "waiting for jobs; a new queue starts at the end, and `ouzel group describe` shows its jobs"
+            "waiting for jobs; a new queue skips existing records, and `ouzel group describe` shows its backlog"
         } else if self.args.group.is_some() {
-            "waiting for new records; `ouzel group describe` shows the offsets of the group"
+            "waiting for new records; `ouzel group describe` shows the group's offsets"
         } else if printed == 0 && self.args.start() != Position::EARLIEST {
-            "waiting for new records; --from earliest reads those that are there"
+            "waiting for new records; use --from earliest to read existing ones"
         } else {
-            "waiting for new records; --until end stops after those that are there"
+            "waiting for new records; use --until end to exit after the existing ones"
         }
     }
+}
+
+/// Prints why the broker cannot read a partition. Unlike a failover, that rarely clears by itself, so it is reported
+/// immediately, even while other partitions deliver records. Never returns.
+async fn report_read_errors(progress: &Progress, json: bool) {
+    let mut printed_at = HashMap::<Option<ErrorCode>, Instant>::new();
+    loop {
+        sleep(LOOK_EVERY).await;
+        if let Some(error) = progress.read_error()
+            && printed_at.get(&error.code()).is_none_or(|at| at.elapsed() >= REPEAT_AFTER)
+        {
+            printed_at.insert(error.code(), Instant::now());
+            print_warning(&retrying(&error), json);
+        }
+    }
+}
+
+fn retrying(error: &ClientError) -> String {
+    format!("waiting until this error clears: {}", explained(error))
 }
 
 /// Prints a line on stderr, as text or as an object.

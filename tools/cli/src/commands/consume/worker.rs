@@ -16,7 +16,7 @@ const POLL_JOBS_MAX: u64 = 100;
 pub(super) struct Worker {
     /// The records of the last poll that are not printed yet.
     pub(super) polled: VecDeque<ConsumedRecord>,
-    queue: Queue,
+    pub(super) queue: Queue,
     /// The jobs of the last poll.
     jobs: Vec<Job>,
     confirmations: Vec<Confirmation>,

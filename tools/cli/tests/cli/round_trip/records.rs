@@ -87,7 +87,7 @@ fn a_pattern_follows_new_topics_and_a_terminal_is_told_of_the_wait() {
     let mut following =
         RunningCommand::start(&["consume", "log.*", "-o", "-1", "--timeout-ms", "1m", "-b", &broker.native]);
     let mut terminal = Terminal::start(ouzel(&["consume", "log.a", "-b", &broker.native]));
-    terminal.wait_for("waiting for new records; --from earliest reads those that are there");
+    terminal.wait_for("waiting for new records; use --from earliest to read existing ones");
     assert_eq!(following.line(), "first");
     broker.stdout(&words("topic delete log.a"));
     broker.stdout(&words("topic create log.b"));
