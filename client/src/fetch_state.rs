@@ -48,6 +48,8 @@ struct AssignedPartition {
     obstacle: Option<ClientError>,
     /// The end of the partition at the last fetch.
     end: Option<Offset>,
+    /// The old and the new offset of the last out-of-range reset. The reader's position only follows with a batch.
+    last_reset: Option<(Offset, Offset)>,
     is_paused: bool,
 }
 
@@ -180,6 +182,7 @@ impl FetchState {
                 retry_at: None,
                 obstacle: None,
                 end: None,
+                last_reset: None,
                 is_paused: false,
             });
             self.slots.len() - 1
@@ -239,6 +242,7 @@ impl FetchState {
         assigned.failures = 0;
         assigned.retry_at = None;
         assigned.obstacle = None;
+        assigned.last_reset = None;
         assigned.phase = phase;
         self.readable.retain(|readable| *readable != slot);
     }
@@ -424,6 +428,7 @@ impl FetchState {
         match found {
             Ok(at) => {
                 tracing::info!(topic = %reset.topic, partition = %reset.partition, from = %assigned.fetch_at, to = %at, "position out of range, reset");
+                assigned.last_reset = Some((assigned.fetch_at, at));
                 assigned.fetch_at = at;
                 assigned.phase = Phase::Fetching;
                 false

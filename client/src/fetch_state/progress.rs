@@ -38,9 +38,11 @@ impl FetchState {
     /// Returns the statistics, with the reader's count of records and its positions by slot.
     pub(crate) fn statistics(&self, records: u64, positions: &[Offset]) -> ConsumerStatistics {
         let of_slot = |slot: Slot| {
-            let AssignedPartition { topic, partition, end, is_paused, .. } = &self.slots[slot];
+            let AssignedPartition { topic, partition, end, is_paused, fetch_at, last_reset, .. } = &self.slots[slot];
             let at = TopicPartition::new(Arc::clone(topic), *partition);
-            PartitionStatistics { at, position: positions[slot], end: *end, is_paused: *is_paused }
+            let was_reset = *last_reset == Some((positions[slot], *fetch_at));
+            let position = if was_reset { *fetch_at } else { positions[slot] };
+            PartitionStatistics { at, position, end: *end, is_paused: *is_paused }
         };
         let mut partitions: Vec<_> = self.assigned_slots().map(of_slot).collect();
         partitions.sort_unstable_by(|one, other| one.at.cmp(&other.at));

@@ -184,6 +184,16 @@ fn a_storage_error_remains_the_obstacle_until_records_arrive() {
 }
 
 #[test]
+fn the_statistics_have_the_new_position_after_a_reset() {
+    let now = Instant::now();
+    let mut state = state(ConsumerConfig::default().out_of_range(OutOfRange::Latest), 1);
+    let requested = only(state.plan(&image(1), now)).requested[0];
+    let outcome = state.apply(&requested, Ok(&fetch_result(&requested, ErrorCode::OffsetOutOfRange, vec![])), now, 0.5);
+    state.reset_done(&outcome.reset.unwrap(), Ok(Offset(1000)));
+    assert_eq!(state.statistics(0, &[Offset(0)]).partitions[0].position, Offset(1000));
+}
+
+#[test]
 fn damaged_records_stop_their_partition_and_the_error_names_the_offset_to_seek_from() {
     let now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 1);
