@@ -2,7 +2,7 @@
 
 import { EVERY_MS, change, get } from "./api.js";
 import { badge, el, empty, failure, fill, link, notice, pending } from "./dom.js";
-import { counted, duration } from "./format.js";
+import { counted, duration, seconds } from "./format.js";
 import { missingPart } from "./health.js";
 import { mayOnCluster } from "./permissions.js";
 import { table } from "./table.js";
@@ -43,7 +43,7 @@ function listOf({ transactions: all, left_out, missing }, aborter) {
       { name: "State", of: ({ state }) => badge(state, "busy") },
       { name: "Open for", kind: "number", by: ({ open_for_ms }) => open_for_ms,
         of: ({ open_for_ms }) => (open_for_ms === null ? "–" : duration(open_for_ms)) },
-      { name: "Timeout", kind: "number", by: ({ timeout_ms }) => timeout_ms, of: ({ timeout_ms }) => duration(timeout_ms) },
+      { name: "Timeout", kind: "number", by: ({ timeout_ms }) => timeout_ms, of: ({ timeout_ms }) => seconds(timeout_ms / 1000) },
       { name: "Partitions", of: ({ partitions }) => partitionsOf(partitions) },
       { name: "Producer ID", kind: "number", of: ({ producer_id }) => String(producer_id) },
       { name: "Epoch", kind: "number", of: ({ epoch }) => String(epoch) },
