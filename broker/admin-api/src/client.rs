@@ -50,7 +50,7 @@ pub enum HttpError {
     #[error("{address} denied access: {reason}")]
     Denied { address: String, status: StatusCode, reason: String },
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
-    #[error("{address} rejected {path} ({status}): {said}")]
+    #[error("{said} ({status} from {address}{path})")]
     Refused { address: String, path: String, status: StatusCode, said: String },
     /// The node is not a member of the cluster given to [`Http::for_cluster`], and has ignored the request.
     #[error("the admin port at {address} belongs to a different cluster")]
@@ -336,7 +336,8 @@ impl Http {
                 format!("{}; pass --token-file, or a --user that has the permission", said.trim_end_matches('.'))
             }
             (_, _, said) => {
-                let said = said.unwrap_or_else(|_| "it is not an admin port of this version".to_string());
+                let said =
+                    said.unwrap_or_else(|_| "the address is not an admin port of this version of ouzel".to_string());
                 return HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, said };
             }
         };

@@ -124,7 +124,7 @@ impl Broker {
         let report = probe(data_dir.path(), config.executor)?;
         config.executor = report.executor;
         for warning in &report.warnings {
-            tracing::warn!(%warning, "host");
+            tracing::warn!("{warning}");
         }
         let limits = config.size_limits();
         if let Some(remedy) = limits.remedy() {

@@ -146,7 +146,7 @@ async fn next(
         Box::pin(async {
             match signals.next().await {
                 Ok(signal) => {
-                    tracing::info!(?signal, "received");
+                    tracing::info!(?signal, "received a signal");
                     Event::Signal
                 }
                 Err(error) => {
