@@ -73,7 +73,8 @@ class Node(brokers.Ouzel):
 
     def complaint(self, within_s):
         """Returns the first lines of `ouzel cluster status`, or None if they say that all is well."""
-        output = self.ask("status", within_s=within_s)[1]
+        # --admin skips the cross-check with the broker, which can use up the whole timeout during a fault.
+        output = self.ask("status", "--admin", self.admin, within_s=within_s)[1]
         return None if WELL in output else f"the status of node {self.id} is: {' / '.join(output.splitlines()[:4])[:400]}"
 
     def leaders(self, topic):

@@ -27,6 +27,8 @@ class Upgrade(Operation):
 
         for node in cluster.nodes:
             with Section(PAGE, "Give each node the new binary") as steps:
+                # The older binary cannot discover the admin port.
+                steps.prelude.append(f"export OUZEL_ADMIN={node.admin}")
                 steps.run(node)
                 self.restart(node)
                 steps.run(node)

@@ -166,6 +166,8 @@ def test_a_cluster_is_upgraded(new_cluster, binary, options):
 
     for node in cluster.nodes:
         with Section(UPGRADES, "Give each node the new binary") as steps:
+            # The older binary cannot discover the admin port.
+            steps.prelude.append(f"export OUZEL_ADMIN={node.admin}")
             steps.run(node)
             node.end(is_clean=True)
             node.binary = binary
