@@ -1,6 +1,7 @@
 """A cluster of ouzel processes on loopback. A suite starts and stops it like one broker, and can reach each node."""
 import json
 import os
+import re
 import subprocess
 import time
 
@@ -13,6 +14,8 @@ LOOK_S = 0.05
 METADATA_SET, VOTERS_MAX = 0, 5
 # The words of `ouzel cluster status` when all is well.
 WELL = "all replicas are in sync"
+# The startup banner, whose lines have no log level.
+BANNER = re.compile(r"\n  ouzel .*\n\n(?:  .*\n)+\n?")
 
 
 class Node(brokers.Ouzel):
@@ -49,7 +52,7 @@ class Node(brokers.Ouzel):
 
     def last_words(self):
         with open(self.log, errors="replace") as log:
-            lines = log.readlines()[-5:]
+            lines = BANNER.sub("", log.read()).splitlines()[-5:]
         return " / ".join(line.strip()[:400] for line in lines if " INFO " not in line and " WARN " not in line)
 
     def api(self, path, within_s=10):

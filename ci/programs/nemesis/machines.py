@@ -131,7 +131,7 @@ class Node(nodes.Node):
         """Returns the lines in which the last process tells why it has ended."""
         with open(self.log, errors="replace") as log:
             log.seek(self.log_start)
-            lines = [line for line in log if not line.startswith('{"audit"')]
+            lines = [line for line in nodes.BANNER.sub("", log.read()).splitlines() if not line.startswith('{"audit"')]
         return " / ".join(line.strip() for line in lines if " was removed " in line or (" INFO " not in line and " WARN " not in line))
 
     def set_clock(self, ahead_s):
