@@ -19,7 +19,8 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A node is ready when it serves clients, has caught up with its cluster, and has created its declared topics.
-Only --cluster needs authentication.
+On a secure cluster, you need credentials for --cluster, and to find the admin port through -b or a profile.
+Use --admin to check a node without them.
 
 Examples:
   ouzel health

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
     ensure!(
         rescue.awaited_nodes.is_empty(),
         "nothing was rescued: start every node that can still run, and list only the permanently lost ones; if none \
-         of them will come back, run `{}`",
+         of the nodes that are down will come back, run `{}`",
         command(&[&args.lost[..], &rescue.awaited_nodes[..]].concat())
     );
     ensure!(
