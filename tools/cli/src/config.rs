@@ -141,7 +141,7 @@ impl EffectiveSettings {
             let of_security = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
             let typo = Some(nearest::suggestion(key, of_security)).filter(|near| !near.is_empty());
             let near = typo.or_else(|| nearest::of_kafka(key)).unwrap_or_else(|| nearest::suggestion(key, keys()));
-            bail!("unknown configuration key `{key}` from {source}{near}; see `ouzel config --explain`");
+            bail!("unknown configuration key `{key}` from {source}{near} (see `ouzel config --explain`)");
         }
         let place = format!("`{key}` from {source}");
         self.try_set(key, text, layer, source).map_err(|why| anyhow!("{place}: {why}; see `ouzel config --explain`"))

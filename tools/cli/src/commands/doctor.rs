@@ -53,7 +53,7 @@ const SPACE_SHARE: u64 = 4;
 /// `ouzel doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Pass the same flags as you would to `serve`. The checks take about a second and leave nothing behind, and the data
+Pass the same flags as you would to `serve`. The checks take about a second and leave nothing behind, and the data \
 directory doesn't have to exist yet. Exits with 1 if the broker could not start here or could not use its bucket.
 
 Examples:

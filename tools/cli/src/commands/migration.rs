@@ -31,7 +31,7 @@ const TICK: Duration = Duration::from_millis(200);
 pub(crate) enum MigrationCommand {
     /// Compare a Kafka cluster with its copy in ouzel, and exit with 0 if you can cut over without losing anything
     #[command(after_help = "\
-Compares topics, partition counts, effective settings, every record, group offsets, ACLs, users and quotas, without
+Compares topics, partition counts, effective settings, every record, group offsets, ACLs, users and quotas, without \
 changing either cluster. --bootstrap must point at ouzel's Kafka port, and defaults to 127.0.0.1:9092.
 
 Examples:

@@ -37,17 +37,17 @@ const EXTEND_TIMEOUT_US: u64 = 300_000_000;
 /// `ouzel serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Settings come from flags first, then from OUZEL_* variables (such as OUZEL_DATA_DIR), then from the KAFKA_* variables
-that Kafka's container images use, and finally from the config file. `ouzel config --explain` lists every setting.
+Settings come from flags first, then from OUZEL_* variables (such as OUZEL_DATA_DIR), then from the KAFKA_* variables \
+that Kafka's container images use, and finally from the config file. `ouzel config --explain` lists every setting. \
 Use port 0 to pick a free port.
 
 Examples:
   ouzel serve --data-dir /var/lib/ouzel --shards 4
   ouzel serve --set journal.bytes.max=1GiB
-  ouzel serve --advertise broker.example --secure         accept remote clients, with TLS and authentication
-  ouzel serve --advertise broker.example --insecure       accept them without security (trusted networks only)
+  ouzel serve --advertise broker.example --secure         accept remote clients securely
+  ouzel serve --advertise broker.example --insecure       skip security (trusted networks only)
   ouzel serve --advertise b --node-id 1 --join a,b,c --token-file token
-                                                          run a cluster node; all nodes share the list and token
+                                                          run one node of a three-node cluster
   ouzel serve --topics orders:6,prices:3:1:compact        create these topics if they are missing
   ouzel serve --config /etc/ouzel/ouzel.toml
   ouzel serve --config server.properties --insecure       reuse a Kafka broker's configuration

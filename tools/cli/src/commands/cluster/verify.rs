@@ -27,8 +27,8 @@ pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
     if !report.is_agreed {
         let Verification { differing, not_compared, partitions, .. } = report;
         bail!(
-            "could not confirm that all replicas agree: of {partitions} partitions, {differing} differ and \
-             {not_compared} were not compared"
+            "could not confirm that all replicas agree (partitions: {partitions} total, {differing} different, \
+             {not_compared} not compared)"
         );
     }
     if report.chunk_failures > 0 {

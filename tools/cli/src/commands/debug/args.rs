@@ -11,7 +11,7 @@ use crate::connect::AdminArgs;
 pub(crate) enum DebugCommand {
     /// Collect diagnostics from every node and this host into one archive, without secrets or records
     #[command(after_help = "\
-The archive contains the names of your topics, groups, users and hosts. Anything that could not be collected, for
+The archive contains the names of your topics, groups, users and hosts. Anything that could not be collected, for \
 example because a node is down, is listed in problems.txt. Exits with 0 as long as the archive was written.
 
 Examples:

@@ -28,7 +28,7 @@ const REACH_WAIT: Duration = Duration::from_secs(5);
 /// `ouzel profile export`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-In a node's working directory, --for is the only flag that you need. For a secure cluster, the output contains a
+In a node's working directory, --for is the only flag that you need. For a secure cluster, the output contains a \
 password.
 
 Examples:
