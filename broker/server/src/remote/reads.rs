@@ -51,6 +51,8 @@ pub(crate) struct Load {
 pub(crate) struct LoadFailure {
     pub(crate) at: Instant,
     pub(crate) cause: ErrorCode,
+    /// The fetches that waited for the load and have not received its error yet.
+    pub(crate) waiter_count: usize,
 }
 
 /// The blocks that were last read ahead for a consumer.

@@ -125,7 +125,7 @@ pub(crate) async fn until_loaded(state: &ShardState, client: SocketAddr, id: Par
     }
 }
 
-/// Returns the block with an offset, or begins its load if the limits allow that. Reports each failed load once.
+/// Returns the block with an offset, or begins its load if the limits allow that.
 fn loaded_block(
     state: &Rc<ShardState>,
     client: Option<SocketAddr>,
@@ -134,16 +134,13 @@ fn loaded_block(
 ) -> Result<Option<(TierReader<'_>, Rc<Block>)>, ErrorCode> {
     let reader = reader_at(state, id, offset).ok_or_else(|| no_reader(state))?;
     let reads = &state.remote_reads;
-    let failure = reads.loads.borrow().get(&(id, offset)).and_then(|load| load.failure);
-    if failure.is_some() {
-        reads.loads.borrow_mut().remove(&(id, offset));
-    }
+    let failure = take_failure(state, id, offset);
 
     if let Some(block) = reader.cached(offset) {
         return Ok(Some((reader, block)));
     }
-    if let Some(failure) = failure {
-        return Err(failure.cause);
+    if let Some(cause) = failure {
+        return Err(cause);
     }
 
     let is_loading = reads.loads.borrow().contains_key(&(id, offset));
@@ -156,6 +153,20 @@ fn loaded_block(
         state.shard.spawn_for(Account::current(), load(Rc::clone(state), id, offset));
     }
     Ok(None)
+}
+
+/// Returns the error of a failed load. Each fetch that waited for the load gets it, because otherwise one consumer
+/// could take every error and leave the others waiting without a reason. After that, a read starts a new load.
+fn take_failure(state: &ShardState, id: PartitionId, offset: Offset) -> Option<ErrorCode> {
+    let mut loads = state.remote_reads.loads.borrow_mut();
+    let failure = loads.get_mut(&(id, offset))?.failure.as_mut()?;
+    let cause = failure.cause;
+    failure.waiter_count = failure.waiter_count.saturating_sub(1);
+    // A waiter that has not come back by now is gone, or wanted another offset.
+    if failure.waiter_count == 0 || state.shard.now() > failure.at + FAILURE_PAUSE {
+        loads.remove(&(id, offset));
+    }
+    Some(cause)
 }
 
 async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
@@ -177,7 +188,9 @@ async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
     let load = loads.remove(&(id, offset)).expect("a load stays until it has ended");
     load.ended.set();
     if let Err(cause) = loaded {
-        loads.insert((id, offset), Load { failure: Some(LoadFailure { at: state.shard.now(), cause }), ..load });
+        // Each waiter holds a reference to the event.
+        let failure = LoadFailure { at: state.shard.now(), cause, waiter_count: Rc::strong_count(&load.ended) - 1 };
+        loads.insert((id, offset), Load { failure: Some(failure), ..load });
     }
 }
 
