@@ -16,15 +16,16 @@ from harness.options import only_if
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console"), only_if(lambda options: options.record)]
 
 # Each topic's producer, and its average records per second.
-TOPICS = {"page-views": ("storefront", 1500), "inventory": ("warehouse", 400), "orders": ("checkout", 200),
-          "payments": ("payment-gateway", 150), "shipments": ("dispatch", 60)}
+TOPICS = {"page-views": ("storefront", 3000), "inventory": ("warehouse", 1200), "orders": ("checkout", 600),
+          "payments": ("payment-gateway", 450), "shipments": ("dispatch", 150)}
 # Each group's topic, and its commit interval in milliseconds.
 GROUPS = {"analytics": ("page-views", 3000), "recommendations": ("page-views", 1000), "search-index": ("inventory", 2000),
           "billing": ("orders", 1000), "fraud-check": ("payments", 1000)}
+PARTITION_COUNT = 6
 CHART_S = 300
 WARM_UP_S = 20
-TICK_S = 0.1
-WIDTH = 1400
+TICK_S = 0.25
+WIDTH = 1440
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +35,7 @@ def broker(module_testbed):
 
 def test_the_pictures_are_written(console, browser, broker):
     for topic in TOPICS:
-        broker.run("topic", "create", topic, "--partitions", 6)
+        broker.run("topic", "create", topic, "--partitions", PARTITION_COUNT)
     browser.size(WIDTH, 1000)
 
     with traffic(broker):
@@ -76,13 +77,15 @@ def traffic(broker):
 def produce(broker, topic, stop):
     client, rate = TOPICS[topic]
     draw = random.Random(topic)
-    records = [(f"order-{number}", order(draw)) for number in range(48_000, 50_000)]
-    producer = Producer({"bootstrap.servers": broker.bootstrap, "client.id": client})
+    records = [(f"order-{number}", order(draw)) for number in range(48_000, 60_000)]
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "client.id": client, "linger.ms": 30})
 
     while not stop.wait(TICK_S * draw.uniform(0.5, 1.5)):
         demand = 1 + 0.25 * math.sin(time.monotonic() / 37) + 0.1 * math.sin(time.monotonic() / 11)
-        for key, value in draw.sample(records, round(rate * TICK_S * demand)):
-            producer.produce(topic, value, key)
+        # Send one batch at a time, because all three nodes and their clients share one machine.
+        partition = draw.randrange(PARTITION_COUNT)
+        for key, value in draw.sample(records[partition::PARTITION_COUNT], round(rate * TICK_S * demand)):
+            producer.produce(topic, value, key, partition)
         producer.poll(0)
     producer.flush()
 
