@@ -4,7 +4,7 @@ import { EVERY_MS, get, optional } from "./api.js";
 import { badge, command, el, empty, fill, known, link, pending } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { panel } from "./forms.js";
-import { healthBadge, verdictBanner } from "./health.js";
+import { healthBadge, showHeaderHealth, verdictBanner } from "./health.js";
 import { balanceButton, nodeActions, progressPart } from "./operations.js";
 import { mayOnCluster } from "./permissions.js";
 import { measure, table } from "./table.js";
@@ -25,6 +25,7 @@ export function cluster() {
     const mayOperate = mayOnCluster("alter") && nodes.length > 1;
 
     banner.show(shown.health);
+    showHeaderHealth(shown);
     balance.hidden = !mayOperate;
     fill(nodeList, nodesOf(nodes, mayOperate && changed));
     progress.show(moves, maintained.filter(Boolean));

@@ -1,7 +1,7 @@
 // The health of the cluster and of its parts. However much has failed, a page has one banner for it.
 
 import { sentence } from "./api.js";
-import { badge, el, fill, notice, withCode } from "./dom.js";
+import { badge, el, fill, link, notice, withCode } from "./dom.js";
 import { counted } from "./format.js";
 
 /** Returns the `node` of a banner with the verdict, and `show`, which fills it. Its findings stay unfolded meanwhile. */
@@ -23,6 +23,14 @@ export function verdictBanner() {
     fill(node, details);
   };
   return { node, show };
+}
+
+/** Updates the health at the top of every page. Pages with a banner call this too, so that the two agree. */
+export function showHeaderHealth({ nodes: [node], health }) {
+  const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
+  const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
+  fill(document.getElementById("state"), link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]),
+    ` node ${node.node} · v${node.version}`);
 }
 
 /** Returns the banner for the part of the cluster that a response lacks, if it lacks one. */

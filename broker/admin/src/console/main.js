@@ -3,7 +3,7 @@
 
 import { EVERY_MS, get, optional } from "./api.js";
 import { badge, el, failure, fill, link, notice, pending } from "./dom.js";
-import { counted } from "./format.js";
+import { showHeaderHealth } from "./health.js";
 import { overview } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
@@ -158,10 +158,7 @@ async function askSession() {
 async function sayState() {
   if (!mayOnCluster("describe")) return fill(state);
   try {
-    const { nodes: [node], health } = await get("cluster");
-    const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
-    const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
-    fill(state, link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]), ` node ${node.node} · v${node.version}`);
+    showHeaderHealth(await get("cluster"));
   } catch ({ status }) {
     fill(state, permissions.session && badge(status === 0 ? "no response" : "state unknown", "bad"));
   }

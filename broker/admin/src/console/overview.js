@@ -5,7 +5,7 @@ import { address, diskUse } from "./cluster.js";
 import { el, facts, fill, known, link, partialSum, pending, select } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, numbered, rate, seconds } from "./format.js";
 import { GROUP_COLUMN, LAG_COLUMNS, lagPlots } from "./groups.js";
-import { verdictBanner } from "./health.js";
+import { showHeaderHealth, verdictBanner } from "./health.js";
 import { Plot, SPANS_MS, fittingSpan } from "./plot.js";
 import { table } from "./table.js";
 import { TOPIC_COLUMN, TRAFFIC_COLUMNS } from "./topics.js";
@@ -43,6 +43,7 @@ export function overview() {
     const parts = ["history", "topics", "clients", "groups"].map((part) => optional("cluster", part));
     const [cluster, sampled, topics, clients, groups] = await Promise.all([get("cluster"), ...parts]);
     banner.show(cluster.health);
+    showHeaderHealth(cluster);
     banner.node.hidden = cluster.health.is_well && cluster.health.warnings.length === 0;
     fill(summary, summaryOf(cluster, topics, groups));
     fill(rankings, rankingsOf(topics, clients, groups));
