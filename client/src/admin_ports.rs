@@ -1,5 +1,6 @@
 //! Discovers a cluster's admin ports through its brokers, so that tools need only a bootstrap address.
 
+use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{DescribeClusterRequest, DescribeClusterResponse, endpoint_type};
 
 use crate::address::Address;
@@ -13,7 +14,9 @@ use crate::error::ClientError;
 pub struct AdminPorts {
     /// The id of the cluster.
     pub cluster_id: String,
-    /// One address per running node, starting with the node that responded. Empty if that node has no admin port.
+    /// The node that responded.
+    pub node: NodeId,
+    /// The addresses of the running nodes, starting with those of `node`. Empty if that node has no admin port.
     pub addresses: Vec<Address>,
 }
 
@@ -34,9 +37,19 @@ impl Admin {
         let described: DescribeClusterResponse<'_> = response.decode()?;
         response.check(described.error_code, described.error_message)?;
 
-        let mut nodes: Vec<_> = described.brokers.iter().collect();
-        nodes.sort_by_key(|node| u32::try_from(node.broker_id) != Ok(connection.hello().node.0));
-        let addresses = nodes.iter().filter_map(|node| Some(Address::new(node.host, node.port.try_into().ok()?)));
-        Ok(AdminPorts { cluster_id: described.cluster_id.to_owned(), addresses: addresses.collect() })
+        let node = connection.hello().node;
+        let mut own = Vec::new();
+        let mut others = Vec::new();
+        for broker in &described.brokers {
+            let Ok(port) = u16::try_from(broker.port) else { continue };
+            if u32::try_from(broker.broker_id) == Ok(node.0) {
+                // The advertised host may only work in another network, but the one that we connected to works here.
+                own = vec![Address::new(broker.host, port), Address::new(connection.address().host.clone(), port)];
+            } else {
+                others.push(Address::new(broker.host, port));
+            }
+        }
+        own.dedup();
+        Ok(AdminPorts { cluster_id: described.cluster_id.to_owned(), node, addresses: [own, others].concat() })
     }
 }

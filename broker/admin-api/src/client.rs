@@ -10,7 +10,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, body::Incoming};
 use hyper_util::rt::TokioIo;
 use ouzel_client::wire::Stream;
@@ -52,9 +52,9 @@ pub enum HttpError {
     /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
     #[error("{said} ({status} from {address}{path})")]
     Refused { address: String, path: String, status: StatusCode, said: String },
-    /// The node is not a member of the cluster given to [`Http::for_cluster`], and has ignored the request.
-    #[error("the admin port at {address} belongs to a different cluster")]
-    OtherCluster { address: String },
+    /// The node does not match [`Http::for_cluster`] or [`Http::for_node`], and has ignored the request.
+    #[error("the admin port at {address} belongs to a different {}", if *.is_for_node { "node" } else { "cluster" })]
+    Misdirected { address: String, is_for_node: bool },
     /// None of several addresses responds.
     #[error("none of the cluster's admin ports is reachable: {}", .reasons.join("; "))]
     NoneResponds { reasons: Vec<String> },
@@ -65,15 +65,8 @@ pub enum HttpError {
 
 impl HttpError {
     /// Returns whether no node of the cluster responded.
-    pub fn is_unreachable(&self) -> bool {
-        matches!(
-            self,
-            Self::Connect { .. }
-                | Self::Late { .. }
-                | Self::Broken { .. }
-                | Self::OtherCluster { .. }
-                | Self::NoneResponds { .. }
-        )
+    fn is_unreachable(&self) -> bool {
+        matches!(self, Self::Connect { .. } | Self::Late { .. } | Self::Broken { .. } | Self::Misdirected { .. })
     }
 
     /// Returns whether the node may be down, starting or stopping.
@@ -89,6 +82,8 @@ pub const CLUSTER_PATH: &str = "/api/v1/cluster";
 pub const SESSION_PATH: &str = "/api/v1/session";
 /// The request header with the id of the intended cluster. Nodes of any other cluster respond with 421.
 pub const CLUSTER_HEADER: &str = "x-ouzel-cluster";
+/// The request header with the id of the intended node. Any other node responds with 421.
+pub const NODE_HEADER: &str = "x-ouzel-node";
 
 /// A client of the admin port of one node at a time.
 #[derive(Debug)]
@@ -98,7 +93,8 @@ pub struct Http {
     /// The addresses of other nodes.
     spares: Vec<String>,
     security: ClientSecurity,
-    cluster_id: Option<HeaderValue>,
+    /// The headers that name the intended cluster and node.
+    recipient: HeaderMap,
     connection: Option<Connection>,
 }
 
@@ -119,7 +115,7 @@ impl Http {
             address,
             spares: addresses.collect(),
             security: ClientSecurity::default(),
-            cluster_id: None,
+            recipient: HeaderMap::new(),
             connection: None,
         }
     }
@@ -137,16 +133,24 @@ impl Http {
 
     /// Restricts all requests to one cluster, and skips the addresses that lead to another one.
     #[must_use]
-    pub fn for_cluster(self, cluster_id: &str) -> Http {
+    pub fn for_cluster(mut self, cluster_id: &str) -> Http {
         // An id that cannot be sent must not match any cluster.
         let cluster_id = HeaderValue::from_str(cluster_id).unwrap_or(HeaderValue::from_static("invalid"));
-        Http { cluster_id: Some(cluster_id), ..self }
+        self.recipient.insert(CLUSTER_HEADER, cluster_id);
+        self
     }
 
-    /// Returns a client for another admin port of the same cluster, with the same TLS settings and credentials.
+    /// Restricts all requests to one node, and skips the addresses that lead to another one.
+    #[must_use]
+    pub fn for_node(mut self, node: u32) -> Http {
+        self.recipient.insert(NODE_HEADER, node.into());
+        self
+    }
+
+    /// Returns a client for another address, with the same restrictions, TLS settings and credentials.
     #[must_use]
     pub fn at(&self, address: &str) -> Http {
-        Http { cluster_id: self.cluster_id.clone(), ..Http::new(address).with_security(&self.security) }
+        Http { recipient: self.recipient.clone(), ..Http::new(address).with_security(&self.security) }
     }
 
     /// Returns the response body for `path`. After an error, the next call opens a new connection.
@@ -223,9 +227,7 @@ impl Http {
             request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
             request.headers_mut().insert("x-ouzel-console", HeaderValue::from_static("1"));
         }
-        if let Some(cluster_id) = &self.cluster_id {
-            request.headers_mut().insert(CLUSTER_HEADER, cluster_id.clone());
-        }
+        request.headers_mut().extend(self.recipient.clone());
         *request.uri_mut() = path.parse().expect("our own paths are paths");
         let Some(login) = self.login().cloned() else { return self.send_once(&request).await };
         let mut refused = None;
@@ -324,7 +326,10 @@ impl Http {
         let said = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
         let reason = match (status, self.login(), said) {
             (StatusCode::MISDIRECTED_REQUEST, _, _) => {
-                return HttpError::OtherCluster { address: self.address.clone() };
+                return HttpError::Misdirected {
+                    address: self.address.clone(),
+                    is_for_node: self.recipient.contains_key(NODE_HEADER),
+                };
             }
             (StatusCode::UNAUTHORIZED, Some(_), _) => {
                 "authentication failed; check --token-file, or --user and its password".to_owned()
@@ -332,6 +337,7 @@ impl Http {
             (StatusCode::UNAUTHORIZED | StatusCode::UPGRADE_REQUIRED, _, _) => {
                 "it requires TLS and authentication; pass --token-file, or --user and --ca-file".to_owned()
             }
+            (StatusCode::FORBIDDEN, _, Ok(said)) if said.contains("--token-file") => said,
             (StatusCode::FORBIDDEN, _, Ok(said)) => {
                 format!("{}; pass --token-file, or a --user that has the permission", said.trim_end_matches('.'))
             }

@@ -17,7 +17,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::Response;
-use ouzel_admin_api::client::CLUSTER_HEADER;
+use ouzel_admin_api::client::{CLUSTER_HEADER, NODE_HEADER};
 use ouzel_broker_core::ListenerProtocol;
 
 use super::Admin;
@@ -68,13 +68,18 @@ pub(super) async fn own_pages(
     Ok(next.run(request).await)
 }
 
-/// Rejects a request that names another cluster in [`CLUSTER_HEADER`]. The same address, such as 127.0.0.1:9191, can
-/// lead to different clusters from different hosts, so only the node that receives the request can check this.
-pub(super) async fn own_cluster(
+/// Rejects a request whose headers name another cluster or node. The same address, such as 127.0.0.1:9191, leads to
+/// different nodes from different hosts, so only the node that receives the request can check this.
+pub(super) async fn intended_recipient(
     State(admin): State<Arc<Admin>>,
     request: Request,
     next: Next,
 ) -> Result<Response, HttpError> {
+    if request.headers().get(NODE_HEADER).is_some_and(|node| *node != admin.node.to_string()) {
+        let why = "this is not the node in the X-Ouzel-Node header";
+        return Err(HttpError::of(StatusCode::MISDIRECTED_REQUEST, "the request is for another node", why));
+    }
+
     let Some(expected) = request.headers().get(CLUSTER_HEADER).cloned() else { return Ok(next.run(request).await) };
 
     let own_id = admin.calls().view().await.map(|view| view.image.cluster_id());

@@ -39,7 +39,7 @@ pub(super) fn router(admin: Arc<Admin>) -> Router {
         .nest(API, api.route_layer(from_fn_with_state(Arc::clone(&admin), guard::own_pages)))
         .fallback(unknown)
         .method_not_allowed_fallback(not_allowed)
-        .layer(from_fn_with_state(Arc::clone(&admin), guard::own_cluster))
+        .layer(from_fn_with_state(Arc::clone(&admin), guard::intended_recipient))
         .layer(map_response(as_it_says))
         .with_state(admin)
 }

@@ -1,5 +1,5 @@
 //! Names the cluster before a command deletes or drains something in it, and asks for confirmation on a terminal.
-//! Scripts are never asked, but the name still ends up in their logs.
+//! Without a terminal it does not ask, but the name still ends up in the script's log.
 
 use std::io::{IsTerminal, Write};
 
@@ -9,7 +9,7 @@ use ouzel_admin_api::Session;
 use ouzel_admin_api::client::{Http, SESSION_PATH};
 use ouzel_client::Admin;
 
-use crate::connect::{AdminArgs, BrokerArgs, parse};
+use crate::connect::{AdminArgs, BrokerArgs, Purpose, find_admin, parse};
 use crate::output::print_note;
 use crate::printable::printable;
 
@@ -28,11 +28,19 @@ impl ConfirmArgs {
         Ok(Prompt { cluster, yes: self.yes, json })
     }
 
-    /// Prepares the prompt for a command that talks to the admin port.
-    pub(crate) async fn admin_prompt(self, http: &mut Http, port: &AdminArgs, json: bool) -> Result<Prompt> {
-        let session: Session = parse(&http.get(SESSION_PATH).await?)?;
-        let cluster_id = session.cluster_id.as_deref().unwrap_or("with an unknown id");
-        Ok(Prompt { cluster: format!("cluster {cluster_id} at {}", port.cluster()?), yes: self.yes, json })
+    /// Connects to the admin port for a dangerous change, and confirms that change with `question`.
+    pub(crate) async fn confirmed_http(self, port: &AdminArgs, question: &str, json: bool) -> Result<Http> {
+        let selected = port.cluster()?;
+        let security = selected.login.security()?;
+        let mut http = find_admin(&selected, Purpose::Destructive).await?.with_security(&security);
+        let Session { cluster_id, .. } = parse(&http.get(SESSION_PATH).await?)?;
+
+        let cluster = format!("cluster {} at {selected}", cluster_id.as_deref().unwrap_or("with an unknown id"));
+        Prompt { cluster, yes: self.yes, json }.confirm(question)?;
+        Ok(match cluster_id {
+            Some(id) => http.for_cluster(&id),
+            None => http,
+        })
     }
 }
 

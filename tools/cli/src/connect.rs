@@ -95,7 +95,7 @@ pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<
         for address in admin.split(',') {
             let response = Http::new(address).for_cluster(&cluster_id).get("/ready?local").await;
             ensure!(
-                !matches!(response, Err(HttpError::OtherCluster { .. })),
+                !matches!(response, Err(HttpError::Misdirected { .. })),
                 "OUZEL_ADMIN ({admin}) points to a different cluster than the broker on this host; set \
                  OUZEL_BOOTSTRAP too, or unset OUZEL_ADMIN"
             );
@@ -107,12 +107,22 @@ pub(crate) async fn connect_to(target: &Target, rack: Option<String>) -> Result<
 /// Returns an authenticating client for the cluster's admin ports.
 pub(crate) async fn connect_admin(cluster: &SelectedCluster) -> Result<Http> {
     let security = cluster.login.security()?;
-    Ok(find_admin(cluster).await?.with_security(&security))
+    Ok(find_admin(cluster, Purpose::Ordinary).await?.with_security(&security))
+}
+
+/// What a command needs the admin port for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Purpose {
+    Ordinary,
+    /// A question about the node at the bootstrap address, which its peers must not answer for it.
+    NodeHealth,
+    /// A change that is too dangerous to make unless the brokers confirm that the admin port is theirs.
+    Destructive,
 }
 
 /// Returns a client for the cluster's admin ports, without TLS or credentials. If the cluster has a bootstrap address,
 /// the client is restricted to the cluster that responds there.
-pub(crate) async fn find_admin(cluster: &SelectedCluster) -> Result<Http> {
+pub(crate) async fn find_admin(cluster: &SelectedCluster, purpose: Purpose) -> Result<Http> {
     if cluster.bootstrap.is_none() {
         return Ok(Http::new(cluster.admin.as_deref().unwrap_or(LOCAL_ADMIN)));
     }
@@ -120,7 +130,10 @@ pub(crate) async fn find_admin(cluster: &SelectedCluster) -> Result<Http> {
     let target = cluster.brokers()?;
     let discovery = Box::pin(discover(&target));
     let found = match &cluster.admin {
-        None => discovery.await?,
+        None => discovery.await.context("cannot look up the admin port (use --admin if the node is still starting)")?,
+        Some(admin) if purpose == Purpose::Destructive => discovery.await.with_context(|| {
+            format!("cannot check that {admin} belongs to the selected cluster (--admin without -b skips the check)")
+        })?,
         Some(admin) => match tokio::time::timeout(CROSS_CHECK_TIMEOUT, discovery).await {
             Ok(Ok(found)) => found,
             // A node that is recovering or stuck responds only on its admin port, which is when operators need it most.
@@ -129,14 +142,20 @@ pub(crate) async fn find_admin(cluster: &SelectedCluster) -> Result<Http> {
     };
 
     // A flag or a variable may single out one node, whereas a profile always stands for the whole cluster.
+    let is_profile = matches!(cluster.source, Source::Profile(_));
     let mut addresses = Vec::from_iter(cluster.admin.clone());
-    if addresses.is_empty() || matches!(cluster.source, Source::Profile(_)) {
+    if addresses.is_empty() || is_profile {
         addresses.extend(found.addresses.iter().map(ToString::to_string));
     }
     if addresses.is_empty() {
         bail!("the broker at {target} has no admin port, which this command needs; start it with --admin HOST:PORT");
     }
-    Ok(Http::new(&addresses.join(",")).for_cluster(&found.cluster_id))
+
+    let http = Http::new(&addresses.join(",")).for_cluster(&found.cluster_id);
+    if purpose == Purpose::NodeHealth && cluster.admin.is_none() {
+        return Ok(http.for_node(found.node.0));
+    }
+    Ok(http)
 }
 
 async fn discover(target: &Target) -> Result<AdminPorts> {

@@ -63,10 +63,10 @@ fn said_once(error: &anyhow::Error) -> String {
     }
     match error.downcast_ref() {
         Some(HttpError::Connect { .. } | HttpError::NoneResponds { .. }) => said.push_str(
-            "; check that the broker is running and that -b points to it, or use --admin if you reach its admin port \
-             through a tunnel or a port mapping",
+            "; check that the broker is running and that -b points to it; without a token, its admin port only listens \
+             on loopback, so from another host you need a tunnel and --admin",
         ),
-        Some(HttpError::OtherCluster { .. }) => said.push_str(
+        Some(HttpError::Misdirected { .. }) => said.push_str(
             "; if you set --admin or OUZEL_ADMIN, remove it so that the bootstrap address alone selects the cluster, \
              and otherwise pass the right admin port with --admin",
         ),

@@ -37,7 +37,7 @@ impl Source {
     }
 
     /// Returns the setting that holds the admin address, for messages.
-    pub(crate) fn of_admin(&self) -> String {
+    fn of_admin(&self) -> String {
         self.setting("--admin", "OUZEL_ADMIN")
     }
 
@@ -141,9 +141,9 @@ impl SelectedCluster {
 
 impl fmt::Display for SelectedCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.admin, &self.bootstrap) {
-            (Some(admin), _) => write!(f, "{admin} (from {})", self.source.of_admin()),
-            (None, Some(bootstrap)) => write!(f, "{bootstrap} (from {})", self.source.of_bootstrap()),
+        match (&self.bootstrap, &self.admin) {
+            (Some(bootstrap), _) => write!(f, "{bootstrap} (from {})", self.source.of_bootstrap()),
+            (None, Some(admin)) => write!(f, "{admin} (from {})", self.source.of_admin()),
             (None, None) => f.write_str(LOCAL_ADMIN),
         }
     }

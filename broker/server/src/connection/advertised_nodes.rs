@@ -57,9 +57,9 @@ pub(crate) fn admin_ports(connection: &Connection) -> Vec<AdvertisedNode> {
         return Vec::new();
     };
 
-    // Without a token, the admin port stays on loopback even if the node advertises a public name. That name would
-    // not work for anyone, whereas the bound address works on the node's host and through an SSH tunnel.
-    if admin.bound.ip().is_loopback() && admin.endpoint.port == admin.bound.port() {
+    // The node's advertised name may not lead to an admin port that is bound to one address. Without a token, for
+    // example, the port stays on loopback, where it can be reached from the node's host or through an SSH tunnel.
+    if !admin.bound.ip().is_unspecified() && admin.endpoint.port == admin.bound.port() {
         admin.endpoint.host = Some(admin.bound.ip().to_string());
     }
     nodes_where(connection, &admin, Leaders::is_live)

@@ -9,7 +9,7 @@ use ouzel_admin_api::client::CLUSTER_PATH;
 use ouzel_admin_api::{ClusterHealth, ClusterStatus};
 use serde_json::json;
 
-use crate::connect::{AdminArgs, block_on, find_admin, parse};
+use crate::connect::{AdminArgs, Purpose, block_on, find_admin, parse};
 use crate::output::{print_json, print_line};
 
 /// Pause between two requests of `--wait`.
@@ -58,12 +58,7 @@ pub(crate) fn run(args: &HealthArgs, json: bool) -> Result<()> {
 async fn ask(args: &HealthArgs) -> Result<()> {
     // Probes need neither TLS nor a login, so the check also works for a user who cannot read the token.
     let cluster = args.port.cluster()?;
-    let mut port = find_admin(&cluster).await?;
-    if cluster.admin.is_none() {
-        // The question is about the node at the bootstrap address, so its peers must not answer for it.
-        port = port.at(port.address());
-    }
-
+    let mut port = find_admin(&cluster, Purpose::NodeHealth).await?;
     port.get(if args.local { "/ready?local" } else { "/ready" }).await?;
     if args.cluster {
         let body = port.with_security(&cluster.login.security()?).get(CLUSTER_PATH).await?;

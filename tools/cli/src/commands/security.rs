@@ -13,6 +13,7 @@ use ouzel_security::Keyring;
 use serde_json::{Value, json};
 
 use crate::commands::token::{copy_step, print_steps};
+use crate::confirm::ConfirmArgs;
 use crate::connect::{AdminArgs, block_on, connect_admin, parse};
 use crate::output::{print_json, print_line, print_note, table};
 use crate::printable::printable;
@@ -43,6 +44,8 @@ pub(crate) enum SecurityCommand {
         /// Keep passwords that were set before all nodes had the token, even though anyone could have set them
         #[arg(long)]
         keep_passwords: bool,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
         #[command(flatten)]
         port: AdminArgs,
     },
@@ -81,8 +84,9 @@ pub(crate) fn run(command: &SecurityCommand, json: bool) -> Result<()> {
     block_on(async {
         match command {
             SecurityCommand::Status(port) => status(&mut port.http().await?, json).await,
-            SecurityCommand::Enforce { force, keep_passwords, port } => {
-                enforce(&mut port.http().await?, *force, *keep_passwords, json).await
+            SecurityCommand::Enforce { force, keep_passwords, confirm, port } => {
+                let mut http = confirm.confirmed_http(port, "Enforce security? This cannot be undone.", json).await?;
+                enforce(&mut http, *force, *keep_passwords, json).await
             }
             SecurityCommand::ReplaceCa(args) => Box::pin(replace_ca(args, json)).await,
         }

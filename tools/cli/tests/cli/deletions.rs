@@ -85,6 +85,9 @@ fn commands_that_remove_or_drain_name_the_cluster_and_ask_first() {
     for line in [
         "cluster drain 0",
         "cluster remove 0",
+        "cluster shrink --from-id 1",
+        "cluster rescue --accept-loss --plan 1",
+        "security enforce",
         "cluster maintenance 0",
         "topic delete orders",
         "group delete billing",

@@ -133,6 +133,8 @@ pub(crate) struct RescueArgs {
     #[arg(long, value_name = "ID", requires = "accept_loss")]
     pub(crate) plan: Option<String>,
     #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
     pub(crate) port: AdminArgs,
 }
 

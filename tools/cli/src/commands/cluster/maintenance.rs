@@ -34,11 +34,12 @@ pub(crate) fn run(args: &MaintenanceArgs, json: bool) -> Result<()> {
 async fn change(args: &MaintenanceArgs, json: bool) -> Result<Maintenance> {
     let node = args.node;
     let path = format!("/api/v1/cluster/nodes/{node}/maintenance");
-    let mut http = args.port.http().await?;
-    if !args.end {
+    let mut http = if args.end {
+        args.port.http().await?
+    } else {
         let question = format!("Put node {node} into maintenance and move all leadership off it?");
-        args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
-    }
+        args.confirm.confirmed_http(&args.port, &question, json).await?
+    };
 
     let mut now: Maintenance = parse(&http.post(&path, &MaintenanceChange { maintenance: !args.end }).await?)?;
 

@@ -40,7 +40,8 @@ pub(crate) fn remove(args: &DepartureArgs, json: bool) -> Result<()> {
 /// Runs `ouzel cluster shrink`.
 pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
     block_on(async {
-        let mut http = args.port.http().await?;
+        let question = format!("Permanently remove all nodes with id {} or higher?", args.from_id);
+        let mut http = args.confirm.confirmed_http(&args.port, &question, json).await?;
         let own = http.node().await?.node;
         ensure!(
             own < args.from_id,
@@ -49,11 +50,6 @@ pub(crate) fn shrink(args: &ShrinkArgs, json: bool) -> Result<()> {
         let before: Moves = parse(&http.get(MOVES).await?)?;
         let leaving: Vec<&NodeShare> = before.nodes.iter().filter(|node| node.id >= args.from_id).collect();
         let ids: Vec<u32> = leaving.iter().map(|node| node.id).collect();
-        if !ids.is_empty() {
-            let question = format!("Permanently remove {}: {}?", counted(ids.len(), "node"), listed(&ids));
-            args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
-        }
-
         begin_removals(&mut http, &leaving).await?;
         let left = |now: &Moves| {
             let mut copies = None;
@@ -145,14 +141,15 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
 
 async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<()> {
     let id = args.node;
-    let mut http = args.port.http().await?;
-    if !args.cancel {
+    let mut http = if args.cancel {
+        args.port.http().await?
+    } else {
         let question = match way {
             Decommission::Drain => format!("Move all partitions off node {id}?"),
             Decommission::Removal => format!("Permanently remove node {id} from the cluster?"),
         };
-        args.confirm.admin_prompt(&mut http, &args.port, json).await?.confirm(&question)?;
-    }
+        args.confirm.confirmed_http(&args.port, &question, json).await?
+    };
 
     let before: Moves = parse(&http.get(MOVES).await?)?;
     let advises_rotation = way == Decommission::Removal && !args.cancel && has_token(&mut http).await;

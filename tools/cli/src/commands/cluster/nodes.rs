@@ -21,6 +21,11 @@ impl Node {
     /// lead to it.
     pub(crate) async fn all(port: &mut Http) -> Result<Vec<Node>> {
         let cluster: ClusterStatus = parse(&port.get(CLUSTER_PATH).await?)?;
+        if let Some(cluster_id) = &cluster.cluster_id {
+            // A dead node's address may have been taken over by another cluster.
+            *port = port.at(port.address()).for_cluster(cluster_id);
+        }
+
         let mut nodes: Vec<_> = cluster.nodes.into_iter().map(|node| Node { id: node.id, admin: node.admin }).collect();
         nodes.first_mut().context("the broker did not report any nodes")?.admin = Some(port.address().to_owned());
         Ok(nodes)

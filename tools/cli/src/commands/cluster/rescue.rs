@@ -16,7 +16,14 @@ pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
     let accept_loss = args.accept_loss && args.plan.is_some();
     let request =
         NewUncleanElection { lost_nodes: args.lost.iter().copied().collect(), accept_loss, plan: args.plan.clone() };
-    let body = block_on(async { Ok(args.port.http().await?.post("/api/v1/cluster/rescue", &request).await?) })?;
+    let body = block_on(async {
+        let mut http = if accept_loss {
+            args.confirm.confirmed_http(&args.port, "Run the unclean election and accept its data loss?", json).await?
+        } else {
+            args.port.http().await?
+        };
+        Ok(http.post("/api/v1/cluster/rescue", &request).await?)
+    })?;
     let rescue: UncleanElection = parse(&body)?;
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&in_words(&rescue)) }?;
     if rescue.rescued {

@@ -69,13 +69,12 @@ fn advertised(listener: &BoundListener) -> Option<String> {
     Some(Address::new(listener.endpoint.host.as_deref()?, listener.endpoint.port).to_string())
 }
 
-/// Returns a URL that a browser can open, which rules out a wildcard address, and a public name for a loopback port.
+/// Returns a URL that a browser can open. The advertised name is only sure to work if the port listens everywhere.
 fn console_url(admin: &BoundListener, mode: SecurityMode) -> String {
-    let bound = admin.bound;
-    let address = match advertised(admin) {
-        Some(address) if !bound.ip().is_loopback() => address,
-        _ if bound.ip().is_unspecified() => format!("127.0.0.1:{}", bound.port()),
-        _ => bound.to_string(),
+    let address = if admin.bound.ip().is_unspecified() {
+        advertised(admin).unwrap_or_else(|| format!("127.0.0.1:{}", admin.bound.port()))
+    } else {
+        admin.bound.to_string()
     };
     let scheme = if mode == SecurityMode::Open { "http" } else { "https" };
     format!("{scheme}://{address}/")

@@ -68,6 +68,8 @@ fn no_mix_of_settings_sends_commands_to_two_clusters() {
     for command in ["cluster status", "cluster upgrade", "health"] {
         assert_refused(&run(command, &conflicting), &["different cluster", "OUZEL_ADMIN"]);
     }
+    let stopped = [("OUZEL_BOOTSTRAP", &"127.0.0.1:1".to_owned()), ("OUZEL_ADMIN", &prod.admin)];
+    assert_refused(&run("cluster drain 1", &stopped), &["cannot check", &prod.admin]);
     assert_refused(&run("topic list", &[("OUZEL_ADMIN", &test.admin)]), &["OUZEL_ADMIN", "profile prod"]);
 }
 
