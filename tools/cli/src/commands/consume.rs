@@ -98,7 +98,7 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
     {
         return Err(error.into());
     }
-    if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (end, args.count, args.timeout_ms) {
+    if needs_count && let (End::TimedOut, Some(count), Some(timeout_ms)) = (&end, args.count, args.timeout_ms) {
         let start = if args.queue.is_some() { "`ouzel group describe`" } else { "--from" };
         bail!(
             "received {} of {} from {}, then timed out after {timeout_ms} ms; check {start}, or raise --timeout-ms",
@@ -106,6 +106,10 @@ pub(crate) fn print(args: &ConsumeArgs, json: bool, needs_count: bool) -> Result
             counted(count, "record"),
             [&args.names[..], &args.topics].concat().join(", ")
         );
+    }
+    let is_caught_up = matches!(*progress.fetch_status.borrow(), FetchStatus::CaughtUp);
+    if needs_count && end == End::TimedOut && args.stop() == Some(Position::END) && !is_caught_up {
+        bail!("timed out before reaching the end of the topic; check `ouzel cluster status`, or raise --timeout-ms");
     }
     printer.schemas.as_ref().map_or(Ok(()), Schemas::check)?;
     Ok(progress.printed.get())
