@@ -26,7 +26,7 @@ NOW_MS = int(time.time() * 1000)
 WIDE_PARTITIONS = 64
 WIDE_COMMITS_MAX = 512
 # Log lines about lost records or commits, and about losses that only the broker can notice.
-TOLD = re.compile(r"damaged records|damaged log of groups|torn tail cut|commit discarded|records are being discarded")
+TOLD = re.compile(r"damaged records|the log that stores groups is damaged|torn tail cut|commit discarded|records are being discarded")
 NOTED = re.compile(r"damaged|repaired|corrected|torn tail|second copy|skipped an invalid")
 # The places in the directory of each fixture.
 PLACES = {"stopped": places.AFTER_A_STOP, "killed": places.IN_A_JOURNAL, "snapshotted": places.AFTER_A_SNAPSHOT}

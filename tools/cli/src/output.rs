@@ -97,7 +97,7 @@ pub(crate) fn table(header: &[&str], numbers: &[usize], rows: impl IntoIterator<
     if !std::io::stdout().is_terminal() {
         return part(header, numbers, &rows, &columns, None);
     }
-    fitted(header, numbers, &rows, Table::new().width().unwrap_or(WIDTH_DEFAULT))
+    fitted(header, numbers, &rows, Table::new().width().filter(|width| *width > 0).unwrap_or(WIDTH_DEFAULT))
 }
 
 fn fitted(header: &[&str], numbers: &[usize], rows: &[Vec<String>], width: u16) -> String {

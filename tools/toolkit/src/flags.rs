@@ -32,8 +32,8 @@ pub fn parse_seconds(text: &str) -> Result<f64, String> {
 /// Returns the parser of `--acks`: `all`, `1` or `0`.
 pub fn acks() -> PossibleValuesParser {
     PossibleValuesParser::new([
-        PossibleValue::new("all").alias("-1").help("Wait for all in-sync replicas, at the topic's durability level"),
-        PossibleValue::new("1").help("Wait for the leader, at the topic's durability level"),
+        PossibleValue::new("all").alias("-1").help("Wait for a majority of replicas, at the topic's durability level"),
+        PossibleValue::new("1").help("The same as `all` on ouzel; Kafka only waits for the leader"),
         PossibleValue::new("0").help("Don't wait: fastest, but lost batches go unnoticed"),
     ])
 }

@@ -356,7 +356,7 @@ fn in_words(records: &[Record]) -> String {
     match records {
         [] => "none".to_owned(),
         [record] => record_in_words(record),
-        [first, rest @ ..] => format!("{} and {} more", record_in_words(first), rest.len()),
+        [first, rest @ ..] => format!("{}, and {}", record_in_words(first), counted(rest.len(), "more change")),
     }
 }
 
@@ -364,7 +364,7 @@ fn record_in_words(record: &Record) -> String {
     match record {
         Record::NodeStarted { node, incarnation, shards, moves } => {
             format!(
-                "node {node} started as {incarnation} with {}, {} moved",
+                "node {node} started (incarnation {incarnation}) with {}, {} moved",
                 counted(shards, "shard"),
                 counted(moves.len(), "partition")
             )

@@ -89,7 +89,8 @@ fn text(report: &Verification, args: &VerifyArgs) -> String {
     lines.extend_from_slice(&report.chunk_findings);
     if report.chunk_failures > 0 {
         lines.push(
-            "  restore each missing or damaged object, or delete its records with kafka-delete-records".to_owned(),
+            "  restore each missing or damaged object, or delete its records with `ouzel topic delete-records`"
+                .to_owned(),
         );
     }
     if args.remote {
