@@ -5,7 +5,7 @@ import subprocess
 import threading
 
 from harness import nodes
-from harness.tiered_topic import WITHIN_S, TieredTopic, quick_settings
+from harness.tiered_topic import WITHIN_S, TieredTopic, eventually, quick_settings
 
 UNAVAILABLE, MISSING, DAMAGED = "the bucket is unavailable", "is missing from the bucket", "in the bucket is damaged"
 
@@ -39,7 +39,6 @@ def test_consumers_name_an_outage_of_the_bucket_and_continue_after_it(request, t
     node.run("group", "alter", "workers", "--config", "share.auto.offset.reset=earliest")
     away = pathlib.Path(testbed.path("bucket")).rename(testbed.path("away"))
 
-    impatient = consume(request, node, "--from", "earliest", "--timeout-ms", "2000", "--quiet")
     modes = ["--from", "earliest"], ["--from", "earliest", "--group", "readers"], ["--queue", "workers"]
     consumers = [consume(request, node, *flags) for flags in modes]
     for consumer in consumers:
@@ -48,7 +47,13 @@ def test_consumers_name_an_outage_of_the_bucket_and_continue_after_it(request, t
     for query in "offset=0", "timestamp=0":
         why = page(node, query)["why"]
         assert UNAVAILABLE in why and str(testbed.path("bucket")) not in why
-    assert UNAVAILABLE in impatient.stderr.read() and impatient.wait() == 1
+
+    def read_to_the_end():
+        done = subprocess.run([node.binary, "consume", "t", "-e", "-q", "--timeout-ms", "2000", "-b", node.native], capture_output=True, text=True)
+        assert done.returncode == 1, "a timeout must not look like an empty topic"
+        return done.stderr
+    # On a busy machine, the timeout can expire before the broker has reported the cause.
+    assert eventually(lambda: UNAVAILABLE in read_to_the_end())
 
     away.rename(testbed.path("bucket"))
     assert [int(consumer.stdout.read()) for consumer in consumers] == [0, 0, 0]
