@@ -234,8 +234,8 @@ impl<M: StateMachine> LoadedState<M> {
         let partition = partition_id.0;
         let from = from.0;
         let end = end.0;
-        tracing::error!(shard, partition, from, end, %error, "the log that stores {0} is damaged: the changes in these records are \
-             lost; the {0} are rebuilt from the remaining records", M::SUBJECT);
+        tracing::error!(shard, partition, from, end, %error, "the log that stores {0} is damaged: the changes in \
+             these records are lost; the {0} are rebuilt from the remaining records", M::SUBJECT);
     }
 
     /// Applies the records of a batch whose checksum is correct. Lets other tasks run in between.

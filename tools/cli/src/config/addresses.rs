@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(check_listeners("0.0.0.0:9092, external=0.0.0.0:9094"), Ok(()));
         for (list, reason) in [
             ("nowhere", "not host:port"),
-            ("a=0.0.0.0:1", "leave out `a=`"),
+            ("a=0.0.0.0:1", "remove `a=`"),
             ("0.0.0.0:1,0.0.0.0:2", "0.0.0.0:2 needs a name: NAME=0.0.0.0:2"),
         ] {
             assert!(check_listeners(list).expect_err(list).contains(reason), "{list}");

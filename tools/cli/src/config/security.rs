@@ -264,7 +264,7 @@ mod tests {
             ("--insecure --set super.users=User:a", "this setting needs a token"),
             ("--set security.mode=permissive", "this setting needs a token"),
             ("--set security.mode=open", "expected permissive, insecure, or auto"),
-            ("--token-file t --insecure", "flag --token-file gives one"),
+            ("--token-file t --insecure", "flag --token-file sets one"),
             ("--token-file t --secure", "a second token"),
             ("--secure --node-id 0 --join a,b", "need the same token"),
             ("--secure --set tls.key.file=k", "set `tls.cert.file`"),

@@ -69,7 +69,7 @@ fn write_page(path: &Path, comparison: &Comparison) -> Result<()> {
 }
 
 fn cannot_write(path: &Path) -> String {
-    format!("cannot write the report to {}", path.display())
+    format!("cannot write the --report file {}", path.display())
 }
 
 fn print_tables(comparison: &Comparison) -> Result<()> {
