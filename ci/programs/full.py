@@ -61,13 +61,15 @@ MUTATIONS = [
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
-    nextest("crates-slow", 120, "--profile slow"),
+    nextest("crates-slow", 220, "--profile untimed --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
+    on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
     # ci/test has the first seeds of the simulators that begin at a later one here.
-    simulator("sim-cluster", 380, "cluster --first 101 --seeds 900"),
+    simulator("sim-cluster", 380, "cluster --first 41 --seeds 960"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
-    simulator("sim-transactions", 210, "cluster --transactions --first 31 --seeds 230"),
-    simulator("sim-tiers", 50, "cluster --tiers --first 21 --seeds 30"),
+    simulator("sim-transactions", 210, "cluster --transactions --first 16 --seeds 245"),
+    simulator("sim-tiers", 50, "cluster --tiers --first 11 --seeds 40"),
+    simulator("sim-queues", 40, "cluster --transactions --queues --first 11 --seeds 10"),
     simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
     simulator("sim-tiers-moves", 80, "cluster --tiers --moves --seeds 50"),
     simulator("sim-tiers-transactions", 100, "cluster --tiers --transactions --seeds 50"),

@@ -6,6 +6,8 @@ import pytest
 
 from harness import command
 
+pytestmark = pytest.mark.full
+
 
 def edge(directory, section, used):
     """Returns a command that lists a dependency in this section of a manifest only."""

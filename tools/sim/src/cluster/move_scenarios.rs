@@ -25,7 +25,8 @@ use ouzel_protocol::mutation::Mutation;
 use super::mistakes;
 use super::transactions::{bucket_scenarios, queue_scenarios, scenarios as transactions};
 
-/// Lists the scenario of each mutation, and makes a test of it.
+/// Lists the scenario of each mutation, and makes a test of it. `ouzel-sim cluster --mutations` checks that the
+/// scenario fails with its mutation.
 macro_rules! move_scenarios {
     ($($test:ident: $mutation:ident => $scenario:path;)*) => {
         /// Returns the scenario that a mutation breaks.
@@ -39,7 +40,7 @@ macro_rules! move_scenarios {
         $(#[test]
         fn $test() {
             let _log = tracing::subscriber::set_default(super::events::subscriber(true));
-            Mutation::$mutation.assert_caught_by($scenario);
+            $scenario();
         })*
     };
 }
