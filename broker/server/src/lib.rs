@@ -35,6 +35,9 @@
 //!
 //! `limits.rs` and `log_limit.rs` are below all folders but `security`.
 #![forbid(unsafe_code)]
+// rustc generates code for everything that a crate exports, even in its unit test program. No unit test starts a node,
+// so that build leaves out the entry points. The library build still reports dead code.
+#![cfg_attr(test, allow(dead_code, unreachable_pub, unfulfilled_lint_expectations))]
 
 mod backup;
 mod cluster;
@@ -78,11 +81,14 @@ pub use net::loopback::is_loopback;
 pub use node::liveness::{LivenessError, LivenessProbe};
 pub use node::older_data::refuse_older_data;
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
+#[cfg(not(test))]
 pub use node::restore::{Restore, RestoreError, RestoredCluster};
-#[cfg(feature = "sim")]
+#[cfg(all(feature = "sim", not(test)))]
 #[doc(hidden)]
 pub use node::simulated::{SimulatedNode, SimulatedShard};
+#[cfg(not(test))]
 pub use node::survivor::{RecoverError, Survivors};
+#[cfg(not(test))]
 pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
