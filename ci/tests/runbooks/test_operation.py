@@ -77,7 +77,7 @@ def test_an_operator_looks_at_a_cluster_and_reports_a_bug(testbed, cluster):
         assert [output.count("debug") for output in steps.run_rest(first)] == [0, 1, 0]
 
     with Section(LOGS, "The debug bundle") as steps:
-        real = {"a.lan:9191": second.admin, "node-0.log": first.log, "node-1.log": second.log, "/etc/ouzel/ouzel.toml": "/dev/null"}
+        real = {"a.lan": second.bootstrap, "node-0.log": first.log, "node-1.log": second.log, "/etc/ouzel/ouzel.toml": "/dev/null"}
         while steps.lines:
             steps.run(first, replaced=real)
             [path] = glob.glob(testbed.path("ouzel-debug-*.tar.gz"))
