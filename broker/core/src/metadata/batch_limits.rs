@@ -60,7 +60,7 @@ impl MemberLimits {
 
 impl std::fmt::Display for BatchLimits {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "batches of {} bytes into its memory, and of {} into its journal", self.of_memory, self.of_journal)
+        write!(f, "batches of up to {} bytes in memory and {} in its journal", self.of_memory, self.of_journal)
     }
 }
 

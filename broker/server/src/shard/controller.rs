@@ -377,7 +377,7 @@ fn record_in_words(record: &Record) -> String {
         Record::NodeRegistered { member } => {
             format!("node {} registered with directory {}", member.id.node(), member.registration.directory_id)
         }
-        Record::BatchLimitsSet { node, limits } => format!("node {node} takes {limits}"),
+        Record::BatchLimitsSet { node, limits } => format!("node {node} has room for {limits}"),
         Record::SetsCreated { sets } => format!("{} replica sets created", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
         Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),
