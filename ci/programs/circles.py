@@ -14,10 +14,10 @@ LARGEST = {"bench": 2, "broker/admin": 1, "broker/core": 2, "broker/groups": 3, 
 # for the files outside of folders. Without it, such files lie between the folders, and only circles limit them.
 LAYERS = {
     "broker/server": ["security", "*", "requests", "memory", "net", "config", "startup", "peers", "replication",
-                      "remote", "shard",
-                      "health", "backup",
-                      "cluster", "connection", "partitions", "tiers", "coordinators", "share_partitions", "groups",
-                      "transactions", "kafka", "native", "handle", "node"],
+                      "shard", "cluster", "connection", "partitions",
+                      "services/comparisons", "services/moves", "services/repair", "services/tiers", "services/backups",
+                      "services/coordinators", "services/queues", "services/groups", "services/transactions",
+                      "services/reports", "services", "api/kafka", "api/native", "api/admin", "api", "node"],
     "protocol": ["codec", "records", "kafka", "native", "peer", "security"],
     "runtime": ["sync", "tail", "ring", "executor", "socket", "host", "sim"],
     "storage": ["format", "*", "metadata_log", "state", "space", "segment", "journal", "core", "read", "write", "cleanup",
@@ -154,9 +154,14 @@ def circles(imports):
     return sorted(found, key=len, reverse=True)
 
 
+def layer_of(module, layers):
+    """Returns the innermost folder of a module that is a layer."""
+    return next((name for name in ("/".join(module[:2]), module[0]) if name in layers), "*")
+
+
 def upward(imports, layers):
     """Returns the imports of a higher layer, as pairs of modules."""
-    names = {module: module[0] if module[0] in layers else "*" for module in imports}
+    names = {module: layer_of(module, layers) for module in imports}
     height = {module: layers.index(name) for module, name in names.items() if name in layers}
     return [(module, target) for module in height for target in imports[module] if height[module] < height.get(target, 0)]
 

@@ -73,7 +73,7 @@ HARMLESS_FEATURES = {
 }
 UNSAFE_CRATE = "ouzel-runtime"
 # The modules of the server that reach a log only through partitions/, and the parts of a shard that they must not name.
-HANDLERS = ("kafka", "native", "coordinators", "groups", "transactions")
+HANDLERS = ("api/kafka", "api/native", "services/coordinators", "services/groups", "services/transactions")
 LOG_ACCESS = re.compile(r"\.store\b(?!\()|\.replica\(|\.replicas\s*\.borrow")
 # A word in back quotes that looks like a path of this repository. It may be a glob.
 PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"

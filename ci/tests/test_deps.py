@@ -43,7 +43,7 @@ CASES = [
     ("a lower folder that uses a higher one", "shard/state must not import from partitions/owner",
      "echo 'use crate::partitions::owner::Dispatched;' >> broker/server/src/shard/state.rs"),
     ("a handler that uses the store", "kafka/produce.rs must reach a log through",
-     "echo 'state.store.flush()' >> broker/server/src/kafka/produce.rs"),
+     "echo 'state.store.flush()' >> broker/server/src/api/kafka/produce.rs"),
     ("another command that uses the load generator", "top.rs must not import ouzel-bench",
      "echo 'use ouzel_bench::report;' >> tools/cli/src/commands/top.rs"),
     ("a larger circle of imports", "client may have a circle of at most",

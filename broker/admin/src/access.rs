@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use ouzel_admin_api::{self as api, AclRow, PresetRow};
-use ouzel_broker::handle::SecurityMode;
+use ouzel_broker::admin::SecurityMode;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::ErrorCode;

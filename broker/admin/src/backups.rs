@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::extract::State;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use ouzel_admin_api as api;
-use ouzel_broker::handle::NoResponse;
+use ouzel_broker::admin::NoResponse;
 use tokio::time::timeout;
 
 use super::gate::HttpClient;

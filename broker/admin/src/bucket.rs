@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::BrokerConfig;
-use ouzel_broker::handle::{ShardHandle, ShardSnapshot, View};
+use ouzel_broker::admin::{ShardHandle, ShardSnapshot, View};
 use ouzel_protocol::ShardIndex;
 
 use super::Admin;

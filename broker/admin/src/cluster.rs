@@ -9,7 +9,7 @@ use axum::extract::State;
 use futures_util::future::join;
 use ouzel_admin_api as api;
 use ouzel_broker::BoundListener;
-use ouzel_broker::handle::{NoResponse, SetSummary, ShardHandle, ShardSnapshot, View};
+use ouzel_broker::admin::{NoResponse, SetSummary, ShardHandle, ShardSnapshot, View};
 use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::{Finding, Health, TopicHealth};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::ConnectionsSnapshot;
+use ouzel_broker::admin::ConnectionsSnapshot;
 use ouzel_protocol::ShardIndex;
 
 use super::Admin;

@@ -15,7 +15,7 @@ use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, on};
-use ouzel_broker::handle::{Authorizer, MissingSecurity, Requester, SecurityMode, ShardHandle};
+use ouzel_broker::admin::{Authorizer, MissingSecurity, Requester, SecurityMode, ShardHandle};
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::access::{Operation, ResourceType};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{GroupLag, GroupsReport, NoResponse, Scope, View};
+use ouzel_broker::admin::{GroupLag, GroupsReport, NoResponse, Scope, View};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{NodeId, TopicId};
 

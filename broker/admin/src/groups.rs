@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{
+use ouzel_broker::admin::{
     CoordinatorError, GroupDetail, GroupsSnapshot, Lag, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress,
     View, partition_of,
 };

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{BrokerHandle, NoResponse, Phase, ShardHandle};
+use ouzel_broker::admin::{BrokerHandle, NoResponse, Phase, ShardHandle};
 
 use super::Admin;
 use super::responses::Json;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, ClusterSample, Sample};
-use ouzel_broker::handle::{RequestsReport, Scope};
+use ouzel_broker::admin::{RequestsReport, Scope};
 use ouzel_protocol::NodeId;
 
 use super::Admin;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, LagSample};
-use ouzel_broker::handle::{Lag, Scope};
+use ouzel_broker::admin::{Lag, Scope};
 use ouzel_protocol::TopicId;
 
 use super::Admin;

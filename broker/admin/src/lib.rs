@@ -60,7 +60,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::SystemTime;
 
-use ouzel_broker::handle::BrokerHandle;
+use ouzel_broker::admin::BrokerHandle;
 use ouzel_broker::{BrokerConfig, ShownSetting};
 use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;

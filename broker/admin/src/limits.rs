@@ -1,7 +1,7 @@
 //! Every limit of the admin server, and the relations between them. Owns constants only. The broker has the limits of
 //! the work that shards do for this server.
 
-pub(crate) use ouzel_broker::handle::{
+pub(crate) use ouzel_broker::admin::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 

@@ -12,7 +12,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use ouzel_broker::handle::{AuthenticationOrigin, Authorizer, Security, SecurityMode, TOO_MANY_FAILURES};
+use ouzel_broker::admin::{AuthenticationOrigin, Authorizer, Security, SecurityMode, TOO_MANY_FAILURES};
 use ouzel_security::server::login::Identity;
 use ouzel_security::{Secret, random_bytes};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{SetSummary, View};
+use ouzel_broker::admin::{SetSummary, View};
 use ouzel_broker_core::{Command, MetadataError};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId};
 

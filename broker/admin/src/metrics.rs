@@ -31,7 +31,7 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::join3;
-use ouzel_broker::handle::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot, View};
+use ouzel_broker::admin::{KeptTopics, NoResponse, ShardHandle, ShardSnapshot, StateUsage, TopicsSnapshot, View};
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::holders::Holdings;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ouzel_admin_api::Missing;
-use ouzel_broker::handle::{LogQuery, PartitionLog, View};
+use ouzel_broker::admin::{LogQuery, PartitionLog, View};
 use ouzel_protocol::NodeId;
 use ouzel_protocol::units::counted;
 

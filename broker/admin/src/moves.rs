@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{ShardHandle, View};
+use ouzel_broker::admin::{ShardHandle, View};
 use ouzel_broker_core::driver::DriverInput;
 use ouzel_broker_core::planner::{self, ExplainedMove, Usage, traffic};
 use ouzel_broker_core::unclean_election::ElectedPartition;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{JobCounts, LocksReport, QueuesReport, Scope, View};
+use ouzel_broker::admin::{JobCounts, LocksReport, QueuesReport, Scope, View};
 use ouzel_client::SHARE_GROUP_KIND;
 use ouzel_protocol::{NodeId, TopicId};
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::http::StatusCode;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart, View};
+use ouzel_broker::admin::{PartitionRef, ReadPart, ReadStart, View};
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ListenerProtocol, Topic};
 use ouzel_protocol::access::Operation;

@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ouzel_admin_api::ErrorBody;
-use ouzel_broker::handle::{Denial, NoResponse};
+use ouzel_broker::admin::{Denial, NoResponse};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

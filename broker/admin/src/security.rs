@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, Enforcement};
-use ouzel_broker::handle::{SecurityMode, SecurityReports};
+use ouzel_broker::admin::{SecurityMode, SecurityReports};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};

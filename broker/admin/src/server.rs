@@ -23,7 +23,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use ouzel_broker::handle::SecurityMode;
+use ouzel_broker::admin::SecurityMode;
 use ouzel_broker::{ADMIN_CONNECTION_COUNT_MIN, LogLimit};
 use ouzel_protocol::holders::Holder;
 use tokio::net::{TcpListener, TcpStream};

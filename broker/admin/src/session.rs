@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use ouzel_admin_api as api;
-use ouzel_broker::handle::Authorizer;
+use ouzel_broker::admin::Authorizer;
 use ouzel_broker_core::access::Resource;
 
 use super::Admin;

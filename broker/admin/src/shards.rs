@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ouzel_broker::handle::{
+use ouzel_broker::admin::{
     LogQuery, LogSource, NoResponse, PartitionLog, PendingResponse, Report, Responses, Scope, ShardHandle, View,
 };
 use ouzel_protocol::ShardIndex;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{LogQuery, LogSource, PartitionStatus};
+use ouzel_broker::admin::{LogQuery, LogSource, PartitionStatus};
 use ouzel_broker_core::{ConfigOrigin, Topic};
 use ouzel_protocol::native::TopicHealth;
 

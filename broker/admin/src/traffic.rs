@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{ClientsReport, RATE_WINDOW_S, Scope, TopicPart, TopicsReport};
+use ouzel_broker::admin::{ClientsReport, RATE_WINDOW_S, Scope, TopicPart, TopicsReport};
 use ouzel_broker_core::{MetadataImage, Topic};
 
 use super::gate::HttpClient;

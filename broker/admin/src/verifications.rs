@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::handle::{NodeDifference, VerificationOptions, VerificationReport};
+use ouzel_broker::admin::{NodeDifference, VerificationOptions, VerificationReport};
 use ouzel_protocol::{ErrorCode, ShardIndex};
 
 use super::Admin;

@@ -3,9 +3,8 @@
 
 mod batch_limits;
 pub(crate) mod bootstrap;
-pub(crate) mod comparing;
-mod connect;
-mod copy;
+pub(crate) mod connect;
+pub(crate) mod copy;
 mod gossip;
 pub(crate) mod history;
 pub(crate) mod join;
@@ -13,12 +12,10 @@ mod log_starts;
 pub(crate) mod member;
 pub(crate) mod metadata_copy;
 pub(crate) mod metadata_set;
-pub(crate) mod moves;
 mod plain_links;
 mod proposing;
 mod records;
 mod relay;
-pub(crate) mod repair;
 pub(crate) mod startup_check;
 mod strangers;
 pub(crate) mod tombstones;
@@ -36,6 +33,7 @@ use ouzel_storage::{HistoryFile, StoredSet};
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
+use crate::services::{comparisons, moves};
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ControllerMessage;
 
@@ -102,7 +100,7 @@ async fn tick(member: Rc<ShardPeers>) {
         }
 
         let is_informed = state.topics.leaders().is_informed;
-        let differing = comparing::marks::differing_sets(state);
+        let differing = comparisons::marks::differing_sets(state);
         state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));
         let used_bytes = state.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
@@ -133,7 +131,7 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state);
-    comparing::marks::load(state).await;
+    comparisons::marks::load(state).await;
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {

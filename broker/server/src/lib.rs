@@ -9,21 +9,12 @@
 //! | Folder | Job |
 //! |---|---|
 //! | `node` | Starts and stops the broker and its shards, and accepts connections. |
-//! | `handle` | Gives the admin server copies of each shard's state. |
-//! | `native` | Handles the requests of the native protocol. Passes those that it shares with Kafka to `kafka`. |
-//! | `kafka` | Handles the requests of Kafka's protocol. |
-//! | `transactions` | Makes transactions a kind of coordinator; sends their markers, and watches ongoing transactions. |
-//! | `groups` | Makes groups a kind of coordinator; lists and describes them; stores the state of share groups. |
-//! | `share_partitions` | Locks, delivers and finishes the records of share groups, at their leaders. |
-//! | `coordinators` | Runs state machines whose records are a partition: loads them, appends, takes snapshots. |
-//! | `tiers` | Uploads records to the bucket, and applies retention there. |
-//! | `partitions` | Appends and reads, here or at the owner of a partition. Runs storage's background work. |
-//! | `connection` | Reads frames and sends responses; checks each request; closes clients that are too slow. |
+//! | `api` | Handles requests: Kafka's protocol, the native protocol, and the calls of the admin server. |
+//! | `services` | Holds one folder for each feature, such as groups, queues, backups or moves. |
+//! | `partitions` | Appends and reads, here or at the owner of a partition. Runs retention and compaction. |
+//! | `connection` | Reads frames and sends responses, checks each request, and closes clients that are too slow. |
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
-//! | `backup` | Cuts all partitions, and writes packs and backups to the bucket. |
-//! | `health` | Finds the faults of this node, and gathers the reports of all nodes for a verdict. |
-//! | `shard` | Holds the state of one shard, and carries calls between shards. Runs the controller on shard 0. |
-//! | `remote` | Gives a shard its access to the bucket. |
+//! | `shard` | Holds the state that most code needs, and carries calls to other shards and nodes. |
 //! | `replication` | Connects a replica to the journal and to the links. |
 //! | `peers` | Carries messages to the shards of other nodes. |
 //! | `startup` | Locks the data directory and binds the listeners. Names the reasons why a start fails. |
@@ -39,33 +30,25 @@
 // so that build leaves out the entry points. The library build still reports dead code.
 #![cfg_attr(test, allow(dead_code, unreachable_pub, unfulfilled_lint_expectations))]
 
-mod backup;
+mod api;
 mod cluster;
 mod config;
 mod connection;
-mod coordinators;
-mod groups;
-pub mod handle;
-mod health;
-mod kafka;
 mod limits;
 mod log_limit;
 mod memory;
-mod native;
 mod net;
 mod node;
 mod partitions;
 mod peers;
-mod remote;
 mod replication;
 mod requests;
 mod security;
+mod services;
 mod shard;
-mod share_partitions;
 mod startup;
-mod tiers;
-mod transactions;
 
+pub use api::admin;
 pub use config::advertise::{AdvertisedAddress, ListenerConfig};
 pub use config::broker::{BrokerConfig, ImpossibleSetting, ShownSetting};
 pub use config::declared_topics::DeclaredTopic;
@@ -93,11 +76,11 @@ pub use node::{Broker, RunningBroker, ServeError, StartAdmin, serve};
 pub use ouzel_broker_core::{Endpoint, ListenerProtocol};
 pub use ouzel_storage::RecoveryProgress;
 pub use ouzel_transactions::TransactionConfig;
-pub use remote::status::{BucketStatus, Outage, RequestCounts, WriteAccess};
 pub use security::audit::AUDIT_TARGET;
 pub use security::concessions::{Concessions, ListenerRules, WithoutTls};
 pub use security::config::{BearerConfig, SecurityConfig, TokenSource, token_link};
 pub use security::keys::write_token_file;
+pub use shard::bucket::status::{BucketStatus, Outage, RequestCounts, WriteAccess};
 pub use shard::set_aside::is_set_aside;
 pub use startup::error::{MetadataMismatch, StartError, StopError};
 pub use startup::privacy;

@@ -37,10 +37,10 @@ use std::thread::JoinHandle;
 use ouzel_runtime::{ExecutorKind, RunConfig, Signals, block_on_thread, probe};
 use ouzel_storage::RecoveryProgress;
 
+use crate::api::admin::BrokerHandle;
 use crate::config::broker::BrokerConfig;
 use crate::config::descriptors::DescriptorBudget;
 use crate::config::setup::Exit;
-use crate::handle::BrokerHandle;
 use crate::net::addresses::Addresses;
 use crate::node::lifecycle::{Control, ShardSenders};
 use crate::node::liveness::LivenessProbe;

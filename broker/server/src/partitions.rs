@@ -15,6 +15,7 @@ pub(crate) mod owners;
 pub(crate) mod participation;
 pub(crate) mod produce;
 pub(crate) mod produce_queues;
+pub(crate) mod replica_reads;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
 pub(crate) mod tiered;

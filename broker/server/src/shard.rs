@@ -1,6 +1,7 @@
 //! The state that the tasks of one shard share, and the links between shards.
 
 pub(crate) mod backups;
+pub(crate) mod bucket;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
 pub(crate) mod comparisons;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker::handle::{ShardSnapshot, View};
+use ouzel_broker::admin::{ShardSnapshot, View};
 use ouzel_broker_core::tables::TableUsage;
 
 use super::table;

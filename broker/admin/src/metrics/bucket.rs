@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker::handle::{BucketSnapshot, ShardSnapshot, View};
+use ouzel_broker::admin::{BucketSnapshot, ShardSnapshot, View};
 use ouzel_broker::{RequestCounts, WriteAccess};
 use ouzel_broker_core::ClusterKey;
 

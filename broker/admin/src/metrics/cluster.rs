@@ -1,7 +1,7 @@
 //! Metrics of nodes and replica sets. Every node reports the counts of the whole cluster as it sees them. Only the
 //! leader of a replica set reports its details, so the number of series grows with the nodes and not with their square.
 
-use ouzel_broker::handle::{SetSummary, View};
+use ouzel_broker::admin::{SetSummary, View};
 
 use super::table::{self, Metric};
 use super::text::Text;

@@ -2,7 +2,7 @@
 
 use futures_util::future::join;
 use ouzel_admin_api::Jobs;
-use ouzel_broker::handle::{GroupSnapshot, Lag, LogQuery, LogSource, PartitionLog, Scope, View};
+use ouzel_broker::admin::{GroupSnapshot, Lag, LogQuery, LogSource, PartitionLog, Scope, View};
 
 use super::table;
 use super::text::Text;

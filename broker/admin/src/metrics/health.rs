@@ -1,6 +1,6 @@
 //! The verdict on the cluster and the progress of its moves as metrics, and the free space of this node's disk.
 
-use ouzel_broker::handle::Reports;
+use ouzel_broker::admin::Reports;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::{Health, TopicHealth};
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ouzel_broker::handle::{ShardSnapshot, Stage};
+use ouzel_broker::admin::{ShardSnapshot, Stage};
 use ouzel_protocol::ErrorCode;
 use ouzel_runtime::HistogramCounts;
 use strum::VariantArray;

@@ -1,6 +1,6 @@
 //! Metrics of authentications, ACLs, quotas and certificates.
 
-use ouzel_broker::handle::SecurityMetrics;
+use ouzel_broker::admin::SecurityMetrics;
 
 use super::table;
 use super::text::Text;

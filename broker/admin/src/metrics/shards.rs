@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker::handle::{NoResponse, ProtocolMetrics, ShardHandle, ShardSnapshot, WireProtocol};
+use ouzel_broker::admin::{NoResponse, ProtocolMetrics, ShardHandle, ShardSnapshot, WireProtocol};
 use strum::VariantArray;
 
 use super::table::{self, Metric};

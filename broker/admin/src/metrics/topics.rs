@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ouzel_broker::handle::{KeptTopics, TopicTotals, TopicsSnapshot};
+use ouzel_broker::admin::{KeptTopics, TopicTotals, TopicsSnapshot};
 
 use super::table::{self, Metric};
 use super::text::Text;

@@ -1,6 +1,6 @@
 //! Reads a partition of which this node has no replica, with a fetch to its leader.
 
-use ouzel_broker::handle::{PartitionRef, ReadPart, ReadStart};
+use ouzel_broker::admin::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::wire::Connection;
 use ouzel_client::{Address, Client};
 use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest, FetchResult};

@@ -4,7 +4,7 @@
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use ouzel_broker::handle::ReadStart;
+use ouzel_broker::admin::ReadStart;
 use ouzel_protocol::{IsolationLevel, Offset, OffsetSpec};
 use percent_encoding::percent_decode_str;
 use serde_json::json;

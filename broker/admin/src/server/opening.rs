@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ouzel_broker::handle::Security;
+use ouzel_broker::admin::Security;
 use ouzel_security::tls::{explain_at_broker, is_handshake};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

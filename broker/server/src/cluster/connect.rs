@@ -16,20 +16,20 @@ use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardInd
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
 use super::member::{Peer, REMOVED, REPLACED, ShardPeers};
-use super::repair::others;
 use super::{
-    bootstrap, comparing, copy, gossip, history, join, log_starts, metadata_copy, moves, proposing, relay, strangers,
-    tombstones,
+    bootstrap, copy, gossip, history, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones,
 };
-use crate::backup;
-use crate::health;
 use crate::net::unauthenticated_connections::{HandshakePermit, UnauthenticatedConnections};
+use crate::partitions::replica_reads;
 use crate::peers::calls::{PeerResponse, malformed};
 use crate::peers::lane::Lane;
 use crate::peers::link::{Link, response};
 use crate::peers::proof;
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
+use crate::services::backups;
+use crate::services::reports;
+use crate::services::{comparisons, moves};
 use crate::shard::state::ShardState;
 use crate::shard::{owner_calls, queries};
 
@@ -176,7 +176,7 @@ fn refusal(member: &ShardPeers, theirs: &Hello) -> Option<Refusal> {
 }
 
 /// Returns the link to a peer, and keeps it connected from now on.
-pub(super) fn kept_link(member: &Rc<ShardPeers>, peer: Peer) -> Rc<Link> {
+pub(crate) fn kept_link(member: &Rc<ShardPeers>, peer: Peer) -> Rc<Link> {
     if member.dialed.borrow_mut().insert(peer) {
         member.spawn(dial(Rc::clone(member), peer));
     }
@@ -385,19 +385,19 @@ async fn handle_call(
     Ok(match call {
         Call::ProposeCommands => proposing::handle(member, body, is_plain).await?,
         Call::GetMetadata => metadata_copy::handle(&state.topics.image(), body),
-        Call::GetSoundBatches => others::handle(state, body).await?,
+        Call::GetSoundBatches => replica_reads::handle(state, body).await?,
         Call::GetCompactedOffsets => tombstones::handle(state, body)?,
         Call::GetProducers => copy::producers::handle(state, body).await?,
         Call::GetLegacyRecords | Call::GetRecords => copy::source::handle(member, sender, call, body).await?,
         Call::GetManifest => member.changes.handle(state, sender, body)?,
-        Call::GetReport => health::node::handle(state, body).await?,
+        Call::GetReport => reports::node::handle(state, body).await?,
         Call::QueryShard => queries::handle(state, body).await?,
         Call::CallOwner => owner_calls::handle(state, body).await?,
-        Call::GetSecurityReport => health::security::handle(state, body).await,
+        Call::GetSecurityReport => reports::security::handle(state, body).await,
         Call::GetLogStarts => log_starts::handle(state, body)?,
         Call::RelayCall => relay::handle(member, body, is_plain).await?,
         Call::GetLegacyDigests | Call::GetDigests | Call::ApplyVerdict => {
-            comparing::replica::handle(state, call, body).await
+            comparisons::replica::handle(state, call, body).await
         }
         Call::GetExtents
         | Call::GetMoveProgress
@@ -407,7 +407,7 @@ async fn handle_call(
         | Call::GetDiskUse
         | Call::GetSurvivingOffsets => moves::calls::handle(state, call, body).await,
         Call::CreateBackup | Call::CutPartitions | Call::WritePack | Call::EndBackup => {
-            Box::pin(backup::handle(state, call, body)).await?
+            Box::pin(backups::handle(state, call, body)).await?
         }
         Call::JoinCluster => Err((ErrorCode::InvalidRequest, "the node is already a member".to_owned())),
     })

@@ -6,8 +6,8 @@
 //! larger than such a commit, or the follower never gains. But a large response holds up the link and the disk. So the
 //! source sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
 
-pub(super) mod changes;
+pub(crate) mod changes;
 mod level_6;
-pub(super) mod producers;
-pub(super) mod pull;
-pub(super) mod source;
+pub(crate) mod producers;
+pub(crate) mod pull;
+pub(crate) mod source;

@@ -17,49 +17,49 @@ use crate::peers::link::Link;
 use crate::shard::state::ShardState;
 
 /// A shard of another node.
-pub(super) type Peer = (NodeId, ShardIndex);
+pub(crate) type Peer = (NodeId, ShardIndex);
 
-pub(super) const REPLACED: &str =
+pub(crate) const REPLACED: &str =
     "another data directory has joined the cluster with this node id; only an empty one, or --restored, can replace it";
-pub(super) const REMOVED: &str = "this node was removed from the cluster; only an empty data directory can join again";
+pub(crate) const REMOVED: &str = "this node was removed from the cluster; only an empty data directory can join again";
 
 /// One shard as a member of the cluster: its links to other nodes, and its tasks.
 pub(crate) struct ShardPeers {
-    pub(super) state: Rc<ShardState>,
-    pub(super) id: ReplicaId,
-    pub(super) rack: Option<String>,
-    pub(super) list: JoinList,
+    pub(crate) state: Rc<ShardState>,
+    pub(crate) id: ReplicaId,
+    pub(crate) rack: Option<String>,
+    pub(crate) list: JoinList,
     /// The addresses of `--join` at which peers have responded, until the cluster knows this start. Shard 0 only.
-    pub(super) found: RefCell<BTreeMap<Peer, (String, u16)>>,
-    pub(super) history: SharedHistory,
+    pub(crate) found: RefCell<BTreeMap<Peer, (String, u16)>>,
+    pub(crate) history: SharedHistory,
     /// Wakes the task that stores the history. Shard 0 only, as are the next two fields.
-    pub(super) history_changed: Notify,
-    pub(super) wants_last_step: Cell<bool>,
-    pub(super) last_step_made: Event,
-    pub(super) changes: Rc<Changes>,
+    pub(crate) history_changed: Notify,
+    pub(crate) wants_last_step: Cell<bool>,
+    pub(crate) last_step_made: Event,
+    pub(crate) changes: Rc<Changes>,
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
-    pub(super) appended_at_copy: Cell<u64>,
-    pub(super) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
+    pub(crate) appended_at_copy: Cell<u64>,
+    pub(crate) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The peers to which a task keeps the link connected.
-    pub(super) dialed: RefCell<BTreeSet<Peer>>,
+    pub(crate) dialed: RefCell<BTreeSet<Peer>>,
     /// The highest feature level that each other node has named in its last hello.
-    pub(super) levels: RefCell<BTreeMap<NodeId, FeatureLevel>>,
+    pub(crate) levels: RefCell<BTreeMap<NodeId, FeatureLevel>>,
     /// The version of the metadata that each other node has reported. Shard 0 only.
-    pub(super) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
+    pub(crate) versions: RefCell<BTreeMap<NodeId, MetadataVersion>>,
     /// The links that each other node has reported. Shard 0 only.
-    pub(super) links_of_others: RefCell<BTreeMap<NodeId, Vec<NodeId>>>,
+    pub(crate) links_of_others: RefCell<BTreeMap<NodeId, Vec<NodeId>>>,
     /// The time of each node's last gossip that came through a third node. Shard 0 only.
-    pub(super) relayed_at: RefCell<BTreeMap<NodeId, Instant>>,
+    pub(crate) relayed_at: RefCell<BTreeMap<NodeId, Instant>>,
     /// Signals gossip, and the end of a link.
-    pub(super) version_heard: Notify,
+    pub(crate) version_heard: Notify,
     /// One permit: the leader decides a change only when all earlier ones are applied.
-    pub(super) deciding: Semaphore,
-    pub(super) tasks: RefCell<Vec<TaskHandle>>,
-    pub(super) replica_tasks: RefCell<BTreeMap<SetId, [TaskHandle; 4]>>,
+    pub(crate) deciding: Semaphore,
+    pub(crate) tasks: RefCell<Vec<TaskHandle>>,
+    pub(crate) replica_tasks: RefCell<BTreeMap<SetId, [TaskHandle; 4]>>,
     /// The other cluster whose member has called last.
-    pub(super) claimed_by: Cell<Option<ClusterId>>,
+    pub(crate) claimed_by: Cell<Option<ClusterId>>,
     /// Ends the shard, and with it the broker.
-    pub(super) failed: Rc<Event>,
+    pub(crate) failed: Rc<Event>,
     /// Stops the broker in good order. Taken when it is used.
     exits: Cell<Option<mpsc::Sender<Exit>>>,
 }
@@ -97,7 +97,7 @@ impl ShardPeers {
 
     /// Starts a task that runs until the stop, ahead of the tasks that read new requests of clients.
     #[track_caller]
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         let shard = self.state.shard.clone();
         self.tasks.borrow_mut().push(self.state.shard.spawn(async move {
             shard.prefer(true);
@@ -107,7 +107,7 @@ impl ShardPeers {
 
     /// Starts a task that runs until the stop, and takes turns with clients.
     #[track_caller]
-    pub(super) fn spawn_in_background(&self, task: impl Future<Output = ()> + 'static) {
+    pub(crate) fn spawn_in_background(&self, task: impl Future<Output = ()> + 'static) {
         self.tasks.borrow_mut().push(self.state.shard.spawn(task));
     }
 
@@ -118,12 +118,12 @@ impl ShardPeers {
         self.state.replicas.take();
     }
 
-    pub(super) fn link(&self, peer: Peer) -> Rc<Link> {
+    pub(crate) fn link(&self, peer: Peer) -> Rc<Link> {
         Rc::clone(self.links.borrow_mut().entry(peer).or_default())
     }
 
     /// Returns the reason why this process is not the node that `image` knows.
-    pub(super) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
+    pub(crate) fn displaced_by(&self, image: &MetadataImage) -> Option<&'static str> {
         let node = self.state.node;
         if image.removed(node) >= Some(self.id) {
             return Some(REMOVED);
@@ -137,7 +137,7 @@ impl ShardPeers {
 
     /// Stops the broker, because it must not take part any more. After a removal, that is no failure, so that a service
     /// manager does not start it again.
-    pub(super) fn leave(&self, reason: &str) {
+    pub(crate) fn leave(&self, reason: &str) {
         if reason == REMOVED {
             if self.exits.take().is_some_and(|exits| exits.send(Exit::Removed).is_ok()) {
                 tracing::info!(node = self.state.node.0, shard = self.state.index.0, reason, "leaving the cluster");

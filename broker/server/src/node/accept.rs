@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use ouzel_runtime::{Listener, TaskHandle, pace};
 
+use crate::api::kafka;
+use crate::api::kafka::connection::KafkaConnection;
+use crate::api::native;
+use crate::api::native::connection::NativeConnection;
 use crate::connection::Connection;
 use crate::connection::connections::{ConnectionGuard, Connections};
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::opening::{self, Opening};
-use crate::kafka;
-use crate::kafka::connection::KafkaConnection;
 use crate::limits::ACCEPT_RETRY_MS;
-use crate::native;
-use crate::native::connection::NativeConnection;
 use crate::net::addresses::ShardListener;
 use crate::partitions::Scratch;
 use crate::requests::wire_protocol::WireProtocol;
+use crate::services::transactions::ShardCoordinators;
 use crate::shard::state::ShardState;
-use crate::transactions::ShardCoordinators;
 
 /// The accept loops of a shard.
 pub(crate) struct AcceptLoops {

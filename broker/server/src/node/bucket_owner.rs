@@ -12,8 +12,8 @@ use ouzel_runtime::{Shard, timeout_at};
 
 use crate::config::setup::ShardSetup;
 use crate::node::identity::{Identity, Origin};
-use crate::remote::shard_bucket::ShardBucket;
-use crate::remote::status::WriteAccess;
+use crate::shard::bucket::ShardBucket;
+use crate::shard::bucket::status::WriteAccess;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 

@@ -18,15 +18,12 @@ use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 use ouzel_transactions::TransactionConfig;
 
-use crate::backup::{schedule, upkeep};
+use crate::api::admin::queries::Queries;
+use crate::api::admin::shard_handle::ShardHandle;
+use crate::api::admin::snapshots::ShardParts;
 use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
-use crate::coordinators::{self, Coordinators, StateMachine};
-use crate::groups::{Groups, SharedByGroups};
-use crate::handle::queries::Queries;
-use crate::handle::shard_handle::ShardHandle;
-use crate::handle::snapshots::ShardParts;
 use crate::limits;
 use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::accept;
@@ -42,6 +39,12 @@ use crate::node::set_aside;
 use crate::partitions::{compacting, owner, retention, scrubbing, tiered};
 use crate::peers::callers::PeerPort;
 use crate::requests::partition_requests::OwnerService;
+use crate::services::backups::{schedule, upkeep};
+use crate::services::coordinators::{self, Coordinators, StateMachine};
+use crate::services::groups::{Groups, SharedByGroups};
+use crate::services::tiers::{audit, reporter, uploader};
+use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
+use crate::services::{comparisons, repair};
 use crate::shard::calls;
 use crate::shard::calls::Call;
 use crate::shard::config_warnings;
@@ -50,8 +53,6 @@ use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
 use crate::startup::data_dir;
 use crate::startup::error::StartError;
-use crate::tiers::{audit, reporter, uploader};
-use crate::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 
 /// The steps of a shard, in the order in which the thread that starts and stops the broker requests them. Each gets one
 /// response, except `Fail`.
@@ -399,12 +400,12 @@ impl Lifecycle {
         if let Some(peer) = peer.or(self.peer.take()) {
             let member = self.member.insert(ShardPeers::new(&state, &self.setup, &self.failed));
             cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
-            self.spawn_vital(&state, "comparison", cluster::comparing::background::comparer(Rc::clone(&state)));
+            self.spawn_vital(&state, "comparison", comparisons::background::comparer(Rc::clone(&state)));
         } else if let Some(metadata) = self.controller.take() {
             self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
         }
         self.tasks.extend(self.owner_watch.take().map(|watch| self.shard.spawn(watch.run(Rc::clone(&state)))));
-        self.shard.spawn(cluster::repair::run(Rc::clone(&state), self.member.clone()));
+        self.shard.spawn(repair::run(Rc::clone(&state), self.member.clone()));
         self.start_tiers(&state);
         self.start_coordinators(groups, inboxes.groups);
         self.start_coordinators(transactions, inboxes.transactions);

@@ -16,7 +16,7 @@ use ouzel_protocol::{MetadataVersion, Offset, PartitionId, ShardIndex};
 use ouzel_storage::format::assignment_epoch::parse_prefixed_dir_name;
 use ouzel_storage::{Proof, delete_replica};
 
-use crate::cluster::comparing::remaining;
+use crate::services::comparisons::remaining;
 use crate::shard::queues::ShardLink;
 use crate::shard::set_aside::{SetAside, is_kept, is_set_aside};
 use crate::shard::state::ShardState;

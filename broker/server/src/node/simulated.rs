@@ -15,18 +15,18 @@ use ouzel_runtime::sim::{MachineId, World};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_storage::{Store, StoreConfig};
 
-use crate::backup;
-use crate::cluster::comparing::Replicas;
-use crate::cluster::moves::unclean_election;
 use crate::config::broker::BrokerConfig;
 use crate::config::setup::ShardSetup;
-use crate::health::shard::backlog;
-use crate::health::survey::survey;
 use crate::node::restore::Restore;
 use crate::node::{lifecycle, steps};
 use crate::partitions::owner;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
+use crate::services::backups;
+use crate::services::comparisons::Replicas;
+use crate::services::moves::unclean_election;
+use crate::services::reports::shard::backlog;
+use crate::services::reports::survey::survey;
 use crate::shard::metadata_changes::propose;
 use crate::shard::owner_calls;
 use crate::shard::state::ShardState;
@@ -301,7 +301,7 @@ impl SimulatedShard {
     /// Makes a backup, as `ouzel backup create` does. Call it on shard 0. The error is the reason of a failure.
     pub fn back_up(&self) -> oneshot::Receiver<Result<(), String>> {
         let state = Rc::clone(&self.0);
-        self.spawn(async move { backup::create(&state, false).await.map(drop).map_err(|(_, reason)| reason) })
+        self.spawn(async move { backups::create(&state, false).await.map(drop).map_err(|(_, reason)| reason) })
     }
 
     /// Compares the replicas of a partition. Returns the outcome as text, unless they agree.

@@ -9,7 +9,7 @@ use ouzel_storage::RecoveryProgress;
 use crate::net::addresses::{Addresses, ShardListener};
 use crate::node::lifecycle::{Control, ServeSetup, ShardSenders};
 use crate::node::recovery::{NodeRecovery, RecoverySummary};
-use crate::remote::shard_bucket::SharedLedger;
+use crate::shard::bucket::SharedLedger;
 use crate::shard::state::StartedNode;
 use crate::startup::error::{StartError, StopError};
 

@@ -16,9 +16,9 @@ use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, IsolationLevel, Offse
 use ouzel_runtime::{Instant, SharedSlice};
 use ouzel_storage::{LogOffsets, StorageError};
 
-use crate::cluster::repair::others::{FailedRead, read_instead};
 use crate::limits;
 use crate::partitions::committed::StableRead;
+use crate::partitions::replica_reads::{FailedRead, read_instead};
 use crate::partitions::tiered::fetch::{self as tiered, TieredRecords};
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;

@@ -1,4 +1,4 @@
-//! The way from the lower layers to the handler of queries, which is in `handle/queries.rs`.
+//! The way from the lower layers to the handler of queries, which is in `api/admin/queries.rs`.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
 //! The replicas that a move is taking away from this shard, and how far the shard has come in verifying the replicas
-//! that remain (rule V10). `cluster/moves/leaving.rs` does that work. Lives on every shard.
+//! that remain (rule V10). `services/moves/leaving.rs` does that work. Lives on every shard.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

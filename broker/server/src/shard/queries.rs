@@ -1,7 +1,7 @@
 //! Carries queries for the admin server to any shard of the cluster (decision 78). Runs on any shard.
 //!
 //! A query for another node takes the link between the first shards of the two nodes. These only pass bytes on:
-//! `handle/queries.rs` knows their meaning. A query may wait for other nodes, so it takes the queue of long polls.
+//! `api/admin/queries.rs` knows their meaning. A query may wait for other nodes, so it takes the queue of long polls.
 
 use std::rc::{Rc, Weak};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Counts the bytes of each partition that pass this shard in one period. `cluster/moves/measuring.rs` collects them.
+//! Counts the bytes of each partition that pass this shard in one period. `services/moves/measuring.rs` collects them.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;

@@ -1,5 +1,5 @@
 //! Reasons why a broker did not start or did not stop cleanly. Each message is one line and says what to do. The error
-//! codes for clients are in `crate::requests::error_map` and `groups/errors.rs`.
+//! codes for clients are in `crate::requests::error_map` and `services/groups/errors.rs`.
 
 use std::io;
 use std::net::SocketAddr;

@@ -16,7 +16,7 @@ use ouzel_runtime::{Account, timeout_at};
 use super::read_ahead;
 use super::reader::TierReader;
 use crate::partitions::committed::truncate;
-use crate::remote::reads::{Load, LoadFailure};
+use crate::partitions::tiered::reads::{Load, LoadFailure};
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::shard::state::ShardState;

@@ -11,8 +11,8 @@ use ouzel_remote::{BLOCK_BYTES_MAX, BlockEntry, Footer};
 use ouzel_runtime::{Account, Instant};
 
 use super::reader::{TierReader, is_large};
-use crate::remote::cache::PROTECTION_TIME;
-use crate::remote::reads::Window;
+use crate::partitions::tiered::cache::PROTECTION_TIME;
+use crate::partitions::tiered::reads::Window;
 use crate::shard::state::ShardState;
 
 /// The largest window.

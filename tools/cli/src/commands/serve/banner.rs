@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
 
-use ouzel_broker::handle::SecurityMode;
+use ouzel_broker::admin::SecurityMode;
 use ouzel_broker::{BoundListener, ListenerProtocol, RunningBroker};
 use ouzel_client::Address;
 use ouzel_protocol::NodeId;

@@ -1,0 +1,143 @@
+//! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
+//! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
+
+pub(crate) mod queries;
+pub(crate) mod reading;
+pub(crate) mod shard_handle;
+mod share_progress;
+pub(crate) mod snapshots;
+pub(crate) mod verifications;
+pub(crate) mod view;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+pub use crate::services::transactions::TransactionStats;
+pub use queries::logs::LogSource;
+pub use queries::reports::{
+    ClientTraffic, ClientsReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery, PartitionLog,
+    QueuesReport, Report, RequestsReport, TopicLag, TopicPart, TopicsReport,
+};
+pub use queries::{Responses, Scope};
+pub use reading::{ReadPart, ReadStart};
+pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
+pub use share_progress::ShareProgress;
+pub use snapshots::{
+    ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
+    ShardSnapshot, TopicTotals, TopicsSnapshot,
+};
+pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
+pub use view::{SetSummary, View};
+
+pub use crate::limits::{
+    ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
+};
+pub use crate::memory::state_memory::StateUsage;
+pub use crate::requests::change_log::Requester;
+pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
+pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
+pub use crate::security::authorizer::{Authorizer, Denial};
+pub use crate::security::keys::Keys;
+pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
+pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
+pub use crate::security::violations::MissingSecurity;
+pub use crate::services::coordinators::{CoordinatorError, partition_of};
+pub use crate::services::reports::bucket::BucketSnapshot;
+pub use crate::services::reports::security::SecurityReports;
+pub use crate::services::reports::survey::Reports;
+pub use crate::shard::leaders::Leaders;
+pub use crate::shard::meter::RATE_WINDOW_S;
+pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
+pub use crate::shard::status::ShardStatus;
+
+use crate::net::addresses::Addresses;
+
+/// A handle to a broker, for any thread. It exists before recovery begins.
+#[derive(Clone, Debug)]
+pub struct BrokerHandle(Arc<SharedState>);
+
+#[derive(Debug)]
+struct SharedState {
+    addresses: Addresses,
+    security: Arc<Security>,
+    admin_connections_max: usize,
+    shards: OnceLock<Vec<ShardHandle>>,
+    is_stopping: AtomicBool,
+}
+
+/// The phase of the broker's life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
+#[strum(serialize_all = "lowercase")]
+pub enum Phase {
+    /// The broker recovers.
+    Starting,
+    /// The listeners of all shards are open.
+    Serving,
+    /// The broker accepts no new requests.
+    Stopping,
+}
+
+impl BrokerHandle {
+    /// Returns the addresses that the broker listens on, with the ports that were bound.
+    pub fn addresses(&self) -> &Addresses {
+        &self.0.addresses
+    }
+
+    /// Returns the keys of the node, and its checks of authentications and permissions.
+    pub fn security(&self) -> &Arc<Security> {
+        &self.0.security
+    }
+
+    /// Returns how many connections the admin server may have: its part of the limit of open files.
+    pub fn admin_connections_max(&self) -> usize {
+        self.0.admin_connections_max
+    }
+
+    /// Returns the present phase.
+    pub fn phase(&self) -> Phase {
+        if self.0.is_stopping.load(Ordering::Relaxed) {
+            Phase::Stopping
+        } else if self.0.shards.get().is_some() {
+            Phase::Serving
+        } else {
+            Phase::Starting
+        }
+    }
+
+    /// Returns all shards, by index. There are none before the shards serve.
+    pub fn shards(&self) -> &[ShardHandle] {
+        self.0.shards.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn new(addresses: Addresses, security: Arc<Security>, admin_connections_max: usize) -> Self {
+        let is_stopping = AtomicBool::new(false);
+        Self(Arc::new(SharedState { addresses, security, admin_connections_max, shards: OnceLock::new(), is_stopping }))
+    }
+
+    /// Publishes the shards. Call it once, when the listeners of all shards are open.
+    pub(crate) fn mark_serving(&self, shards: Vec<ShardHandle>) {
+        assert!(self.0.shards.set(shards).is_ok(), "a broker starts once");
+    }
+
+    /// Marks the broker as stopping. Call it when the broker accepts no new requests.
+    pub(crate) fn mark_stopping(&self) {
+        self.0.is_stopping.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broker_starts_then_serves_then_stops() {
+        let native = ([127, 0, 0, 1], 0).into();
+        let addresses = Addresses { native, shards: Vec::new(), kafka: None, admin: None, listeners: Vec::new() };
+        let broker = BrokerHandle::new(addresses, Arc::default(), 1);
+        assert_eq!(broker.phase(), Phase::Starting);
+        broker.mark_serving(Vec::new());
+        assert_eq!(broker.phase(), Phase::Serving);
+        broker.mark_stopping();
+        assert_eq!(broker.phase(), Phase::Stopping);
+    }
+}

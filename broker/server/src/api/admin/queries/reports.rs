@@ -1,0 +1,276 @@
+//! The responses to queries. The fields have the order of the wire. A changed structure needs a new kind of query.
+//! A recent amount is that of the last whole window of [`RATE_WINDOW_S`](crate::api::admin::RATE_WINDOW_S).
+
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{Offset, PartitionIndex, TopicId};
+
+use crate::api::admin::snapshots::PartitionCommit;
+
+/// The kind of the query with a list of [`LogQuery`]. Its response has an optional [`PartitionLog`] for each row.
+pub(super) const LOGS_KIND: u8 = 0;
+
+/// The response to a query without arguments.
+pub trait Report: Field + Send + 'static {
+    /// The only byte of the query.
+    const KIND: u8;
+}
+
+/// Defines structures with their encodings. `= KIND` makes one a [`Report`].
+macro_rules! structures {
+    ($($(#[$attribute:meta])* $name:ident $(= $kind:literal)? {$($(#[$doc:meta])* $field:ident: $type:ty,)*})*) => {$(
+        $(#[$attribute])*
+        #[allow(missing_docs, reason = "the names of most fields suffice")]
+        #[derive(Clone, Debug)]
+        pub struct $name {$($(#[$doc])* pub $field: $type,)*}
+
+        impl Field for $name {
+            const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
+            // The size of the message limits a list.
+            const LIST_MAX: usize = u32::MAX as usize;
+
+            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+                Ok(Self {$($field: reader.read(stringify!($field))?,)*})
+            }
+
+            fn write(&self, out: &mut Vec<u8>) {
+                $(self.$field.write(out);)*
+            }
+        }
+
+        $(impl Report for $name {
+            const KIND: u8 = $kind;
+        })?
+    )*};
+}
+
+structures! {
+    /// A partition, and the offset of a group in it.
+    LogQuery {
+        topic_id: TopicId,
+        partition: PartitionIndex,
+        committed: Option<u64>,
+    }
+
+    /// The log of a partition. Times are in milliseconds since 1970.
+    PartitionLog {
+        log_start: Offset,
+        high_watermark: Offset,
+        last_stable: Offset,
+        open_since_ms: Option<i64>,
+        bytes: u64,
+        segments: u64,
+        oldest_ms: Option<i64>,
+        newest_ms: Option<i64>,
+        uncompacted_bytes: u64,
+        state: String,
+        /// The age of the first batch from the committed offset on; 0 without one, and `None` if it is unknown.
+        lag_ms: Option<u64>,
+    }
+
+    /// The counters of a shard since its start.
+    RequestsReport = 1 {
+        uptime_ms: u64,
+        received_bytes: u64,
+        sent_bytes: u64,
+        requests: u64,
+        connections: u64,
+        /// Each bound in microseconds, with the number of produce requests up to it.
+        produce_buckets: Vec<(u64, u64)>,
+        produce_count: u64,
+    }
+
+    /// The busiest clients of a shard.
+    ClientsReport = 2 {
+        clients: Vec<ClientTraffic>,
+    }
+
+    /// The connections with one client id from one host.
+    #[derive(Default)]
+    ClientTraffic {
+        client_id: String,
+        host: String,
+        connections: u64,
+        recent_bytes_in: u64,
+        recent_bytes_out: u64,
+    }
+
+    /// The topics of which a shard leads a partition, or has recent traffic.
+    TopicsReport = 3 {
+        topics: Vec<TopicPart>,
+    }
+
+    /// The sums over the partitions of a topic that a shard leads, and the topic's traffic at that shard.
+    #[derive(Default)]
+    TopicPart {
+        topic_id: TopicId,
+        partitions: u64,
+        records: u64,
+        bytes: u64,
+        recent_bytes_in: u64,
+        recent_records_in: u64,
+        recent_bytes_out: u64,
+    }
+
+    /// The groups of a shard.
+    GroupsReport = 4 {
+        /// The partitions of `__consumer_offsets` that the report covers.
+        coordinators: Vec<PartitionIndex>,
+        left_out: u64,
+        groups: Vec<GroupLag>,
+    }
+
+    /// A group with the topics in which it has offsets or assigned partitions.
+    GroupLag {
+        group_id: String,
+        kind: String,
+        protocol_type: String,
+        state: String,
+        members: usize,
+        offsets_left_out: u64,
+        topics: Vec<TopicLag>,
+    }
+
+    /// The lag of a group in one topic.
+    TopicLag {
+        topic_id: TopicId,
+        lag: Lag,
+    }
+
+    /// The lag in any number of partitions.
+    #[derive(Copy, Default)]
+    Lag {
+        known_count: u64,
+        /// Partitions whose end is unknown.
+        unknown_count: u64,
+        /// Partitions with a known end, but an unknown age of the first unread batch.
+        untimed_count: u64,
+        /// Assigned partitions without a committed offset. As in Kafka's tools, they have no lag.
+        uncommitted_count: u64,
+        known_records: u64,
+        known_ms_max: u64,
+    }
+
+    /// The share groups that a shard coordinates.
+    QueuesReport = 5 {
+        groups: Vec<GroupJobs>,
+    }
+
+    /// The locks in the partitions that a shard leads. Only a leader knows `locked` and `key_blocked`, and it reports
+    /// no other count.
+    LocksReport = 6 {
+        is_complete: bool,
+        groups: Vec<GroupJobs>,
+    }
+
+    /// The jobs of a share group.
+    GroupJobs {
+        group_id: String,
+        topics: Vec<TopicJobs>,
+    }
+
+    /// The jobs of a share group in one topic.
+    TopicJobs {
+        topic_id: TopicId,
+        jobs: JobCounts,
+    }
+
+    /// The jobs in any number of share partitions.
+    #[derive(Copy, Default)]
+    JobCounts {
+        /// Partitions whose log is unknown. `unfinished` and `expired` lack their part.
+        unknown_partitions: u64,
+        unfinished: u64,
+        locked: u64,
+        key_blocked: u64,
+        retried: u64,
+        dead: u64,
+        expired: u64,
+    }
+}
+
+impl Lag {
+    /// Returns the lag in one partition.
+    pub fn of(commit: &PartitionCommit, log: Option<&PartitionLog>) -> Self {
+        let Some(log) = log else { return Self { unknown_count: 1, ..Self::default() } };
+        Self {
+            known_count: 1,
+            unknown_count: 0,
+            untimed_count: log.lag_ms.is_none().into(),
+            uncommitted_count: 0,
+            known_records: match &commit.share {
+                Some(share) => share.lag(&(log.log_start..log.high_watermark)),
+                None => log.high_watermark.0.saturating_sub(commit.offset.0),
+            },
+            known_ms_max: log.lag_ms.unwrap_or(0),
+        }
+    }
+
+    /// Returns the lag in the partitions of both.
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            known_count: self.known_count.saturating_add(other.known_count),
+            unknown_count: self.unknown_count.saturating_add(other.unknown_count),
+            untimed_count: self.untimed_count.saturating_add(other.untimed_count),
+            uncommitted_count: self.uncommitted_count.saturating_add(other.uncommitted_count),
+            known_records: self.known_records.saturating_add(other.known_records),
+            known_ms_max: self.known_ms_max.max(other.known_ms_max),
+        }
+    }
+
+    /// Returns the unread records; `None` without offsets, or if an end is unknown.
+    pub fn records(&self) -> Option<u64> {
+        (self.known_count > 0 && self.unknown_count == 0).then_some(self.known_records)
+    }
+
+    /// Returns the age of the oldest unread batch. With untimed partitions it is a lower bound, but never 0.
+    pub fn seconds(&self) -> Option<f64> {
+        let is_known = self.records().is_some() && (self.untimed_count == 0 || self.known_ms_max > 0);
+        is_known.then_some(self.known_ms_max as f64 / 1e3)
+    }
+}
+
+impl GroupLag {
+    /// Returns the lag in the topics that count.
+    pub fn lag(&self, counts: impl Fn(TopicId) -> bool) -> Lag {
+        let left_out = Lag { unknown_count: self.offsets_left_out, ..Lag::default() };
+        self.topics.iter().filter(|topic| counts(topic.topic_id)).map(|topic| topic.lag).fold(left_out, Lag::plus)
+    }
+}
+
+impl JobCounts {
+    /// Adds the jobs of other partitions.
+    pub fn add(&mut self, other: &Self) {
+        self.unknown_partitions = self.unknown_partitions.saturating_add(other.unknown_partitions);
+        self.unfinished = self.unfinished.saturating_add(other.unfinished);
+        self.locked = self.locked.saturating_add(other.locked);
+        self.key_blocked = self.key_blocked.saturating_add(other.key_blocked);
+        self.retried = self.retried.saturating_add(other.retried);
+        self.dead = self.dead.saturating_add(other.dead);
+        self.expired = self.expired.saturating_add(other.expired);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_lag_is_never_zero() {
+        let caught_up = Lag { known_count: 1, ..Lag::default() };
+        let behind = Lag { known_records: 5, known_ms_max: 1_500, ..caught_up };
+        let untimed = Lag { known_records: 2, untimed_count: 1, ..caught_up };
+        let commit =
+            PartitionCommit { topic: "a".into(), partition: PartitionIndex(0), offset: Offset(3), share: None };
+        for (lag, expected) in [
+            (Lag::default(), (None, None)),
+            (caught_up, (Some(0), Some(0.0))),
+            (behind.plus(behind), (Some(10), Some(1.5))),
+            (behind.plus(Lag::of(&commit, None)), (None, None)),
+            (behind.plus(untimed), (Some(7), Some(1.5))),
+            (caught_up.plus(untimed), (Some(2), None)),
+        ] {
+            assert_eq!((lag.records(), lag.seconds()), expected, "{lag:?}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! DescribeConfigs: the settings of topics, of groups and of this broker, with their sources and explanations.
+
+use std::collections::BTreeSet;
+
+use ouzel_protocol::access::Operation;
+use ouzel_protocol::kafka::{
+    ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
+    DescribedResource, KafkaError, config_source, resource_type,
+};
+
+use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, group_entries, topic_entries};
+use super::refusal::{ApiError, error_code, error_message, known_topic, repeated_paced};
+use super::{config_resources, metadata};
+use crate::api::kafka::connection::KafkaConnection;
+use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
+use crate::api::kafka::row_response::RowResponse;
+use crate::requests::paced::Paced;
+use crate::shard::metadata_changes::refresh;
+
+pub(super) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
+    let body: DescribeConfigsRequest<'_> = request.message_paced().await?;
+    let state = &connection.state;
+    refresh(state).await;
+    // A resource may appear only once, because a response is many times as long as its request.
+    let repeated =
+        repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
+    let head = |results| DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() };
+    let mut response = RowResponse::begin(connection, request, permit, body.resources.len(), head)?;
+    for resource in &body.resources {
+        let outcome = describe(connection, &resource, &repeated).await;
+        let result = DescribedResource {
+            error_code: error_code(&outcome),
+            error_message: error_message(&outcome),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs: outcome.iter().flatten().map(|entry| config(&body, entry)).collect(),
+        };
+        if !response.push(result).await? {
+            break;
+        }
+    }
+    response.send().await
+}
+
+async fn describe(
+    connection: &KafkaConnection,
+    resource: &DescribeConfigsResource<'_>,
+    repeated: &BTreeSet<(i8, &str)>,
+) -> Result<Vec<ConfigEntry>, ApiError> {
+    let refused = |error, message: String| Err(ApiError::new(error, message));
+    let state = &connection.state;
+    let name = resource.resource_name;
+    if repeated.contains(&(resource.resource_type, name)) {
+        return refused(KafkaError::INVALID_REQUEST, "Each resource must appear at most once.".to_owned());
+    }
+    config_resources::authorize(connection, Operation::DescribeConfigs, resource.resource_type, name)?;
+    let mut entries = match resource.resource_type {
+        resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
+        resource_type::GROUP if name.is_empty() => {
+            return refused(KafkaError::INVALID_REQUEST, "The group id is empty.".to_owned());
+        }
+        resource_type::GROUP => group_entries(&state.topics.image(), name),
+        // Only the cluster-wide defaults that somebody has set.
+        resource_type::BROKER if name.is_empty() => {
+            cluster_entries(state).into_iter().filter(|entry| entry.source == config_source::BROKER_DEFAULT).collect()
+        }
+        resource_type::BROKER => {
+            let this_node = metadata::node(state.node);
+            if name.parse() != Ok(this_node) {
+                let message =
+                    format!("Unexpected broker id, expected {this_node} or empty string, but received {name}");
+                return refused(KafkaError::INVALID_REQUEST, message);
+            }
+            broker_entries(state, connection.peer)
+        }
+        other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
+    };
+    if let Some(keys) = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
+        let mut unwanted: BTreeSet<&str> = entries.iter().map(|entry| entry.name).collect();
+        keys.iter().for_each_paced(|key| _ = unwanted.remove(key)).await;
+        entries.retain(|entry| !unwanted.contains(entry.name));
+    }
+    Ok(entries)
+}
+
+fn config<'a>(request: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> DescribedConfig<'a> {
+    let synonyms = entry.synonyms.iter().filter(|_| request.include_synonyms);
+    DescribedConfig {
+        name: entry.name,
+        value: Some(&entry.value),
+        read_only: entry.read_only,
+        config_source: entry.source,
+        is_sensitive: false,
+        synonyms: synonyms
+            .map(|(name, value, source)| ConfigSynonym { name, value: Some(value), source: *source })
+            .collect(),
+        config_type: entry.kind,
+        documentation: request.include_documentation.then_some(&*entry.about),
+    }
+}

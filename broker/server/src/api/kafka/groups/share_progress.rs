@@ -1,0 +1,180 @@
+//! DescribeShareGroupOffsets: the start offsets and the lag of share groups. The coordinator has the states, and the
+//! leaders have the ends of the logs. Runs on the connection's shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ouzel_broker_core::MetadataImage;
+use ouzel_groups::{GroupCoordinator, TopicPartition};
+use ouzel_protocol::access::Operation;
+use ouzel_protocol::kafka::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
+    DescribeShareOffsetsGroupResponse, DescribeShareOffsetsPartitionResponse, DescribeShareOffsetsTopicResponse,
+    KafkaError, RowWriter,
+};
+use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
+use ouzel_protocol::peer::FoundOffset;
+use ouzel_protocol::share::StoredShare;
+use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
+use ouzel_runtime::{Instant, pace};
+
+use super::admin::describe_each;
+use crate::api::kafka::connection::KafkaConnection;
+use crate::api::kafka::names::is_denied;
+use crate::api::kafka::refused_response::refuse;
+use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
+use crate::limits::RESPONSE_COPY_COUNT;
+use crate::requests::paced::Paced;
+use crate::services::groups::share_calls;
+use ouzel_protocol::kafka::TopicRef;
+
+/// First version whose response has the lag (KIP-1226).
+const LAG_FROM: i16 = 1;
+/// Work memory of a partition's state without its runs, in bytes.
+const PARTITION_BYTES: usize = 512;
+
+/// The states of a group, in ascending order.
+type States = Vec<(TopicPartition, Arc<StoredShare>)>;
+
+/// The partitions of one topic that a response lists.
+struct ListedTopic<'a> {
+    name: &'a str,
+    /// 0 if the topic does not exist, or has an error.
+    topic_id: TopicId,
+    error: KafkaError,
+    indexes: Vec<i32>,
+}
+
+/// The progress of one group.
+struct Progress<'a> {
+    topics: Vec<ListedTopic<'a>>,
+    states: States,
+    ends: BTreeMap<TopicPartition, FoundOffset>,
+}
+
+pub(in crate::api::kafka) async fn handle(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    mut permit: ResponsePermit,
+) -> HandlerResult {
+    let body: DescribeShareGroupOffsetsRequest<'_> = request.message_paced().await?;
+    let group_ids = body.groups.iter().map(|group| group.group_id);
+    let found = match describe_each(connection, &mut permit, group_ids, states_of, work_bytes).await {
+        Ok(found) => found,
+        Err(error) => return refuse(connection, request, permit, error).await,
+    };
+    permit.resources.work.fix();
+
+    let image = connection.state.topics.image();
+    let begun = connection.state.shard.now();
+    let head = |groups| DescribeShareGroupOffsetsResponse { groups, ..Default::default() };
+    let mut writer = permit.begin_rows(found.len(), head)?;
+    for (group, found) in body.groups.iter().zip(found) {
+        pace().await;
+        let error_code = found.as_ref().err().copied().unwrap_or(KafkaError::NONE);
+        // As in Kafka, a missing group is one without a state.
+        let states = found.ok().flatten().unwrap_or_default();
+        let topics = if error_code.is_none() { listed(connection, &image, &group, &states).await } else { Vec::new() };
+        let mut progress = Progress { topics, states, ends: BTreeMap::new() };
+        if request.version >= LAG_FROM {
+            progress.look_up_ends(connection, begun).await;
+        }
+
+        let group_id = group.group_id;
+        let row = |topics| DescribeShareOffsetsGroupResponse { group_id, topics, error_code, error_message: None };
+        let open = writer.open(progress.topics.len(), row).map_err(|error| unspeakable(request.api, &error))?;
+        progress.write(&permit, &mut writer).await?;
+        writer.close(open);
+    }
+    permit.respond_rows(connection, writer)
+}
+
+fn states_of(groups: &GroupCoordinator, group_id: &str) -> Option<States> {
+    Some(groups.share_group(group_id)?.partitions().map(|(at, stored)| (at, Arc::clone(stored))).collect())
+}
+
+/// Returns the work memory of states. Their runs count, because the group may replace them during the lookups.
+fn work_bytes(_: &MetadataImage, states: &States) -> usize {
+    let of_states = states.iter().map(|(_, stored)| PARTITION_BYTES + size_of_val(&*stored.state.unfinished));
+    let topic_count = states.chunk_by(|one, next| one.0.topic_id == next.0.topic_id).count();
+    of_states.sum::<usize>() + topic_count * RESPONSE_COPY_COUNT * TOPIC_NAME_BYTES_MAX
+}
+
+/// Returns the topics that a request names. If it names none, returns those with a state that the client may see.
+async fn listed<'a>(
+    connection: &KafkaConnection,
+    image: &'a MetadataImage,
+    group: &DescribeShareOffsetsGroup<'a>,
+    states: &States,
+) -> Vec<ListedTopic<'a>> {
+    let mut listed = Vec::new();
+    let Some(topics) = &group.topics else {
+        for states in states.chunk_by(|one, next| one.0.topic_id == next.0.topic_id) {
+            let topic_id = states[0].0.topic_id;
+            if let Some(topic) = image.topic(topic_id)
+                && connection.gate.authorizer().sees_topic(&topic.name)
+            {
+                let indexes = states.iter().map(|(at, _)| at.partition.0.cast_signed()).collect();
+                listed.push(ListedTopic { name: &topic.name, topic_id, error: KafkaError::NONE, indexes });
+            }
+            pace().await;
+        }
+        return listed;
+    };
+
+    for topic in topics {
+        let name = topic.topic_name;
+        let (topic_id, error) = match is_denied(connection, Operation::Describe, TopicRef::Name(name)) {
+            true => (TopicId(0), KafkaError::TOPIC_AUTHORIZATION_FAILED),
+            false => (image.topic_named(name).map_or(TopicId(0), |topic| topic.topic_id), KafkaError::NONE),
+        };
+        listed.push(ListedTopic { name, topic_id, error, indexes: topic.partitions.iter().collect_paced().await });
+        pace().await;
+    }
+    listed
+}
+
+impl Progress<'_> {
+    /// Asks for the end of each listed partition that has a state, once.
+    async fn look_up_ends(&mut self, connection: &KafkaConnection, begun: Instant) {
+        let mut wanted = BTreeSet::new();
+        let listed = self.topics.iter().flat_map(ListedTopic::partitions);
+        listed.for_each_paced(|at| wanted.extend(self.stored(at).map(|_| at))).await;
+        let wanted = wanted.into_iter().map(|at| (at, OffsetSpec::Latest));
+        self.ends = share_calls::look_up(&connection.groups, wanted, begun).await;
+    }
+
+    async fn write(mut self, permit: &ResponsePermit, writer: &mut RowWriter) -> HandlerResult {
+        for topic in std::mem::take(&mut self.topics) {
+            let ListedTopic { name: topic_name, topic_id, error, .. } = topic;
+            let row = |partitions| DescribeShareOffsetsTopicResponse { topic_name, topic_id, partitions };
+            permit.push_nested(writer, topic.partitions().map(|at| self.row(at, error)), row).await?;
+        }
+        Ok(())
+    }
+
+    fn row<'r>(&self, at: TopicPartition, error_code: KafkaError) -> DescribeShareOffsetsPartitionResponse<'r> {
+        let state = self.stored(at).map(|stored| &stored.state);
+        DescribeShareOffsetsPartitionResponse {
+            partition_index: at.partition.0.cast_signed(),
+            start_offset: state.map_or(-1, |state| state.start_offset().0.cast_signed()),
+            leader_epoch: state.map_or(0, |state| state.leader_epoch.0.cast_signed()),
+            lag: state.zip(self.ends.get(&at)).map_or(-1, |(state, end)| state.lag(end.offset).cast_signed()),
+            error_code,
+            error_message: None,
+        }
+    }
+
+    fn stored(&self, at: TopicPartition) -> Option<&StoredShare> {
+        let position = self.states.binary_search_by_key(&at, |(at, _)| *at).ok()?;
+        Some(&self.states[position].1)
+    }
+}
+
+impl ListedTopic<'_> {
+    /// Returns the partitions. A negative index becomes one that no partition has.
+    fn partitions(&self) -> impl ExactSizeIterator<Item = TopicPartition> {
+        let partitions = self.indexes.iter().map(|index| PartitionIndex(index.cast_unsigned()));
+        partitions.map(|partition| TopicPartition { topic_id: self.topic_id, partition })
+    }
+}

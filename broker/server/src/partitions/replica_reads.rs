@@ -1,0 +1,153 @@
+//! Both sides of the call for records that are damaged on the asker's disk. A repair asks, and so does a reader, which
+//! therefore never waits for the repair.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ouzel_broker_core::Decommission;
+use ouzel_protocol::native::DecodeError;
+use ouzel_protocol::peer::{Extent, RepairRequest, RepairResponse};
+use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
+use ouzel_runtime::timeout_at;
+use ouzel_storage::{ProvenRange, StorageError};
+
+use crate::peers::calls::{GetSoundBatches, PeerResponse};
+use crate::peers::link::Link;
+use crate::requests::error_map;
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::state::ShardState;
+
+/// Time without a response after which the next replica is asked too.
+const NEXT_AFTER: Duration = Duration::from_millis(500);
+/// Longest wait of a reader. It then gets an error that clients retry.
+const READ_WAIT: Duration = Duration::from_secs(3);
+/// Largest response, unless one batch is larger.
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The responses of all other replicas together.
+pub(crate) enum Found {
+    Proven(ProvenRange),
+    /// Each of them lacks the offsets up to `end`.
+    Nowhere {
+        end: Offset,
+    },
+    /// A replica that has not responded may have the records.
+    NotYet,
+}
+
+/// A read of whole batches, as the store takes it.
+#[derive(Clone, Copy)]
+pub(crate) struct FailedRead {
+    pub(crate) id: PartitionId,
+    /// `None` if the partition has no other replicas.
+    pub(crate) set: Option<SetId>,
+    pub(crate) from: Offset,
+    pub(crate) bytes_max: usize,
+    pub(crate) at_least_one: bool,
+}
+
+/// Returns the records of another replica, if the disk has caused the `error` of a read. Fails with
+/// [`StorageError::AwaitsRepair`] unless all replicas are known to lack the records.
+pub(crate) async fn read_instead(
+    state: &ShardState,
+    read: FailedRead,
+    error: StorageError,
+) -> Result<Vec<Bytes>, StorageError> {
+    let FailedRead { id, set, from, bytes_max, at_least_one } = read;
+    let is_of_disk = error.is_damage() || matches!(error, StorageError::Io { .. });
+    let Some(set) = set.filter(|_| is_of_disk) else { return Err(error) };
+    let extent = Extent { partition: id, from, end: state.store.offsets(id)?.high_watermark };
+    // Boxed, so that the futures of ordinary reads stay small.
+    match Box::pin(ask(state, set, RepairRequest { bytes_max, extent }, READ_WAIT)).await {
+        Found::Proven(proven) if proven.batches.len() > bytes_max && !at_least_one => Ok(Vec::new()),
+        Found::Proven(proven) if !proven.batches.is_empty() => Ok(vec![proven.batches]),
+        Found::Nowhere { .. } => Err(error),
+        Found::Proven(_) | Found::NotYet => Err(StorageError::AwaitsRepair { partition: id, offset: from }),
+    }
+}
+
+/// Asks the other replicas of a set one after the other, until one has the records or `wait` has passed. Cancel-safe.
+pub(crate) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, wait: Duration) -> Found {
+    let Some(replica) = state.replica(set) else { return Found::NotYet };
+    let image = state.topics.image();
+    let Some(set) = image.set(set) else { return Found::NotYet };
+    // The removal of a dead node waits for this repair, so the repair must not wait for that node.
+    let is_lost = |node: NodeId| {
+        image.traits(node).departure == Some(Decommission::Removal) && !state.topics.leaders().is_live(node)
+    };
+    let others: BTreeSet<_> = set.nodes.iter().filter(|node| **node != state.node && !is_lost(**node)).collect();
+    let link = |node| replica.links.borrow().get(node).cloned().unwrap_or_default();
+    let links: Vec<_> = others.into_iter().map(link).collect();
+    ask_all(state, &links, request, wait).await
+}
+
+/// Asks nodes one after the other. The records are nowhere only if each of them says so. Cancel-safe.
+pub(crate) async fn ask_all(state: &ShardState, links: &[Rc<Link>], request: RepairRequest, wait: Duration) -> Found {
+    match ask_in_turn(state, links, request, wait).await {
+        Ok(proven) => Found::Proven(proven),
+        Err(lacking_ends) if lacking_ends.len() == links.len() => {
+            Found::Nowhere { end: lacking_ends.into_iter().fold(request.extent.end, Offset::min) }
+        }
+        Err(_) => Found::NotYet,
+    }
+}
+
+/// Returns the records of the first node that has them. The error has the end of the gap of each node that lacks them.
+/// Cancel-safe.
+pub(crate) async fn ask_in_turn(
+    state: &ShardState,
+    links: &[Rc<Link>],
+    request: RepairRequest,
+    wait: Duration,
+) -> Result<ProvenRange, Vec<Offset>> {
+    let deadline = state.shard.now() + wait;
+    let mut unasked = links.iter();
+    let mut calls = FuturesUnordered::new();
+    let mut lacking_ends = Vec::new();
+    while state.shard.now() < deadline {
+        calls.extend(unasked.next().map(|link| call(state, link, request)));
+        let until = if unasked.len() > 0 { deadline.min(state.shard.now() + NEXT_AFTER) } else { deadline };
+        match timeout_at(&state.shard, until, calls.next()).await {
+            Ok(Some(Some(RepairResponse::Proven { batches, end }))) => return Ok(ProvenRange { batches, end }),
+            Ok(Some(Some(RepairResponse::Lacking { end }))) => lacking_ends.push(end),
+            Ok(Some(None)) | Err(_) => {}
+            Ok(None) => break,
+        }
+    }
+    Err(lacking_ends)
+}
+
+/// Returns the response of one replica, if it says something about the first offset.
+async fn call(state: &ShardState, link: &Link, request: RepairRequest) -> Option<RepairResponse> {
+    let response = link.call(&state.shard, &GetSoundBatches(request)).await.ok()?;
+    let (RepairResponse::Proven { end, .. } | RepairResponse::Lacking { end }) = response;
+    (end > request.extent.from).then_some(response)
+}
+
+/// Handles the request of another replica. Offsets below the log start get an error: the asker will delete them too.
+pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+    let RepairRequest { bytes_max, extent: Extent { partition: id, from, end } } = RepairRequest::decode(request)?;
+    let read = async {
+        if from >= state.store.offsets(id)?.high_watermark {
+            return Ok(RepairResponse::Lacking { end });
+        }
+        // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
+        let _loan = LargeReadPermit::take(state, id, from).await;
+        match state.store.read_proven(id, from..end, bytes_max.min(RESPONSE_BYTES_MAX), true).await {
+            Err(StorageError::DamagedRecords { end, .. }) => Ok(RepairResponse::Lacking { end }),
+            read => read.map(|ProvenRange { batches, end }| RepairResponse::Proven { batches, end }),
+        }
+    };
+    Ok(match read.await {
+        Ok(response) => {
+            let mut body = Vec::new();
+            response.encode(&mut body);
+            Ok(body.into())
+        }
+        Err(error) => Err((error_map::of_storage(&error), error.to_string())),
+    })
+}

@@ -1,0 +1,149 @@
+//! Discards a tier, but only after verifying that every replica has its records on disk (rule B17). Looking at the
+//! leader is not enough, because a follower whose disk was once full has dropped its tiered segments for good.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_broker_core::verification::ReplicaVerification;
+use ouzel_broker_core::{MetadataImage, TierChange, TierStep};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionId};
+
+use crate::partitions::tiered::upkeep::probe;
+use crate::services::comparisons::{StopReason, remaining};
+use crate::shard::metadata_changes::change_tiers;
+use crate::shard::state::ShardState;
+
+/// Pause before another attempt to discard a tier.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The reason why a leader wants to discard a tier without being asked to.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause {
+    /// The topic has become compacted (rule B9).
+    Compaction,
+    /// The chunk with this offset is missing, so the tier is uploaded again (rule B16).
+    LostChunk(Offset),
+}
+
+/// The reason why the replicas cannot do without a tier.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TierNeeded {
+    #[error(transparent)]
+    Unverified(#[from] StopReason),
+    #[error("node {node} needs the bucket for records before offset {end}")]
+    Missing { node: NodeId, end: Offset },
+}
+
+/// The identity of a tier. A discard that was planned for one has no effect on another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct TierVersion {
+    first_epoch: LeaderEpoch,
+    generation: u32,
+}
+
+/// Begins to discard the tier of a partition that this shard leads. Does nothing if that has begun already, or if the
+/// shard is busy with other tiers. Returns whether the tier is being discarded.
+pub(super) fn begin(state: &Rc<ShardState>, id: PartitionId, cause: Cause) -> bool {
+    let mut discards = state.uploads.discards.borrow_mut();
+    if discards.contains_key(&id) {
+        return true;
+    }
+    if discards.values().filter(|failure| failure.is_none()).count() >= remaining::CONCURRENT_COUNT_MAX {
+        return false;
+    }
+
+    discards.insert(id, None);
+    let state = Rc::clone(state);
+    state.shard.clone().spawn(async move {
+        Box::pin(discard(&state, id, cause)).await;
+        state.uploads.discards.borrow_mut().remove(&id);
+    });
+    true
+}
+
+/// Begins to verify the replicas of a partition up to the end of its tier; `None` if the partition is deleted.
+pub(super) fn begin_verification(image: &MetadataImage, id: PartitionId) -> Option<ReplicaVerification> {
+    let nodes = image.replicas(image.locate(id)?.2).to_vec();
+    Some(remaining::begin(image, id, nodes, image.tier_or_default(id).end))
+}
+
+/// Checks that every replica has the records from `start` on, as far as a verification has seen.
+pub(super) fn check_start(verification: &ReplicaVerification, start: Offset) -> Result<(), TierNeeded> {
+    verification.missing_start(start).map_or(Ok(()), |(node, end)| Err(TierNeeded::Missing { node, end }))
+}
+
+/// Tries to discard a tier until it is gone, or until there is no reason to any more.
+async fn discard(state: &ShardState, id: PartitionId, cause: Cause) -> Option<()> {
+    let version = discardable(state, id, cause)?;
+    let mut verification = begin_verification(&state.topics.image(), id)?;
+    loop {
+        let verified = verify(state, &mut verification).await;
+        if let Cause::LostChunk(offset) = cause
+            && probe(state, id, offset).await
+        {
+            return None;
+        }
+        if discardable(state, id, cause)? != version {
+            return None;
+        }
+
+        if verified.is_ok() {
+            // The change has no effect if an upload overtakes it, and then the loop tries again.
+            let step = TierStep::Discard { seen: state.topics.tier(id)?.newest_id()? };
+            let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
+            if change_tiers(state, &[change]).await.is_ok() && state.topics.tier(id)?.generation > version.generation {
+                match cause {
+                    Cause::Compaction => tracing::info!(
+                        partition = id.0,
+                        "discarded a partition's tiered copy so that it can be compacted"
+                    ),
+                    Cause::LostChunk(Offset(offset)) => {
+                        tracing::warn!(
+                            partition = id.0,
+                            offset,
+                            "a chunk is missing from the bucket; re-uploading the partition"
+                        );
+                    }
+                }
+                return Some(());
+            }
+        }
+        state.uploads.discards.borrow_mut().insert(id, verified.err().map(|reason| reason.to_string()));
+        if state.stops_within(RETRY_PAUSE).await {
+            return None;
+        }
+    }
+}
+
+/// Checks that every replica has all records of the tier.
+async fn verify(state: &ShardState, verification: &mut ReplicaVerification) -> Result<(), TierNeeded> {
+    if Mutation::DiscardWithoutVerification.is_active() {
+        return Ok(());
+    }
+    let tier_start = |id| state.topics.image().tier_or_default(id).start;
+
+    // The first responses have the log starts, which may make reading the rest pointless.
+    remaining::advance(state, verification).await?;
+    check_start(verification, tier_start(verification.partition()))?;
+
+    remaining::complete(state, verification).await?;
+    check_start(verification, tier_start(verification.partition()))
+}
+
+/// Returns the tier of a partition, if this shard leads it and still has reason to discard it.
+fn discardable(state: &ShardState, id: PartitionId, cause: Cause) -> Option<TierVersion> {
+    let image = state.topics.image();
+    let (topic, _, partition) = image.locate(id)?;
+    let rules = topic.config.rules();
+    let tier = image.tier(id)?;
+    let has_reason = match cause {
+        Cause::Compaction => rules.compaction.is_some() && !tier.is_empty(),
+        Cause::LostChunk(offset) => tier.contains(offset),
+    };
+
+    // With `remote.storage.enable`, local retention could raise a log start right after the verification.
+    let keeps_records = !rules.tiering.is_enabled && state.store.log_start(id).ok()? <= tier.start;
+    let version = TierVersion { first_epoch: partition.leader_epoch, generation: tier.generation };
+    (has_reason && keeps_records && state.topics.leads(partition)).then_some(version)
+}

@@ -1,0 +1,300 @@
+//! Uploads the records of the partitions that this shard leads, as chunks. Lives on every shard of a node with a
+//! bucket. Producers never wait for it.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use ouzel_broker_core::{ChunkEntry, ClusterKey, MetadataImage, PendingChunks, Tier, TopicRules};
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, batches};
+use ouzel_remote::{Bucket, BucketError, CHUNK_BYTES_MAX, ChunkError, ChunkReader, ChunkWriter, Manifest, ObjectName};
+use ouzel_runtime::pace;
+use ouzel_storage::{RangeSize, StorageError};
+
+use crate::partitions::retention::cleanup_pause;
+use crate::shard::bucket::ShardBucket;
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::lost_chunk;
+use crate::shard::state::ShardState;
+use crate::shard::uploads::Obstacle;
+
+/// Ratio of the largest chunk to the bytes at which one is due.
+const CHUNK_GROWTH_MAX: usize = 4;
+/// Time after which any record gets a chunk.
+const WAIT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
+/// Memory of the chunks in flight, in 64ths of the shard's memory.
+const MEMORY_PART_COUNT: usize = 4;
+/// Uploads in flight.
+const UPLOAD_COUNT_MAX: usize = 4;
+/// Chunks of one partition before the others get their turn.
+const TURN_CHUNK_COUNT: usize = 4;
+/// Bytes of one read of the log.
+const READ_BYTES: usize = 256 * 1024;
+
+/// The plan for the next chunk of a partition.
+struct DueChunk {
+    first_epoch: LeaderEpoch,
+    /// The tier with its pending chunks.
+    tier: Tier,
+    /// The chunk takes the first of these offsets.
+    offsets: Range<Offset>,
+    /// A time before the append of their first record.
+    since_ms: i64,
+    /// Set if a leader has deleted the records before it knew of the tier. The chunk then has none (rule B8).
+    is_deleted: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum UploadError {
+    #[error(transparent)]
+    Log(#[from] StorageError),
+    #[error(transparent)]
+    Manifest(#[from] ChunkError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
+
+/// One turn for each partition that is due.
+struct Round<'a> {
+    state: &'a ShardState,
+    bucket: &'a ShardBucket,
+    chunk_bytes_max: usize,
+    /// Set if a partition has used its whole turn.
+    is_behind: Cell<bool>,
+    is_bucket_down: Cell<bool>,
+}
+
+/// Uploads until the broker stops.
+pub(crate) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>) {
+    let memory_bytes = MEMORY_PART_COUNT * state.budget.part_bytes;
+    let mut pause = Duration::ZERO;
+    while !state.stops_within(pause).await {
+        let due_bytes = state.topics.setting(ClusterKey::ChunkBytes) as usize;
+        let round = Round {
+            state: &state,
+            bucket: &bucket,
+            chunk_bytes_max: (CHUNK_GROWTH_MAX * due_bytes).min(CHUNK_BYTES_MAX).min(memory_bytes),
+            is_behind: Cell::new(false),
+            is_bucket_down: Cell::new(false),
+        };
+        let upload_count = (memory_bytes / round.chunk_bytes_max).min(UPLOAD_COUNT_MAX);
+        stream::iter(due_partitions(&state).await).for_each_concurrent(upload_count, |id| round.take_turn(id)).await;
+
+        pause = if round.is_bucket_down.get() {
+            interval(&state)
+        } else if round.is_behind.get() {
+            Duration::ZERO
+        } else {
+            cleanup_pause(&state, state.topics.image().partition_count()).min(interval(&state))
+        };
+    }
+}
+
+/// Returns the partitions that are due, those with the oldest records first. Also counts the untiered bytes, and
+/// forgets the obstacles of all other partitions.
+async fn due_partitions(state: &ShardState) -> Vec<PartitionId> {
+    let image = state.topics.image();
+    let mut due = Vec::new();
+    let mut obstacles = BTreeMap::new();
+    let mut untiered_bytes = 0;
+    for (topic, _, partition) in image.partitions() {
+        pace().await;
+        if !state.topics.leads(partition) || !image.uploads(topic) {
+            continue;
+        }
+
+        let id = partition.partition_id;
+        let tier = image.tier_or_default(id);
+        let untiered = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| estimated_bytes(&tier, size));
+        untiered_bytes += untiered.min(state.store.stored_bytes(id).unwrap_or(0));
+        let Some(chunk) = due_chunk(state, id) else { continue };
+
+        let obstacle = state.uploads.upload_obstacles.borrow().get(&id).cloned();
+        if obstacle.as_ref().is_none_or(|obstacle| state.shard.now() >= obstacle.noted_at + interval(state)) {
+            due.push((chunk.since_ms, id));
+        }
+        obstacles.extend(obstacle.map(|obstacle| (id, obstacle)));
+    }
+
+    state.uploads.untiered_bytes.set(untiered_bytes);
+    state.uploads.upload_obstacles.replace(obstacles);
+    due.sort_unstable();
+    due.into_iter().map(|(_, id)| id).collect()
+}
+
+/// Plans the next chunk of a partition, if this shard should upload one now.
+fn due_chunk(state: &ShardState, id: PartitionId) -> Option<DueChunk> {
+    let image = state.topics.image();
+    let (topic, _, partition) = image.locate(id)?;
+    let rules = topic.config.rules();
+    // On a full disk, the metadata log has room only for changes that free space.
+    let has_room = rules.tiering.is_enabled || !state.store.refuses_appends();
+    let pending = state.uploads.pending_of(&image, id);
+    let awaits_metadata = state.uploads.pending.borrow().get(&id).is_some_and(PendingChunks::is_full);
+    if !state.topics.leads(partition) || !image.uploads(topic) || !has_room || awaits_metadata {
+        return None;
+    }
+
+    let committed = image.tier_or_default(id);
+    let tier = pending.and_then(|change| committed.after(change.step)).unwrap_or(committed);
+    let log = state.store.offsets(id).ok()?;
+    let base = if tier.is_empty() { tier.end.max(log.log_start) } else { tier.end };
+    // The outcome of each transaction in a chunk is known (rule B1).
+    let end = if Mutation::ChunkPassesStable.is_active() { log.high_watermark } else { log.last_stable };
+    let first_epoch = partition.leader_epoch;
+    if base < log.log_start {
+        return Some(DueChunk { first_epoch, tier, offsets: base..log.log_start, since_ms: 0, is_deleted: true });
+    }
+
+    let size = state.store.range_size(id, base..end)?;
+    let since_ms = tier.newest.map_or(size.since_ms, |newest| newest.uploaded_ms.max(size.since_ms));
+    // A time in the future stems from a wrong clock, and must not keep records out of the bucket.
+    let age_ms = state.shard.wall_ms().abs_diff(since_ms);
+    let chunk = DueChunk { first_epoch, tier, offsets: base..end, since_ms, is_deleted: false };
+    is_due(&image, rules, estimated_bytes(&tier, size), age_ms).then_some(chunk)
+}
+
+/// Estimates the bytes behind a tier. Its newest chunk tells the size of records better than a segment, which may be
+/// old, or have placeholders.
+fn estimated_bytes(tier: &Tier, size: RangeSize) -> u64 {
+    let Some(newest) = tier.newest else { return size.bytes };
+    let bytes = size.offset_count.saturating_mul(newest.footer_position.into()) / (newest.end.0 - newest.base.0);
+    bytes.max(size.bytes_min)
+}
+
+/// Returns whether records of this size and age get a chunk. They do before local retention has to wait for it.
+fn is_due(image: &MetadataImage, rules: &TopicRules, bytes: u64, age_ms: u64) -> bool {
+    let local = rules.local_retention().unwrap_or_default();
+    let local_bytes = local.bytes.map_or(u64::MAX, |bytes| bytes.max(rules.segment_bytes_max()));
+    let local_ms = local.ms.map_or(u64::MAX, |ms| ms.max(image.setting(ClusterKey::UploadIntervalMs)));
+    bytes >= local_bytes.min(image.setting(ClusterKey::ChunkBytes)) || age_ms >= local_ms.min(WAIT_MS_MAX)
+}
+
+fn interval(state: &ShardState) -> Duration {
+    Duration::from_millis(state.topics.setting(ClusterKey::UploadIntervalMs))
+}
+
+impl Round<'_> {
+    async fn take_turn(&self, id: PartitionId) {
+        let state = self.state;
+        let memory_bytes = &state.uploads.memory_bytes;
+        for _ in 0..TURN_CHUNK_COUNT {
+            pace().await;
+            if self.is_bucket_down.get() || !self.bucket.may_write() || state.stopping.is_set() {
+                return;
+            }
+            let Some(due) = due_chunk(state, id) else { return };
+
+            memory_bytes.update(|bytes| bytes + self.chunk_bytes_max);
+            state.memory_changed();
+            let outcome = self.upload(id, &due).await;
+            memory_bytes.update(|bytes| bytes - self.chunk_bytes_max);
+            state.memory_changed();
+
+            match outcome {
+                Ok(entry) => self.note_upload(id, &due, entry),
+                Err(error) => return self.note_failure(id, &error),
+            }
+        }
+        self.is_behind.set(true);
+    }
+
+    async fn upload(&self, id: PartitionId, due: &DueChunk) -> Result<ChunkEntry, UploadError> {
+        let state = self.state;
+        let cluster = state.cluster_id();
+        let earlier = self.manifest(id, &due.tier).await?.since(due.tier.start);
+
+        let mut writer = ChunkWriter::new(id, due.offsets.start, self.chunk_bytes_max);
+        if due.is_deleted {
+            writer.push(&[], due.offsets.end, Vec::new());
+        }
+        while !writer.is_full() && writer.end() < due.offsets.end {
+            read_into(&mut writer, state, id, due).await?;
+            state.shard.yield_now().await;
+        }
+
+        let chunk_id = earlier.next_id(due.tier.generation, state.shard.random() as u64);
+        let chunk = writer.finish(chunk_id, state.shard.wall_ms(), earlier);
+        let name = ObjectName::chunk(cluster, id, chunk.entry.base, chunk.entry.end, chunk_id.0);
+        self.bucket.put(name, chunk.parts).await?;
+        Ok(chunk.entry)
+    }
+
+    /// Returns the chunks of a tier. A lost chunk that is still pending is an error, so that it is uploaded again.
+    async fn manifest(&self, id: PartitionId, tier: &Tier) -> Result<Manifest, ChunkError> {
+        let Some(newest) = &tier.newest else { return Ok(Manifest::default()) };
+        let reader = ChunkReader::new(self.bucket, self.state.cluster_id(), id);
+        let is_committed = self.state.topics.tier(id).is_some_and(|committed| committed.newest == tier.newest);
+        match reader.manifest(newest).await {
+            Err(error) if is_committed => reader.salvage(newest, error).await,
+            result => result,
+        }
+    }
+
+    fn note_upload(&self, id: PartitionId, due: &DueChunk, entry: ChunkEntry) {
+        let uploads = &self.state.uploads;
+        let new_chain = || PendingChunks::new(id, due.first_epoch, due.tier.newest_id());
+        uploads.pending.borrow_mut().entry(id).or_insert_with(new_chain).push(entry);
+        uploads.upload_obstacles.borrow_mut().remove(&id);
+
+        // A migrated topic may have had the setting long before the cluster had a bucket.
+        if due.tier == Tier::default()
+            && let Some((topic, index, _)) = self.state.topics.image().locate(id)
+            && topic.config.rules().tiering.is_enabled
+        {
+            tracing::info!(topic = %topic.name, partition = index.0, "started moving old records to the bucket");
+        }
+    }
+
+    fn note_failure(&self, id: PartitionId, error: &UploadError) {
+        let state = self.state;
+        let remedy = match error {
+            // The partition has left this shard, or the records are deleted.
+            UploadError::Log(
+                StorageError::UnknownPartition { .. } | StorageError::OffsetOutOfRange { .. } | StorageError::Closing,
+            ) => return,
+            UploadError::Log(_) => "uploads will resume once these records are repaired or deleted".to_owned(),
+            UploadError::Manifest(error) if error.is_damage() => {
+                // If the chunk is still pending, another upload replaces it.
+                state.uploads.pending.borrow_mut().remove(&id);
+                lost_chunk::remedy(state, id, error)
+            }
+            // The shard's access to the bucket reports an outage.
+            UploadError::Manifest(_) | UploadError::Bucket(_) => return self.is_bucket_down.set(true),
+        };
+
+        let obstacle = Obstacle { problem: format!("cannot upload: {error}"), remedy, noted_at: state.shard.now() };
+        if state.uploads.upload_obstacles.borrow_mut().insert(id, obstacle).is_none() {
+            tracing::warn!(shard = state.index.0, partition = id.0, %error, "could not upload records");
+        }
+    }
+}
+
+/// Adds the next batches of the log to a chunk. Damage is an error, and never becomes a gap (rule G19).
+async fn read_into(
+    writer: &mut ChunkWriter,
+    state: &ShardState,
+    id: PartitionId,
+    due: &DueChunk,
+) -> Result<(), StorageError> {
+    let store = &state.store;
+    let from = writer.end();
+    // Uploads must not depend on slow clients, so the read goes on without a loan if the wait takes too long.
+    let _loan = LargeReadPermit::take(state, id, from).await;
+    let needs_disk = store.plan_read(id, from, READ_BYTES, true)?.needs_disk();
+    let turn = if needs_disk { Some(store.background_turn().await) } else { None };
+    let read = store.read_proven(id, from..due.offsets.end, READ_BYTES, true).await?;
+    drop(turn);
+
+    // Only another copy of the partition can be shorter than the plan, or have other batches than the last read.
+    let overlaps = batches(&read.batches).flatten().next().is_some_and(|(first, _)| first.base_offset < from);
+    if read.end <= from || (overlaps && from > due.offsets.start) {
+        return Err(StorageError::UnknownPartition { partition: id });
+    }
+    writer.push(&read.batches, read.end, store.aborted(id, from..read.end).await?);
+    Ok(())
+}

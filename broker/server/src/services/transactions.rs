@@ -1,0 +1,146 @@
+//! Transactions on a shard: each partition of `__transaction_state` has a coordinator, on the shard that owns the
+//! partition. `ouzel_transactions` decides, and `coordinators` runs that. The leaders of the participants do their part
+//! in `partitions/participation.rs`. Lives on every shard.
+
+pub(crate) mod group_log;
+mod machine;
+mod markers;
+mod service;
+
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::{ErrorCode, ProducerId, ProducerIdentity};
+use ouzel_runtime::Instant;
+use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
+
+use crate::services::coordinators::{CoordinatorRef, Coordinators};
+use crate::shard::leader_wait::LeaderWait;
+use crate::shard::metadata_changes::{create_with_defaults, refresh};
+use crate::shard::state::ShardState;
+
+pub(crate) use machine::SharedByTransactions;
+pub(crate) use service::{ShardCoordinators, watch_ongoing_transactions};
+
+/// The coordinators of transactions on one shard.
+pub(crate) type Transactions = Coordinators<TransactionCoordinator>;
+
+/// The transactions of one shard: the present sizes, and the events since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TransactionStats {
+    /// Transactional ids of the shard's coordinators.
+    pub id_count: u64,
+    /// Transactions that are not decided yet.
+    pub open_count: u64,
+    /// Decided transactions whose markers are being written.
+    pub ending_count: u64,
+    /// Transactions that were committed.
+    pub committed: u64,
+    /// Transactions that were aborted, for any reason.
+    pub aborted: u64,
+    /// Transactions that were aborted because their timeout had passed.
+    pub timed_out: u64,
+    /// Ongoing transactions that the shard's partitions have aborted, because no transaction claimed them.
+    pub orphans: u64,
+}
+
+/// The reason why a producer's request has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TransactionError {
+    Refused(ErrorCode),
+    /// The connection must close (rule X8).
+    OldConnection,
+}
+
+impl Transactions {
+    /// Takes the request of a producer to its coordinator. It has come on a connection that was `opened` then. Returns
+    /// the id and epoch with which the producer continues.
+    pub(crate) async fn request(
+        self: &std::rc::Rc<Self>,
+        leader_wait: LeaderWait,
+        id: &str,
+        action: Action,
+        opened: Instant,
+        holder: Holder,
+    ) -> Result<ProducerIdentity, TransactionError> {
+        let owned_id = id.to_owned();
+        let work = async move |coordinator| handle(&coordinator, leader_wait, &owned_id, action, opened, holder).await;
+        match self.at_coordinator(leader_wait, id, work).await.map_err(ErrorCode::from).flatten() {
+            Ok(Response::Done(producer)) => Ok(producer),
+            Ok(Response::OldConnection) => Err(TransactionError::OldConnection),
+            Ok(Response::Refused(error)) | Err(error) => Err(TransactionError::Refused(error)),
+            Ok(other) => unreachable!("a producer got the response {other:?}"),
+        }
+    }
+
+    pub(crate) fn stats(self: &std::rc::Rc<Self>) -> TransactionStats {
+        let sizes: Vec<_> =
+            self.existing().iter().filter_map(|one| one.look(TransactionCoordinator::sizes).ok()).collect();
+        let [id_count, open_count, ending_count] = [0, 1, 2].map(|at| sizes.iter().map(|one| one[at] as u64).sum());
+        let counts = &self.shared.counts;
+        TransactionStats {
+            id_count,
+            open_count,
+            ending_count,
+            committed: counts.committed.get(),
+            aborted: counts.aborted.get(),
+            timed_out: counts.timed_out.get(),
+            orphans: self.state.participants.orphan_count.get(),
+        }
+    }
+}
+
+/// Does the work that a coordinator asks of its shard.
+pub(crate) fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response: Response) {
+    let state = coordinator.state();
+    match response {
+        Response::MarkersDue(id, ending) => _ = state.shard.spawn(markers::write(coordinator.clone(), id, ending)),
+        Response::TimedOut(id, timeout_ms) if state.lines.timed_out.admits(state.shard.now()) => {
+            tracing::warn!(transactional_id = %id.escape_debug(), timeout_ms, "aborted a transaction that timed out");
+        }
+        _ => {}
+    }
+}
+
+async fn handle(
+    coordinator: &CoordinatorRef<TransactionCoordinator>,
+    leader_wait: LeaderWait,
+    id: &str,
+    action: Action,
+    opened: Instant,
+    holder: Holder,
+) -> Result<Response, ErrorCode> {
+    let state = coordinator.state();
+    let connection = ConnectionTime(opened.saturating_duration_since(state.serving_since).as_micros() as u64);
+    let mut request = Request { action, connection, fresh_id: None };
+    loop {
+        match coordinator.ask(|ids, now, waiter| ids.used_by(&holder).handle(now, waiter, id, request.clone())).await? {
+            Response::NeedsProducerId => {
+                let allocated = state.producer_ids.take();
+                request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
+            }
+            // A producer gives up at such a refusal, and a successor may know better (rule G22).
+            Response::Refused(error) if !error.is_retriable() => {
+                coordinator.confirm(leader_wait).await?;
+                return Ok(Response::Refused(error));
+            }
+            response => return Ok(response),
+        }
+    }
+}
+
+/// Returns whether `__transaction_state` exists. Asks for the newest metadata if this shard does not know the topic.
+pub(crate) async fn is_any_id_kept(state: &ShardState) -> bool {
+    let exists = || state.topics.image().topic_named(TRANSACTIONS_TOPIC).is_some();
+    if !exists() {
+        refresh(state).await;
+    }
+    exists()
+}
+
+/// Creates `__transaction_state` on first use, as Kafka does.
+pub(crate) async fn ensure_topic(state: &ShardState) -> Result<(), ErrorCode> {
+    if is_any_id_kept(state).await {
+        return Ok(());
+    }
+    create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(drop)
+}
