@@ -1,21 +1,20 @@
-//! The settings on which the nodes of a cluster must agree: the defaults of topic settings, and all others.
-//! Owns their names and legal values. `metadata/settings.rs` decides which source of a value counts.
+//! The settings on which the nodes of a cluster must agree, including the defaults of topic settings. `table.rs`
+//! declares them, and `metadata/settings.rs` decides which source of a value takes precedence.
+
+mod table;
 
 use std::collections::BTreeMap;
 
 use strum::VariantArray;
 
 use crate::error::MetadataError;
-use crate::limits;
-use crate::topic_config::{ConfigKind, Domain, QUOTED_CHARS_MAX, TopicConfig};
+use crate::topic_config::{ConfigKind, QUOTED_CHARS_MAX, TopicConfig};
 
-const INT_MAX: i64 = i32::MAX as i64;
-const HALF_AN_HOUR_MS: i64 = 30 * 60 * 1_000;
-const TEN_YEARS_MS: i64 = 3_650 * 86_400_000;
+pub use table::ClusterSetting;
 
 /// A setting of the cluster that is not the default of a topic setting. Its value is a number; a switch has 0 or 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
-#[expect(missing_docs, reason = "the broker's table of settings explains each one")]
+#[expect(missing_docs, reason = "`ClusterSetting::ALL` explains each one")]
 pub enum ClusterKey {
     AutoCreate,
     /// 0 switches the schedule off.
@@ -48,28 +47,27 @@ impl ClusterKey {
 
     /// Returns the key with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|key| key.name() == name)
+        ClusterSetting::ALL.iter().find(|setting| setting.name == name).map(|setting| setting.key)
     }
 
     /// Returns the name in configuration files and in Kafka's requests.
     pub fn name(self) -> &'static str {
-        self.row().0
+        self.row().name
     }
 
     /// Returns the built-in value.
     pub fn default_value(self) -> u64 {
-        self.row().1
+        self.row().default
     }
 
     /// Returns the type of the values.
     pub fn kind(self) -> ConfigKind {
-        self.row().2.kind()
+        self.row().domain.kind()
     }
 
     /// Returns whether the setting has an effect only with a bucket.
     pub fn is_of_bucket(self) -> bool {
-        matches!(self, Self::BackupIntervalMs | Self::BackupRetentionMs)
-            || matches!(self, Self::ChunkBytes | Self::DeleteIntervalMs | Self::UploadIntervalMs)
+        self.row().needs_bucket
     }
 
     /// Formats a value for people.
@@ -83,7 +81,7 @@ impl ClusterKey {
 
     /// Parses a value.
     pub fn parse(self, text: &str) -> Result<u64, MetadataError> {
-        let domain = self.row().2;
+        let domain = self.row().domain;
         if text == self.text(self.default_value()) {
             return Ok(self.default_value());
         }
@@ -94,33 +92,8 @@ impl ClusterKey {
         })
     }
 
-    fn row(self) -> (&'static str, u64, Domain) {
-        let partitions = Domain::Number(1, limits::TOPIC_PARTITION_COUNT_MAX.into());
-        let short_time = |least| Domain::Time(least, HALF_AN_HOUR_MS);
-        let time = Domain::Time(1, INT_MAX);
-        match self {
-            Self::AutoCreate => ("auto.create.topics.enable", 1, Domain::Switch),
-            Self::BackupIntervalMs => ("backup.interval.ms", 300_000, Domain::Time(0, INT_MAX)),
-            Self::BackupRetentionMs => ("backup.retention.ms", 86_400_000, Domain::Time(1, TEN_YEARS_MS)),
-            Self::Balance => ("balance.enable", 1, Domain::Switch),
-            Self::BalanceRate => ("balance.bytes.per.second", 100 << 20, Domain::Bytes(1_024, i64::MAX)),
-            Self::BalanceWindowMs => ("balance.window.ms", 300_000, Domain::Time(1_000, INT_MAX)),
-            Self::ChunkBytes => ("remote.storage.chunk.bytes", 4 << 20, Domain::Bytes(1_024, 16 << 20)),
-            Self::ConsumerHeartbeatMs => ("group.consumer.heartbeat.interval.ms", 5_000, short_time(1)),
-            Self::ConsumerSessionMs => ("group.consumer.session.timeout.ms", 45_000, short_time(1)),
-            Self::DeleteIntervalMs => ("remote.storage.delete.interval.ms", 3_600_000, Domain::Time(100, INT_MAX)),
-            Self::GroupSizeMax => ("group.max.size", 1_000, Domain::Number(1, 10_000)),
-            Self::OffsetsRetentionMinutes => ("offsets.retention.minutes", 10_080, Domain::Number(1, INT_MAX)),
-            Self::Partitions => ("num.partitions", limits::TOPIC_PARTITION_COUNT_DEFAULT.into(), partitions),
-            Self::RebalanceDelayMs => ("group.initial.rebalance.delay.ms", 3_000, short_time(0)),
-            Self::ReplicationFactor => ("default.replication.factor", 0, Domain::Number(1, 5)),
-            Self::RetentionCheckMs => ("log.retention.check.interval.ms", 300_000, time),
-            Self::SessionMsMax => ("group.max.session.timeout.ms", 1_800_000, time),
-            Self::SessionMsMin => ("group.min.session.timeout.ms", 6_000, time),
-            Self::TransactionTimeoutMsMax => ("transaction.max.timeout.ms", 900_000, time),
-            Self::TransactionalIdExpirationMs => ("transactional.id.expiration.ms", 604_800_000, time),
-            Self::UploadIntervalMs => ("remote.storage.upload.interval.ms", 10_000, Domain::Time(50, INT_MAX)),
-        }
+    fn row(self) -> &'static ClusterSetting {
+        ClusterSetting::ALL.iter().find(|setting| setting.key == self).expect("every key has a row")
     }
 }
 
@@ -148,6 +121,33 @@ impl ClusterSettings {
             (None, None, None) => {}
         }
         Ok(())
+    }
+
+    /// Sets a value that is fixed in code, such as that of a test. A switch takes 0 or 1.
+    ///
+    /// # Panics
+    /// If the value is outside the range of the setting.
+    pub fn set_number(&mut self, key: ClusterKey, value: u64) {
+        self.numbers.insert(key, key.parse(&key.text(value)).expect("the value is in range"));
+    }
+
+    /// Returns these settings as the configuration of a node. Numbers that equal their built-in value are left out,
+    /// because spelling out a default means the same as not setting it.
+    #[must_use]
+    pub fn for_node(&self, has_bucket: bool) -> Self {
+        let mut numbers = self.numbers.clone();
+        numbers.retain(|key, value| *value != key.default_value());
+        Self { topics: self.topics.clone().with_bucket(has_bucket), numbers }
+    }
+
+    /// Returns the defaults of topic settings.
+    pub fn topics(&self) -> &TopicConfig {
+        &self.topics
+    }
+
+    /// Returns the value that this source has set for a key, or else the built-in one.
+    pub fn value(&self, key: ClusterKey) -> u64 {
+        self.get(key).unwrap_or_else(|| key.default_value())
     }
 
     /// Returns the value of a key, if this source has set it.

@@ -59,7 +59,7 @@ pub mod traffic;
 pub mod unclean_election;
 pub mod verification;
 
-pub use cluster_settings::{ClusterKey, ClusterSettings};
+pub use cluster_settings::{ClusterKey, ClusterSetting, ClusterSettings};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use group_settings::{

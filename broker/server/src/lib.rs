@@ -56,7 +56,7 @@ pub use config::descriptors::{ADMIN_CONNECTION_COUNT_MIN, DescriptorBudget, Desc
 pub use config::host_size::HostSize;
 pub use config::remote::{BucketSource, RemoteConfig};
 pub use config::settings::{Kind, SETTINGS, Scope, Setting};
-pub use config::setup::{ClientLimits, ClusterConfig, TopicDefaults};
+pub use config::setup::{ClientLimits, ClusterConfig};
 pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
 pub use net::addresses::{Addresses, BoundListener, unmapped};

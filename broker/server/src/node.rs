@@ -198,7 +198,6 @@ fn spawn_shards(
         setup.exits = Some(exits.clone());
         setup.descriptors = Some(config.descriptor_needs());
         setup.store.segments_open_max = setup.store.segments_open_with(descriptors.segments);
-        let coordinators = (config.groups, config.transactions);
         let run = RunConfig {
             shard: index,
             cpu: config.cpus.get(usize::from(index)).copied(),
@@ -214,7 +213,7 @@ fn spawn_shards(
             let _tell = tell;
             let _abort = AbortOnPanic;
             let result = ouzel_runtime::run(run, |shard| async move {
-                let (senders, lifecycle) = lifecycle::begin(shard, setup, coordinators, drop);
+                let (senders, lifecycle) = lifecycle::begin(shard, setup, drop);
                 if up.send(senders).is_ok() {
                     lifecycle.await;
                 }

@@ -188,7 +188,7 @@ mod tests {
         let file = "[log]\nretention.ms = \"1d\"\nsegment.bytes = \"64MiB\"\n";
         let environment = [("OUZEL_LOG_RETENTION_MS", "2d")];
         let config = load(Some(file), &environment, SettingArgs::default()).expect("valid").broker_config();
-        let rules = *config.expect("possible").topic_config.rules();
+        let rules = *config.expect("possible").cluster_settings.topics().rules();
         assert_eq!((rules.retention_ms, rules.segment_bytes), (Some(2 * 86_400_000), 64 << 20));
     }
 

@@ -33,7 +33,7 @@ impl Sources {
     }
 
     fn value(&self, key: ClusterKey) -> u64 {
-        self.changed.get(key).or_else(|| self.configured().get(key)).unwrap_or_else(|| key.default_value())
+        self.changed.get(key).unwrap_or_else(|| self.configured().value(key))
     }
 }
 

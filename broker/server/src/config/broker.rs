@@ -7,22 +7,20 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ouzel_broker_core::{ClusterSettings, ListenerProtocol, TopicConfig};
-use ouzel_groups::GroupConfig;
+use ouzel_broker_core::{ClusterKey, ClusterSettings, ListenerProtocol};
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_protocol::{NodeId, ProducerEpoch, ShardIndex};
 use ouzel_runtime::ExecutorKind;
 use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{CodecMemory, ExcessLines, StoreConfig};
 use ouzel_transactions::TransactionConfig;
 
 use crate::config::advertise::{AdvertisedAddress, ListenerConfig, ListenerPlan, is_on_one_host};
-use crate::config::cluster_values;
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorNeeds;
 use crate::config::host_size::HostSize;
 use crate::config::remote::RemoteConfig;
-use crate::config::setup::{ClientLimits, ClusterConfig, ShardSetup, TopicDefaults};
+use crate::config::setup::{ClientLimits, ClusterConfig, ShardSetup};
 use crate::limits::{RECV_BUFFER_BYTES_MIN, SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::node_pools::NodePools;
@@ -86,16 +84,12 @@ pub struct BrokerConfig {
     pub clients: ClientLimits,
     /// TLS, logins and ACLs.
     pub security: SecurityConfig,
-    /// Defaults for topics that a Kafka client creates without these values.
-    pub topic_defaults: TopicDefaults,
-    /// Topic settings that apply if neither the topic nor the cluster has set them.
-    pub topic_config: TopicConfig,
+    /// This node's values for the cluster settings and topic defaults. A cluster uses those of its bootstrap node.
+    pub cluster_settings: ClusterSettings,
     /// Topics that the start creates if they are missing.
     pub topics: Vec<DeclaredTopic>,
-    /// Settings of consumer groups.
-    pub groups: GroupConfig,
-    /// Settings of transactions.
-    pub transactions: TransactionConfig,
+    /// The last epoch that a transactional producer gets before it needs a new id. Only the simulator lowers it.
+    pub producer_epoch_max: ProducerEpoch,
     /// The bucket for tiers and backups.
     pub remote: RemoteConfig,
     /// Starts without acknowledged records that are damaged in the journal, instead of refusing to start. In a
@@ -165,11 +159,9 @@ impl BrokerConfig {
             executor: ExecutorKind::default(),
             clients: ClientLimits::default(),
             security: SecurityConfig::default(),
-            topic_defaults: TopicDefaults::default(),
-            topic_config: TopicConfig::default(),
+            cluster_settings: ClusterSettings::default(),
             topics: Vec::new(),
-            groups: GroupConfig::default(),
-            transactions: TransactionConfig::default(),
+            producer_epoch_max: TransactionConfig::default().epoch_max,
             remote: RemoteConfig::default(),
             accept_loss: false,
             admin_hosts: Vec::new(),
@@ -182,7 +174,6 @@ impl BrokerConfig {
     pub fn check(&self) -> Result<(), ImpossibleSetting> {
         self.check_shards()?;
         self.check_clients()?;
-        self.cluster_settings()?;
         self.check_listeners()?;
         self.check_cluster()?;
         self.check_topics()?;
@@ -191,12 +182,9 @@ impl BrokerConfig {
         self.check_ports()
     }
 
-    /// Returns this node's values of the settings that a cluster shares.
-    pub fn cluster_settings(&self) -> Result<ClusterSettings, ImpossibleSetting> {
-        let topics = self.topic_config.clone().with_bucket(self.remote.bucket.is_some());
-        let Self { topic_defaults, groups, transactions, .. } = *self;
-        let settings = cluster_values::of_node(&topics, topic_defaults, groups, transactions, &self.remote);
-        settings.map_err(|(key, reason)| ImpossibleSetting { key, reason })
+    /// Returns the cluster settings in the form that the metadata image takes as this node's configuration.
+    pub fn node_settings(&self) -> ClusterSettings {
+        self.cluster_settings.for_node(self.remote.bucket.is_some())
     }
 
     fn check_admin_hosts(&self) -> Result<(), ImpossibleSetting> {
@@ -301,14 +289,16 @@ impl BrokerConfig {
         if let Some((key, _)) = clients.into_iter().find(|(_, is_zero)| *is_zero) {
             return impossible(key, "0 is invalid: the minimum is 1".to_owned());
         }
-        let shortest_ms = self.groups.session_timeout_ms_min;
-        let longest_ms = self.groups.session_timeout_ms_max;
+
+        let shortest_ms = self.cluster_settings.value(ClusterKey::SessionMsMin);
+        let longest_ms = self.cluster_settings.value(ClusterKey::SessionMsMax);
         if shortest_ms > longest_ms {
             let reason = format!("{shortest_ms} must not exceed `group.max.session.timeout.ms`, which is {longest_ms}");
             return impossible("group.min.session.timeout.ms", reason);
         }
-        let heartbeat_ms = self.groups.consumer.heartbeat_interval_ms;
-        let session_ms = self.groups.consumer.session_timeout_ms;
+
+        let heartbeat_ms = self.cluster_settings.value(ClusterKey::ConsumerHeartbeatMs);
+        let session_ms = self.cluster_settings.value(ClusterKey::ConsumerSessionMs);
         if heartbeat_ms >= session_ms {
             let reason =
                 format!("{heartbeat_ms} must be less than `group.consumer.session.timeout.ms`, which is {session_ms}");
@@ -445,7 +435,8 @@ impl BrokerConfig {
             limits: self.clients,
             security: Arc::default(),
             history: crate::config::setup::SharedHistory::default(),
-            settings: self.cluster_settings().expect("the settings have passed the check"),
+            settings: self.node_settings(),
+            producer_epoch_max: self.producer_epoch_max,
             declared_topics: self.topics.as_slice().into(),
             connections: Arc::default(),
             work_excess: RemoteLock::default(),
@@ -527,9 +518,10 @@ mod tests {
             ),
         ];
         let mut slow = good.clone();
-        slow.groups.consumer.heartbeat_interval_ms = slow.groups.consumer.session_timeout_ms;
+        slow.cluster_settings
+            .set_number(ClusterKey::ConsumerHeartbeatMs, ClusterKey::ConsumerSessionMs.default_value());
         let mut narrow = good.clone();
-        narrow.groups.session_timeout_ms_min = narrow.groups.session_timeout_ms_max + 1;
+        narrow.cluster_settings.set_number(ClusterKey::SessionMsMin, ClusterKey::SessionMsMax.default_value() + 1);
         let cases = cases.into_iter().chain([
             (slow, "must be less than `group.consumer.session.timeout.ms`"),
             (narrow, "must not exceed `group.max.session.timeout.ms`"),

@@ -1,113 +1,104 @@
-//! Converts between the configuration of a node and the settings of its cluster. Values only.
+//! Builds the configuration of the group and transaction coordinators from the cluster settings that are in force.
 
-use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig};
+use ouzel_broker_core::{ClusterKey, MetadataImage};
 use ouzel_groups::GroupConfig;
+use ouzel_protocol::ProducerEpoch;
 use ouzel_transactions::TransactionConfig;
-
-use crate::config::remote::RemoteConfig;
-use crate::config::setup::TopicDefaults;
 
 const MINUTE_MS: u64 = 60_000;
 
-/// Returns the values of a node's configuration that are not built in. The error has the key of an illegal value.
-pub(crate) fn of_node(
-    topics: &TopicConfig,
-    defaults: TopicDefaults,
-    groups: GroupConfig,
-    transactions: TransactionConfig,
-    remote: &RemoteConfig,
-) -> Result<ClusterSettings, (&'static str, String)> {
-    let mut settings = ClusterSettings::of_topics(topics.clone());
-    for key in ClusterKey::ALL.iter().copied() {
-        let value = match key {
-            ClusterKey::AutoCreate => defaults.auto_create.into(),
-            ClusterKey::BackupIntervalMs => remote.backup_interval_ms,
-            ClusterKey::BackupRetentionMs => remote.backup_retention_ms,
-            ClusterKey::Balance => defaults.balances.into(),
-            ClusterKey::BalanceRate => defaults.balance_rate,
-            ClusterKey::BalanceWindowMs => defaults.balance_window_ms,
-            ClusterKey::ChunkBytes => remote.chunk_bytes,
-            ClusterKey::ConsumerHeartbeatMs => groups.consumer.heartbeat_interval_ms.into(),
-            ClusterKey::ConsumerSessionMs => groups.consumer.session_timeout_ms.into(),
-            ClusterKey::DeleteIntervalMs => remote.delete_interval_ms,
-            ClusterKey::GroupSizeMax => groups.member_count_max as u64,
-            ClusterKey::OffsetsRetentionMinutes => groups.offsets_retention_ms / MINUTE_MS,
-            ClusterKey::Partitions => defaults.partitions.into(),
-            ClusterKey::RebalanceDelayMs => groups.initial_rebalance_delay_ms.into(),
-            ClusterKey::ReplicationFactor => defaults.replication_factor.into(),
-            ClusterKey::RetentionCheckMs => defaults.retention_check_ms,
-            ClusterKey::SessionMsMax => groups.session_timeout_ms_max.into(),
-            ClusterKey::SessionMsMin => groups.session_timeout_ms_min.into(),
-            ClusterKey::TransactionTimeoutMsMax => transactions.timeout_ms_max.into(),
-            ClusterKey::TransactionalIdExpirationMs => transactions.id_expiration_ms.into(),
-            ClusterKey::UploadIntervalMs => remote.upload_interval_ms,
-        };
-        if value != key.default_value() {
-            settings.set(key.name(), Some(&key.text(value))).map_err(|error| (key.name(), error.to_string()))?;
-        }
-    }
-    Ok(settings)
+/// Returns the current configuration of the group coordinators.
+pub(crate) fn group_config(image: &MetadataImage) -> GroupConfig {
+    let mut config = GroupConfig {
+        session_timeout_ms_min: setting_u32(image, ClusterKey::SessionMsMin),
+        session_timeout_ms_max: setting_u32(image, ClusterKey::SessionMsMax),
+        initial_rebalance_delay_ms: setting_u32(image, ClusterKey::RebalanceDelayMs),
+        member_count_max: setting_u32(image, ClusterKey::GroupSizeMax) as usize,
+        offsets_retention_ms: image.setting(ClusterKey::OffsetsRetentionMinutes) * MINUTE_MS,
+        ..GroupConfig::default()
+    };
+
+    config.consumer.heartbeat_interval_ms = setting_u32(image, ClusterKey::ConsumerHeartbeatMs);
+    config.consumer.session_timeout_ms = setting_u32(image, ClusterKey::ConsumerSessionMs);
+    config.consumer.member_count_max = config.member_count_max;
+    config
 }
 
-/// Returns the settings of groups that are in force. Those without a key come from `groups`.
-pub(crate) fn of_groups(image: &MetadataImage, mut groups: GroupConfig) -> GroupConfig {
-    let number = |key| u32::try_from(image.setting(key)).expect("the legal values have 31 bits");
-    groups.consumer.heartbeat_interval_ms = number(ClusterKey::ConsumerHeartbeatMs);
-    groups.consumer.session_timeout_ms = number(ClusterKey::ConsumerSessionMs);
-    groups.member_count_max = number(ClusterKey::GroupSizeMax) as usize;
-    groups.consumer.member_count_max = groups.member_count_max;
-    groups.offsets_retention_ms = image.setting(ClusterKey::OffsetsRetentionMinutes) * MINUTE_MS;
-    groups.initial_rebalance_delay_ms = number(ClusterKey::RebalanceDelayMs);
-    groups.session_timeout_ms_max = number(ClusterKey::SessionMsMax);
-    groups.session_timeout_ms_min = number(ClusterKey::SessionMsMin);
-    groups
-}
-
-/// Returns the settings of transactions that are in force. Those without a key come from `transactions`.
-pub(crate) fn of_transactions(image: &MetadataImage, transactions: TransactionConfig) -> TransactionConfig {
-    let number = |key| u32::try_from(image.setting(key)).expect("the legal values have 31 bits");
+/// Returns the current configuration of the transaction coordinators.
+pub(crate) fn transaction_config(image: &MetadataImage, epoch_max: ProducerEpoch) -> TransactionConfig {
     TransactionConfig {
-        timeout_ms_max: number(ClusterKey::TransactionTimeoutMsMax),
-        id_expiration_ms: number(ClusterKey::TransactionalIdExpirationMs),
-        ..transactions
+        timeout_ms_max: setting_u32(image, ClusterKey::TransactionTimeoutMsMax),
+        id_expiration_ms: setting_u32(image, ClusterKey::TransactionalIdExpirationMs),
+        epoch_max,
     }
+}
+
+fn setting_u32(image: &MetadataImage, key: ClusterKey) -> u32 {
+    u32::try_from(image.setting(key)).expect("the legal values have 31 bits")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::settings::{Kind, SETTINGS, Scope};
+    use ouzel_broker_core::{ClusterSetting, ClusterSettings};
+    use ouzel_groups::limits::{MEMBER_COUNT_MAX, SESSION_TIMEOUT_MS_MAX};
 
-    fn of_node_with(groups: GroupConfig) -> Result<ClusterSettings, (&'static str, String)> {
-        of_node(&TopicConfig::default(), TopicDefaults::default(), groups, Default::default(), &RemoteConfig::default())
+    use super::*;
+
+    fn group_settings() -> impl Iterator<Item = &'static ClusterSetting> {
+        let all = ClusterSetting::ALL.iter();
+        all.filter(|setting| setting.name.starts_with("group.") || setting.name.starts_with("offsets."))
+    }
+
+    fn image_with(settings: ClusterSettings) -> MetadataImage {
+        let mut image = MetadataImage::new();
+        image.set_node_settings(settings);
+        image
     }
 
     #[test]
-    fn the_metadata_has_every_cluster_setting_with_the_same_default_and_range() {
-        let rows = || SETTINGS.iter().filter(|setting| setting.scope == Scope::Cluster);
-        assert_eq!(rows().count(), ClusterKey::ALL.len());
-        for setting in rows() {
-            let key = ClusterKey::named(setting.key).expect(setting.key);
-            assert_eq!(key.text(key.default_value()), setting.default, "{key:?}");
-            if let Kind::Number { least, most, .. } = setting.kind {
-                let bounds = [i128::from(least) - 1, least.into(), most.into(), i128::from(most) + 1];
-                assert_eq!(bounds.map(|value| key.parse(&value.to_string()).is_ok()), [false, true, true, false]);
-            }
+    fn the_built_in_values_are_the_defaults_of_the_coordinators() {
+        let image = MetadataImage::new();
+        assert_eq!(group_config(&image), GroupConfig::default());
+
+        let transactions = TransactionConfig::default();
+        assert_eq!(transaction_config(&image, transactions.epoch_max), transactions);
+    }
+
+    #[test]
+    fn the_largest_values_match_the_limits_of_groups() {
+        let mut settings = ClusterSettings::default();
+        for setting in group_settings() {
+            settings.set_number(setting.key, *setting.range().expect("a number").end());
         }
-        assert_eq!(of_node_with(GroupConfig::default()), Ok(ClusterSettings::default()));
+
+        let config = group_config(&image_with(settings));
+        assert_eq!(config.member_count_max, MEMBER_COUNT_MAX);
+        assert_eq!(config.initial_rebalance_delay_ms, SESSION_TIMEOUT_MS_MAX);
+        assert_eq!(config.consumer.session_timeout_ms, SESSION_TIMEOUT_MS_MAX);
+        assert_eq!(config.consumer.heartbeat_interval_ms, SESSION_TIMEOUT_MS_MAX);
+        assert_eq!(config.offsets_retention_ms, i32::MAX as u64 * MINUTE_MS);
     }
 
     #[test]
     fn every_setting_of_groups_reaches_the_coordinators() {
-        for key in
-            ClusterKey::ALL.iter().filter(|key| ["group.", "offsets."].iter().any(|of| key.name().starts_with(of)))
-        {
-            let mut settings = ClusterSettings::default();
-            settings.set(key.name(), Some("7")).expect("legal");
-            let mut image = MetadataImage::new();
-            image.set_node_settings(settings.clone());
-            let groups = of_groups(&image, GroupConfig::default());
-            assert_eq!(of_node_with(groups), Ok(settings));
+        let mut settings = ClusterSettings::default();
+        for (setting, value) in group_settings().zip(1..) {
+            settings.set_number(setting.key, value);
+        }
+
+        let config = group_config(&image_with(settings.clone()));
+        for setting in group_settings() {
+            let value = match setting.key {
+                ClusterKey::ConsumerHeartbeatMs => config.consumer.heartbeat_interval_ms.into(),
+                ClusterKey::ConsumerSessionMs => config.consumer.session_timeout_ms.into(),
+                ClusterKey::GroupSizeMax => config.member_count_max as u64,
+                ClusterKey::OffsetsRetentionMinutes => config.offsets_retention_ms / MINUTE_MS,
+                ClusterKey::RebalanceDelayMs => config.initial_rebalance_delay_ms.into(),
+                ClusterKey::SessionMsMax => config.session_timeout_ms_max.into(),
+                ClusterKey::SessionMsMin => config.session_timeout_ms_min.into(),
+                _ => panic!("{} has no field", setting.name),
+            };
+            assert_eq!(value, settings.value(setting.key), "{}", setting.name);
         }
     }
 }

@@ -1,16 +1,15 @@
-//! The settings of tiered storage and of backups. Data alone.
+//! The node settings that select the bucket for tiered storage and backups.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use ouzel_broker_core::ClusterKey;
 use ouzel_remote::Bucket;
 use ouzel_runtime::Shard;
 
-/// The bucket of a node, and its values of the cluster's settings for it. The default has no bucket.
-#[derive(Clone, Debug)]
+/// The bucket of a node. The default has no bucket.
+#[derive(Clone, Debug, Default)]
 pub struct RemoteConfig {
     /// The open bucket. The caller opens it by the next four fields, because the broker links no HTTP client.
     pub bucket: Option<BucketSource>,
@@ -24,16 +23,6 @@ pub struct RemoteConfig {
     pub credentials_file: Option<PathBuf>,
     /// Whether the node changes nothing in the bucket (`remote.storage.read.only`).
     pub is_read_only: bool,
-    /// The time between two backups; 0 for none (`backup.interval.ms`).
-    pub backup_interval_ms: u64,
-    /// The time for which a backup stays (`backup.retention.ms`).
-    pub backup_retention_ms: u64,
-    /// The bytes of a partition at which a chunk is due (`remote.storage.chunk.bytes`).
-    pub chunk_bytes: u64,
-    /// The time between two changes of the tiers by one node (`remote.storage.upload.interval.ms`).
-    pub upload_interval_ms: u64,
-    /// The time between two searches for unused objects (`remote.storage.delete.interval.ms`).
-    pub delete_interval_ms: u64,
 }
 
 /// A bucket that each shard can connect to.
@@ -44,24 +33,6 @@ pub struct BucketSource {
 }
 
 type Connect = dyn Fn(&Shard) -> Rc<dyn Bucket> + Send + Sync;
-
-impl Default for RemoteConfig {
-    fn default() -> Self {
-        Self {
-            bucket: None,
-            url: None,
-            endpoint: None,
-            region: None,
-            credentials_file: None,
-            is_read_only: false,
-            backup_interval_ms: ClusterKey::BackupIntervalMs.default_value(),
-            backup_retention_ms: ClusterKey::BackupRetentionMs.default_value(),
-            chunk_bytes: ClusterKey::ChunkBytes.default_value(),
-            upload_interval_ms: ClusterKey::UploadIntervalMs.default_value(),
-            delete_interval_ms: ClusterKey::DeleteIntervalMs.default_value(),
-        }
-    }
-}
 
 impl BucketSource {
     /// Creates a source that calls `connect` once on each shard. The URL is only displayed.

@@ -1,11 +1,10 @@
-//! The table of all settings of a broker. `ouzel serve`, `ouzel config`, the admin API and DescribeConfigs read it. The
-//! defaults of topic settings come from the table in `ouzel_broker_core`. Constants only.
+//! The list of all broker settings, which `ouzel serve`, `ouzel config`, the admin API and DescribeConfigs read. Only
+//! node settings are declared here: cluster settings and topic defaults come from their tables in `ouzel_broker_core`.
 
 use std::sync::LazyLock;
 
-use ouzel_broker_core::limits::{SHARD_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
-use ouzel_broker_core::{TopicConfig, TopicSetting};
-use ouzel_groups::limits::{MEMBER_COUNT_MAX, SESSION_TIMEOUT_MS_MAX};
+use ouzel_broker_core::limits::SHARD_COUNT_MAX;
+use ouzel_broker_core::{ClusterKey, ClusterSetting, TopicConfig, TopicSetting};
 use ouzel_runtime::ExecutorKind;
 
 use crate::config::broker::BrokerConfig;
@@ -106,14 +105,11 @@ impl Setting {
     /// Returns whether this is a setting of tiered storage or of backups.
     pub fn is_of_bucket(&self) -> bool {
         OF_BUCKET.iter().any(|setting| setting.key == self.key)
+            || ClusterKey::named(self.key).is_some_and(ClusterKey::is_of_bucket)
     }
 
     const fn of_node(key: &'static str, kind: Kind, default: &'static str) -> Self {
         Self { key, scope: Scope::Node, kind, default, explain: "", why: "" }
-    }
-
-    const fn of_cluster(key: &'static str, kind: Kind, default: &'static str) -> Self {
-        Self { scope: Scope::Cluster, ..Self::of_node(key, kind, default) }
     }
 
     const fn explain(self, explain: &'static str) -> Self {
@@ -122,6 +118,17 @@ impl Setting {
 
     const fn why(self, why: &'static str) -> Self {
         Self { why, ..self }
+    }
+
+    fn from_cluster_setting(setting: &ClusterSetting) -> Self {
+        let kind = match setting.range() {
+            Some(range) => number(setting.unit, *range.start(), *range.end()),
+            None => Kind::Switch,
+        };
+        // This runs once for each row of a static table.
+        let default = setting.key.text(setting.key.default_value()).leak();
+
+        Self { key: setting.name, scope: Scope::Cluster, kind, default, explain: setting.explain, why: setting.why }
     }
 
     fn of_topics(setting: &'static TopicSetting) -> Option<Self> {
@@ -138,15 +145,21 @@ impl Setting {
 
 /// All settings, in the order in which they are listed.
 pub static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
-    let of_topics = TopicConfig::settings().iter().filter_map(Setting::of_topics);
-    OF_BROKERS.iter().chain(OF_BUCKET).chain(OF_SECURITY).copied().chain(of_topics).collect()
+    let cluster_settings = ClusterSetting::ALL.iter().map(Setting::from_cluster_setting);
+    let (for_bucket, mut settings): (Vec<_>, Vec<_>) = cluster_settings.partition(Setting::is_of_bucket);
+
+    settings.extend(OF_BROKERS);
+    settings.extend(OF_BUCKET);
+    settings.extend(for_bucket);
+    settings.extend(OF_SECURITY);
+    settings.extend(TopicConfig::settings().iter().filter_map(Setting::of_topics));
+    settings
 });
 
 /// Largest value of Kafka's setting type INT.
 const KAFKA_INT_MAX: u64 = i32::MAX as u64;
 /// Ten times as many as the open files of a process can be, unless the kernel's own limit (`fs.nr_open`) was raised.
 const CONNECTION_COUNT_MAX: u64 = 10_000_000;
-const TEN_YEARS_MS: u64 = 3_650 * 86_400_000;
 /// Longer polling only takes CPU time from the next request.
 const SPIN_US_MAX: u64 = 1_000;
 const BACKGROUND_BYTES: Kind = Kind::Bytes { least_a_shard: BrokerConfig::BACKGROUND_BYTES_PER_SECOND_MIN };
@@ -160,73 +173,6 @@ const fn text(unit: &'static str, range: &'static str) -> Kind {
 }
 
 const OF_BROKERS: &[Setting] = &[
-    Setting::of_cluster("auto.create.topics.enable", Kind::Switch, "true")
-        .explain("Whether to create a missing topic when a Kafka client requests it; does not apply to native clients")
-        .why("Kafka's default: many programs rely on it"),
-    Setting::of_cluster("num.partitions", number("partitions", 1, TOPIC_PARTITION_COUNT_MAX as u64), "1")
-        .explain("Default number of partitions for a new topic")
-        .why("Kafka's default; one partition keeps all records in order, and more can be added"),
-    Setting::of_cluster("default.replication.factor", number("replicas", 1, 5), "auto")
-        .explain("Default replication factor for a new topic; in a cluster, topic creation waits for enough nodes")
-        .why("auto is 3 if the cluster or its `join` list has at least three nodes, and 1 otherwise"),
-    Setting::of_cluster("balance.enable", Kind::Switch, "true")
-        .explain(
-            "Whether to reassign partitions automatically when the nodes are unbalanced; draining a node and adding \
-             replicas work either way",
-        )
-        .why("a new node should take its share of the load automatically"),
-    Setting::of_cluster("balance.bytes.per.second", number("bytes", 1_024, i64::MAX as u64), "104857600")
-        .explain("Maximum rate at which balancing copies data to one node, in bytes per second")
-        .why("balancing is never urgent, so it leaves most of the disk and network bandwidth to clients"),
-    Setting::of_cluster("balance.window.ms", number("ms", 1_000, KAFKA_INT_MAX), "300000")
-        .explain("How long traffic must be uneven across nodes or cores before partitions are moved")
-        .why("five minutes is long enough to ignore most bursts, or a consumer catching up after a restart"),
-    Setting::of_cluster("log.retention.check.interval.ms", number("ms", 1, KAFKA_INT_MAX), "300000")
-        .explain(
-            "Maximum interval between retention checks; also how long newly written records with old timestamps are \
-             kept",
-        )
-        .why("Kafka's default, five minutes; with up to 10,000 partitions, retention runs every second"),
-    Setting::of_cluster("group.initial.rebalance.delay.ms", number("ms", 0, SESSION_TIMEOUT_MS_MAX as u64), "3000")
-        .explain(
-            "How long an empty group waits for more members before its first rebalance; use 0 for single consumers",
-        )
-        .why("Kafka's default: consumers that start together cause one rebalance instead of one each"),
-    Setting::of_cluster("group.min.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "6000")
-        .explain("Minimum session timeout that a member of a classic group can request")
-        .why("Kafka's default: a shorter pause does not indicate that a consumer died"),
-    Setting::of_cluster("group.max.session.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "1800000")
-        .explain(
-            "Maximum session timeout that a member of a classic group can request; cannot be less than the minimum",
-        )
-        .why("Kafka's default, half an hour: a dead consumer's partitions can go unread for that long"),
-    Setting::of_cluster("group.max.size", number("members", 1, MEMBER_COUNT_MAX as u64), "1000")
-        .explain("Maximum number of members in one group")
-        .why(
-            "more than a typical topic can keep busy; Kafka has no limit, so a client that joins in a loop fills its \
-             memory",
-        ),
-    Setting::of_cluster("group.consumer.session.timeout.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "45000")
-        .explain("Time without a heartbeat after which a member of a consumer-protocol group expires")
-        .why("Kafka's default: nine missed heartbeats, which is longer than a GC pause or a restart"),
-    Setting::of_cluster("group.consumer.heartbeat.interval.ms", number("ms", 1, SESSION_TIMEOUT_MS_MAX as u64), "5000")
-        .explain(
-            "Maximum heartbeat interval in a consumer-protocol group (one second is used while there are few members); \
-             must be less than the session timeout",
-        )
-        .why("Kafka's default: however many members there are, each learns of its new partitions within five seconds"),
-    Setting::of_cluster("offsets.retention.minutes", number("minutes", 1, KAFKA_INT_MAX), "10080")
-        .explain("How long committed offsets are kept after the last member leaves the group")
-        .why("Kafka's default, seven days: a consumer that was stopped over a weekend resumes where it stopped"),
-    Setting::of_cluster("transaction.max.timeout.ms", number("ms", 1, KAFKA_INT_MAX), "900000")
-        .explain(
-            "Maximum transaction timeout that a producer can request; an open transaction blocks read_committed \
-             consumers",
-        )
-        .why("Kafka's default, 15 minutes; Flink asks for one hour unless its job sets transaction.timeout.ms"),
-    Setting::of_cluster("transactional.id.expiration.ms", number("ms", 1, KAFKA_INT_MAX), "604800000")
-        .explain("How long an idle transactional id is kept; after that, its producer must initialize again")
-        .why("Kafka's default, seven days: a job that was stopped over a weekend can still retry its last commit"),
     Setting::of_node("data_dir", Kind::Path, "./ouzel-data")
         .explain("Directory for journals, segments and metadata; only one broker can use it at a time")
         .why("in the working directory, so you can try ouzel without root; the package sets /var/lib/ouzel"),
@@ -342,21 +288,6 @@ const OF_BUCKET: &[Setting] = &[
     Setting::of_node("remote.storage.read.only", Kind::Switch, "false")
         .explain("Whether to treat the bucket as read-only, for example in a restore drill")
         .why("a read-only node does not take backups, upload records or apply retention"),
-    Setting::of_cluster("backup.interval.ms", number("ms", 0, KAFKA_INT_MAX), "300000")
-        .explain("Interval between backups to the bucket; 0 means on demand only")
-        .why("a restore loses about five minutes at most, and a quiet cluster makes few requests"),
-    Setting::of_cluster("backup.retention.ms", number("ms", 1, TEN_YEARS_MS), "86400000")
-        .explain("How long a backup and its records are kept; the newest backup is always kept")
-        .why("a day is long enough to notice a mistake, without keeping deleted records in the bucket for long"),
-    Setting::of_cluster("remote.storage.chunk.bytes", number("bytes", 1_024, 16 << 20), "4194304")
-        .explain("How much new data a partition accumulates before its leader uploads a chunk")
-        .why("object stores charge per request, but each chunk is held in memory while it is uploaded"),
-    Setting::of_cluster("remote.storage.upload.interval.ms", number("ms", 50, KAFKA_INT_MAX), "10000")
-        .explain("How long a node waits before recording its uploaded chunks in the metadata")
-        .why("updates are batched because every node has to apply each metadata change"),
-    Setting::of_cluster("remote.storage.delete.interval.ms", number("ms", 100, KAFKA_INT_MAX), "3600000")
-        .explain("Interval between scans for objects that tiered storage and backups no longer need")
-        .why("each scan lists all of the cluster's objects"),
 ];
 
 const OF_SECURITY: &[Setting] = &[

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::ClusterSettings;
 use ouzel_broker_core::history::History;
-use ouzel_protocol::{NodeId, ShardIndex};
+use ouzel_protocol::{NodeId, ProducerEpoch, ShardIndex};
 use ouzel_runtime::sync::RemoteLock;
 use ouzel_storage::{ExcessLines, StoreConfig};
 
@@ -46,6 +46,7 @@ pub(crate) struct ShardSetup {
     pub(crate) history: SharedHistory,
     /// This node's values of the settings that a cluster shares.
     pub(crate) settings: ClusterSettings,
+    pub(crate) producer_epoch_max: ProducerEpoch,
     pub(crate) declared_topics: Arc<[DeclaredTopic]>,
     /// Connections of the whole node, over all shards.
     pub(crate) connections: Arc<Mutex<ConnectionTable>>,
@@ -97,39 +98,6 @@ pub struct ClusterConfig {
     pub is_moved: bool,
     /// Set if the data directory counts as a copy, although its files do not show that.
     pub is_restored: bool,
-}
-
-/// Defaults for topics that this node was started with. A cluster uses those of its bootstrap node.
-#[derive(Clone, Copy, Debug)]
-pub struct TopicDefaults {
-    /// Whether a metadata request for an unknown topic creates it (`auto.create.topics.enable`).
-    pub auto_create: bool,
-    /// Partitions of a topic that is created without a partition count (`num.partitions`).
-    pub partitions: u32,
-    /// Replicas of a topic that is created without a factor (`default.replication.factor`); 0 for `auto`.
-    pub replication_factor: u16,
-    /// Longest pause between two runs of retention, and its grace, in milliseconds (`log.retention.check.interval.ms`).
-    pub retention_check_ms: u64,
-    /// Whether partitions move by themselves to even out the nodes (`balance.enable`).
-    pub balances: bool,
-    /// The limit for these moves into one node (`balance.bytes.per.second`).
-    pub balance_rate: u64,
-    /// The time for which traffic must be uneven before partitions move (`balance.window.ms`).
-    pub balance_window_ms: u64,
-}
-
-impl Default for TopicDefaults {
-    fn default() -> Self {
-        Self {
-            auto_create: true,
-            partitions: 1,
-            replication_factor: 0,
-            retention_check_ms: 300_000,
-            balances: true,
-            balance_rate: 100 << 20,
-            balance_window_ms: 300_000,
-        }
-    }
 }
 
 /// Limits after which connections are refused or closed.

@@ -10,13 +10,11 @@ use std::time::Duration;
 use futures_util::future::{Either, join, select};
 use ouzel_broker_core::MetadataImage;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_groups::GroupConfig;
 use ouzel_protocol::{Incarnation, ShardIndex};
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
-use ouzel_transactions::TransactionConfig;
 
 use crate::api::admin::queries::Queries;
 use crate::api::admin::shard_handle::ShardHandle;
@@ -106,7 +104,6 @@ pub(crate) struct ShardSenders {
 pub(crate) fn begin(
     shard: Shard,
     setup: ShardSetup,
-    coordinator_configs: (GroupConfig, TransactionConfig),
     watch: impl Fn(Weak<ShardState>) + 'static,
 ) -> (ShardSenders, impl Future<Output = ()>) {
     let (address, queues) = queues::open(&shard, setup.shards);
@@ -122,7 +119,6 @@ pub(crate) fn begin(
         watch: Box::new(watch),
         shard,
         setup,
-        coordinator_configs,
         inboxes: Some(inboxes),
         _handle: handle,
         controller: None,
@@ -169,7 +165,6 @@ struct Lifecycle {
     watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
     setup: ShardSetup,
-    coordinator_configs: (GroupConfig, TransactionConfig),
     inboxes: Option<Inboxes>,
     /// Keeps every queue open. Without an admin server, for example, the admin queue has no other sender.
     _handle: ShardHandle,
@@ -336,13 +331,12 @@ impl Lifecycle {
         let ServeSetup { node, groups: group_links, transactions: transaction_links, mut listeners } = serving;
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
-        let (of_groups, of_transactions) = self.coordinator_configs;
         let batch_bytes_max = self.setup.store.batch_bytes_max();
         let coordinators = Rc::new(ShardCoordinators {
-            groups: Groups::new(&state, SharedByGroups::new(of_groups), |_, _| {}, batch_bytes_max, group_links),
+            groups: Groups::new(&state, SharedByGroups::new(), |_, _| {}, batch_bytes_max, group_links),
             transactions: Transactions::new(
                 &state,
-                SharedByTransactions::new(of_transactions),
+                SharedByTransactions::new(self.setup.producer_epoch_max),
                 transactions::act,
                 batch_bytes_max,
                 transaction_links,

@@ -95,9 +95,7 @@ impl SimulatedNode {
             let node = Rc::clone(&node);
             world.start(machine, index, |shard| {
                 let (up, lifecycle) =
-                    lifecycle::begin(shard, setup, (config.groups, config.transactions), move |state| {
-                        watcher.shards.borrow_mut().push(state)
-                    });
+                    lifecycle::begin(shard, setup, move |state| watcher.shards.borrow_mut().push(state));
                 shards.push(up);
                 async move {
                     lifecycle.await;

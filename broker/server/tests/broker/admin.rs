@@ -7,6 +7,7 @@ use std::path::Path;
 
 use ouzel_admin::AdminServer;
 use ouzel_broker::{Broker, BrokerConfig, ClientLimits, DeclaredTopic, RunningBroker};
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::kafka::{
     FindCoordinatorRequest, FindCoordinatorResponse, JoinGroupRequest, JoinGroupResponse, JoinProtocol, KafkaError,
     SyncAssignment, SyncGroupRequest, SyncGroupResponse,
@@ -22,7 +23,7 @@ const IDLE_COUNT: usize = 1000;
 fn with_admin(data_dir: &Path) -> BrokerConfig {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut config = BrokerConfig { admin: Some(any), kafka: Some(any), ..support::config(data_dir, 2) };
-    config.groups.initial_rebalance_delay_ms = 0;
+    config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
     config
 }
 

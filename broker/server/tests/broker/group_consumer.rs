@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ouzel_broker::{RunningBroker, StartError};
+use ouzel_broker_core::ClusterKey;
 use ouzel_client::{
     Client, ClientConfig, ErrorCode, GroupConsumer, GroupConsumerConfig, ListenerFuture, NewTopic, Offset,
     OffsetCommitter, OutOfRange, PartitionIndex, ProducerConfig, RebalanceListener, Record, Subscription,
@@ -26,7 +27,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
     let mut config = support::config(data_dir, 2);
     config.native = native;
-    config.groups.consumer.heartbeat_interval_ms = 50;
+    config.cluster_settings.set_number(ClusterKey::ConsumerHeartbeatMs, 50);
     loop {
         match support::try_start(config.clone()) {
             Ok(broker) => return broker,

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_broker::{BrokerConfig, TopicDefaults};
+use ouzel_broker::BrokerConfig;
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, CreatableConfig, CreatableTopic,
@@ -295,11 +296,9 @@ fn only_the_requested_settings_are_described() {
 #[test]
 fn the_broker_describes_its_own_settings() {
     let dir = directory();
-    let config = BrokerConfig {
-        kafka: Some(std::net::SocketAddr::from(([127, 0, 0, 1], 0))),
-        topic_defaults: TopicDefaults { partitions: 3, ..TopicDefaults::default() },
-        ..support::config(dir.path(), 1)
-    };
+    let mut config = support::config(dir.path(), 1);
+    config.kafka = Some(std::net::SocketAddr::from(([127, 0, 0, 1], 0)));
+    config.cluster_settings.set_number(ClusterKey::Partitions, 3);
     let broker = support::try_start(config).expect("the broker starts");
     let mut client = KafkaClient::connect(&broker);
     let all = describe(&mut client, resource_type::BROKER, "0").expect("this node");

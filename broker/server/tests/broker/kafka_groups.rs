@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use ouzel_broker::RunningBroker;
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::Codec;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{
@@ -26,7 +27,7 @@ use crate::support::kafka::{KafkaClient, batch};
 fn start(data_dir: &Path, shards: u16) -> RunningBroker {
     let mut config = support::config(data_dir, shards);
     config.kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-    config.groups.initial_rebalance_delay_ms = 0;
+    config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
     support::try_start(config).expect("the broker starts")
 }
 

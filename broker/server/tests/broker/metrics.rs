@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ouzel_broker::{BrokerConfig, RunningBroker};
+use ouzel_broker_core::ClusterKey;
 use ouzel_client::{
     ClientConfig, GroupConsumerConfig, NewTopic, OutOfRange, PartitionIndex, ProducerConfig, Record, Subscription,
 };
@@ -24,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 fn start(data_dir: &Path) -> (RunningBroker, SocketAddr) {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut config = BrokerConfig { admin: Some(any), kafka: Some(any), ..support::config(data_dir, 2) };
-    config.groups.initial_rebalance_delay_ms = 0;
+    config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
     let broker = support::try_start(config).expect("the broker starts");
     let admin = broker.addresses().admin.expect("it has an admin server");
     (broker, admin)

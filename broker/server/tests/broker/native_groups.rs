@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use ouzel_broker::RunningBroker;
+use ouzel_broker_core::ClusterKey;
 use ouzel_client::{Client as LibraryClient, ClientConfig, ErrorCode, GroupDescription};
 use ouzel_protocol::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest, DeleteGroupsResponse,
@@ -21,7 +22,7 @@ use crate::support::{self, Client, directory};
 fn start(data_dir: &Path, shards: u16) -> RunningBroker {
     let mut config = support::config(data_dir, shards);
     config.kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-    config.groups.initial_rebalance_delay_ms = 0;
+    config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
     support::try_start(config).expect("the broker starts")
 }
 

@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use ouzel_broker::{BrokerConfig, RunningBroker, TopicDefaults};
+use ouzel_broker::RunningBroker;
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::{Codec, ErrorCode, TopicId};
 
@@ -12,8 +13,9 @@ use crate::support::{self, Client, directory, fetch_one};
 const RECORD_BYTES: usize = 500_000;
 
 fn start(dir: &std::path::Path) -> RunningBroker {
-    let topic_defaults = TopicDefaults { retention_check_ms: 50, ..TopicDefaults::default() };
-    support::try_start(BrokerConfig { topic_defaults, ..support::config(dir, 2) }).expect("the broker starts")
+    let mut config = support::config(dir, 2);
+    config.cluster_settings.set_number(ClusterKey::RetentionCheckMs, 50);
+    support::try_start(config).expect("the broker starts")
 }
 
 /// Waits until `is_there` returns true for the only partition. Returns its log start, end offset and stored bytes.

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ouzel_broker::{BrokerConfig, RunningBroker};
+use ouzel_broker_core::ClusterKey;
 use ouzel_broker_core::tables::Table;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, DeleteGroupsRequest, DeleteTopicsRequest,
@@ -31,7 +32,7 @@ impl Node {
     fn start(data_dir: &Path, shards: u16, memory_mib: u64) -> Self {
         let mut config = BrokerConfig { memory_bytes_max: memory_mib * MIB, ..config(data_dir, shards) };
         config.kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-        config.groups.initial_rebalance_delay_ms = 0;
+        config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
         let broker = try_start(config).expect("the broker starts");
         let mut client = KafkaClient::connect(&broker);
         client.ask(2, &FindCoordinatorRequest { key: "g", ..Default::default() });

@@ -1,5 +1,6 @@
 //! Tests of idle transactional ids on three nodes: a full table while a node is down, and their tombstones.
 
+use ouzel_broker_core::ClusterKey;
 use ouzel_broker_core::coordination::partition_for;
 use ouzel_broker_core::metadata::internal::INTERNAL_PARTITION_COUNT;
 use ouzel_protocol::kafka::{
@@ -84,8 +85,8 @@ fn an_expired_id_leaves_all_replicas_and_so_do_the_snapshots_that_could_bring_it
     const ID: &str = "short-lived";
     let mut nodes = Nodes::unstarted([1, 1, 1]);
     for config in &mut nodes.configs {
-        config.transactions.id_expiration_ms = 500;
-        config.topic_config.set("delete.retention.ms", Some("0")).expect("legal");
+        config.cluster_settings.set_number(ClusterKey::TransactionalIdExpirationMs, 500);
+        config.cluster_settings.set("log.cleaner.delete.retention.ms", Some("0")).expect("legal");
     }
     nodes.start_all();
     let partition = |id: &str| partition_for(id, INTERNAL_PARTITION_COUNT);

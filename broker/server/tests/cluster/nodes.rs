@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use ouzel_broker::{BrokerConfig, ClusterConfig, RunningBroker, StartError};
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::{ErrorCode, NodeId, TopicId};
 use tempfile::TempDir;
 
@@ -52,7 +53,7 @@ impl Nodes {
             let mut config = support::config(&directory.path().join(node.to_string()), 2);
             (config.node, config.shards) = (NodeId(node.into()), shards[usize::from(node)]);
             (config.native, config.kafka) = (address(node, 0), Some(address(node, 0)));
-            config.topic_defaults.retention_check_ms = 100;
+            config.cluster_settings.set_number(ClusterKey::RetentionCheckMs, 100);
             config.cluster = ClusterConfig {
                 peer: Some(address(node, PEER_PORT)),
                 join: (0..3).map(|other| (address(other, 0).ip().to_string(), PEER_PORT)).collect(),

@@ -1,6 +1,7 @@
 //! Every topic setting of Kafka 4.4 with its extreme values, on one node and on three. The table follows the responses
 //! of Kafka's own validation.
 
+use ouzel_broker_core::ClusterKey;
 use ouzel_client::{Admin, Client, ClientConfig, NewTopic, TopicChange};
 use ouzel_protocol::{BatchBuilder, Codec, Dialect, ErrorCode, TopicId};
 
@@ -140,7 +141,7 @@ async fn one_node_takes_every_value_that_kafka_takes_and_keeps_it_over_a_restart
     let start = async || {
         let mut config = support::config(directory.path(), 2);
         config.kafka = Some(([127, 0, 0, 1], 0).into());
-        config.topic_defaults.retention_check_ms = 10;
+        config.cluster_settings.set_number(ClusterKey::RetentionCheckMs, 10);
         let broker = support::try_start(config).expect("the broker starts");
         let config = ClientConfig::default().operation_timeout(PATIENCE);
         (in_time(Client::connect(broker.addresses().native.to_string(), config)).await.admin(), broker)

@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 
 use ouzel_broker::StartError;
+use ouzel_broker_core::ClusterKey;
 use ouzel_client::{NewTopic, TopicChange};
 use ouzel_protocol::kafka::*;
 
@@ -69,8 +70,8 @@ fn a_second_cluster_ends_when_a_member_of_the_first_one_returns() {
 async fn all_nodes_obey_the_settings_of_the_bootstrap_node_until_somebody_changes_them() {
     support::log::keep();
     let mut nodes = Nodes::unstarted([1, 2, 1]);
-    nodes.configs[0].topic_defaults.partitions = 4;
-    nodes.configs[1].topic_defaults.auto_create = false;
+    nodes.configs[0].cluster_settings.set_number(ClusterKey::Partitions, 4);
+    nodes.configs[1].cluster_settings.set_number(ClusterKey::AutoCreate, 0);
     nodes.start_all();
     assert_eq!(until("a topic", || Some(first_use(&nodes, 1, "a").1).filter(|count| *count > 0)), 4);
     let admin = connect(&nodes, 1).await.admin();

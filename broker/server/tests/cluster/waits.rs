@@ -1,5 +1,6 @@
 //! Tests of requests that wait while their partition moves (rule Q3).
 
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::kafka::*;
 
 use crate::nodes::{Nodes, until};
@@ -9,7 +10,7 @@ use crate::{all_topics, first};
 /// Starts a cluster with the topic `t`. Returns the replicas of its partition, of which the first one leads.
 fn start() -> (Nodes, [usize; 3]) {
     let mut nodes = Nodes::unstarted([1; 3]);
-    nodes.configs.iter_mut().for_each(|config| config.topic_defaults.balances = false);
+    nodes.configs.iter_mut().for_each(|config| config.cluster_settings.set_number(ClusterKey::Balance, 0));
     nodes.start_all();
     let topic = nodes.create("t", 1, &[]);
     let response = nodes.kafka(1).ask(12, &all_topics());

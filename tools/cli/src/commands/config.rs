@@ -35,7 +35,7 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
     if let Some(exposure) = effective.exposure(&config) {
         return Err(exposure.into());
     }
-    warn_of_cluster(&mut config)?;
+    warn_of_cluster(&mut config);
     if json {
         return print_json(&as_json(&effective, &config, args.explain));
     }
@@ -63,17 +63,16 @@ pub(crate) fn run(args: &ConfigArgs, json: bool) -> Result<()> {
 }
 
 /// Adds a warning to each setting for which the metadata in the data directory has another value.
-fn warn_of_cluster(config: &mut BrokerConfig) -> Result<()> {
+fn warn_of_cluster(config: &mut BrokerConfig) {
     // The only member of a cluster records its configuration again at each start.
     let Some(mut image) = stored_metadata(&config.data_dir).filter(|image| image.members().len() != 1) else {
-        return Ok(());
+        return;
     };
-    image.set_node_settings(config.cluster_settings()?);
+    image.set_node_settings(config.node_settings());
     for differing in image.differing_settings() {
         let shown = config.settings.iter_mut().find(|shown| shown.key == differing.key);
         shown.expect("every cluster setting is shown").warning = Some(differing.to_string());
     }
-    Ok(())
 }
 
 /// Formats a value as given. If the effective value is another one, it follows in brackets: `auto (2)`.

@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use anyhow::{Context, Result, anyhow, bail};
 use ouzel_broker::{
-    BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, RemoteConfig, SETTINGS, ShownSetting,
+    BrokerConfig, DeclaredTopic, ListenerConfig, ListenerProtocol, RemoteConfig, SETTINGS, Scope, ShownSetting,
 };
-use ouzel_broker_core::TopicConfig;
+use ouzel_broker_core::ClusterSettings;
 use ouzel_bucket::OpenError;
 
 use super::effective::{DEFAULT, EffectiveSettings, Value};
@@ -45,28 +45,8 @@ impl EffectiveSettings {
         self.set_number("connections.max", &mut config.clients.count_max);
         self.set_number("connections.per.source.max", &mut config.clients.count_per_source_max);
         self.set_number("connections.max.idle.ms", &mut config.clients.idle_ms);
-        config.topic_defaults.auto_create = self.switch("auto.create.topics.enable");
-        self.set_number("num.partitions", &mut config.topic_defaults.partitions);
-        self.set_number("default.replication.factor", &mut config.topic_defaults.replication_factor);
-        self.set_number("log.retention.check.interval.ms", &mut config.topic_defaults.retention_check_ms);
-        config.topic_defaults.balances = self.switch("balance.enable");
-        self.set_number("balance.bytes.per.second", &mut config.topic_defaults.balance_rate);
-        self.set_number("balance.window.ms", &mut config.topic_defaults.balance_window_ms);
-        config.topic_config = self.topic_config();
+        config.cluster_settings = self.cluster_settings()?;
         config.topics = DeclaredTopic::parse_list(&self.value("topics").text).expect("checked when it was read");
-        let groups = &mut config.groups;
-        self.set_number("group.initial.rebalance.delay.ms", &mut groups.initial_rebalance_delay_ms);
-        self.set_number("group.min.session.timeout.ms", &mut groups.session_timeout_ms_min);
-        self.set_number("group.max.session.timeout.ms", &mut groups.session_timeout_ms_max);
-        self.set_number("group.max.size", &mut groups.member_count_max);
-        groups.consumer.member_count_max = groups.member_count_max;
-        self.set_number("group.consumer.session.timeout.ms", &mut groups.consumer.session_timeout_ms);
-        self.set_number("group.consumer.heartbeat.interval.ms", &mut groups.consumer.heartbeat_interval_ms);
-        if let Some(minutes) = self.number("offsets.retention.minutes") {
-            groups.offsets_retention_ms = minutes * 60_000;
-        }
-        self.set_number("transaction.max.timeout.ms", &mut config.transactions.timeout_ms_max);
-        self.set_number("transactional.id.expiration.ms", &mut config.transactions.id_expiration_ms);
         config.settings = self.shown(&config);
         config.check().map_err(|refusal| {
             let source = &self.value(refusal.key).source;
@@ -125,11 +105,6 @@ impl EffectiveSettings {
         remote.region = text("remote.storage.region");
         remote.credentials_file = text("remote.storage.credentials.file").map(Into::into);
         remote.is_read_only = self.switch("remote.storage.read.only");
-        self.set_number("backup.interval.ms", &mut remote.backup_interval_ms);
-        self.set_number("backup.retention.ms", &mut remote.backup_retention_ms);
-        self.set_number("remote.storage.chunk.bytes", &mut remote.chunk_bytes);
-        self.set_number("remote.storage.upload.interval.ms", &mut remote.upload_interval_ms);
-        self.set_number("remote.storage.delete.interval.ms", &mut remote.delete_interval_ms);
 
         let Some(Err(error)) = bucket::of_broker(remote).map(|bucket| bucket.location()) else { return Ok(()) };
         let key = match error {
@@ -140,13 +115,16 @@ impl EffectiveSettings {
         bail!("`{key}` from {}: {error}; see `ouzel config --explain`", self.value(key).source)
     }
 
-    /// Returns the defaults of topic settings that the user has set.
-    fn topic_config(&self) -> TopicConfig {
-        let of_topics =
-            TopicConfig::settings().iter().filter_map(|setting| Some((setting, self.value(setting.broker_name?))));
-        let given = of_topics.filter(|(_, value)| value.source != DEFAULT);
-        TopicConfig::from_entries(given.map(|(setting, value)| (setting.name, &*value.text)))
-            .expect("checked when it was read")
+    /// Returns the cluster settings and topic defaults that the user has set.
+    fn cluster_settings(&self) -> Result<ClusterSettings> {
+        let mut settings = ClusterSettings::default();
+        for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Node) {
+            let Value { text, source, .. } = self.value(setting.key);
+            if source != DEFAULT {
+                settings.set(setting.key, Some(text)).with_context(|| format!("`{}` from {source}", setting.key))?;
+            }
+        }
+        Ok(settings)
     }
 
     /// Returns the effective value of a setting on this host, such as the number behind `auto`.
@@ -241,6 +219,7 @@ impl EffectiveSettings {
 #[cfg(test)]
 mod tests {
     use ouzel_broker::Kind;
+    use ouzel_broker_core::ClusterKey;
 
     use super::*;
     use crate::config::args::SettingArgs;
@@ -353,8 +332,15 @@ mod tests {
         let mut pairs: Vec<(&str, &str)> = most.iter().map(|(key, text)| (*key, text.as_str())).collect();
         pairs.push(("token.file", "token"));
         let config = load(&pairs).broker_config().expect("possible");
-        assert_eq!(config.topic_defaults.partitions, 10_000);
-        assert_eq!(config.groups.offsets_retention_ms, i32::MAX as u64 * 60_000);
+        assert_eq!(config.cluster_settings.value(ClusterKey::Partitions), 10_000);
+        assert_eq!(config.cluster_settings.value(ClusterKey::OffsetsRetentionMinutes), i32::MAX as u64);
+    }
+
+    #[test]
+    fn a_cluster_setting_at_its_default_counts_as_not_set() {
+        let pairs = [("default.replication.factor", "auto"), ("backup.interval.ms", "5m"), ("balance.enable", "false")];
+        let config = load(&pairs).broker_config().expect("possible");
+        assert_eq!(config.node_settings().to_string(), "balance.enable=false");
     }
 
     #[test]
@@ -362,7 +348,7 @@ mod tests {
         let config = load(&[]).broker_config().expect("possible");
         let plain = BrokerConfig::new("./ouzel-data");
         assert_eq!(config.shards, plain.shards);
-        assert_eq!(config.groups, plain.groups);
+        assert_eq!(config.cluster_settings, plain.cluster_settings);
         // The host may lower these two.
         assert!(config.memory_bytes_max <= plain.memory_bytes_max);
         assert!(config.journal_bytes_max <= plain.journal_bytes_max);

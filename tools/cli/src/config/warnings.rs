@@ -16,7 +16,7 @@ pub(super) fn of_setting(key: &str, config: &BrokerConfig) -> Option<String> {
     if key == "memory.bytes.max" {
         return of_memory(config, host::measure_memory());
     }
-    let of_topics = config.topic_config.clone().with_bucket(config.remote.url.is_some()).warnings_as_defaults();
+    let of_topics = config.cluster_settings.for_node(config.remote.url.is_some()).topics().warnings_as_defaults();
     of_topics.into_iter().find(|warning| warning.key == key).map(|warning| warning.message)
 }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker::{BrokerConfig, SimulatedNode};
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::kafka::sample::{Flood, Sampler};
 use ouzel_protocol::kafka::*;
 use ouzel_runtime::sim::{MachineId, World};
@@ -151,8 +152,8 @@ impl Fixture {
             ..DEFAULTS.clone()
         };
         // New topics are state that stays, not memory of a request.
-        config.topic_defaults.auto_create = false;
-        config.groups.initial_rebalance_delay_ms = 0;
+        config.cluster_settings.set_number(ClusterKey::AutoCreate, 0);
+        config.cluster_settings.set_number(ClusterKey::RebalanceDelayMs, 0);
         let mut world = World::new(1);
         let machine = world.add_machine(ADDRESS.0);
         let clients = world.add_machine([10, 0, 0, 2]);

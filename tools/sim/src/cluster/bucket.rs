@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ouzel_broker::{BucketSource, RemoteConfig};
+use ouzel_broker_core::ClusterSettings;
 use ouzel_remote::{
     Bucket, BucketError, BucketFault, BucketFuture, BucketRequest, Folder, MemoryBucket, ObjectKind, ObjectName, Page,
 };
@@ -45,7 +46,8 @@ pub(super) enum RequestFault {
 pub(super) struct SimulatedBucket {
     /// The objects, without delays and faults.
     pub(super) objects: MemoryBucket,
-    settings: RemoteConfig,
+    /// The cluster settings for tiers and backups.
+    pub(super) settings: ClusterSettings,
     state: Arc<Mutex<State>>,
 }
 
@@ -64,7 +66,7 @@ struct BucketClient {
 }
 
 impl SimulatedBucket {
-    pub(super) fn new(settings: RemoteConfig) -> Self {
+    pub(super) fn new(settings: ClusterSettings) -> Self {
         Self { objects: MemoryBucket::default(), settings, state: Arc::default() }
     }
 
@@ -74,7 +76,7 @@ impl SimulatedBucket {
         let source = BucketSource::new("simulated", move |shard| {
             Rc::new(BucketClient { bucket: bucket.clone(), node, shard: shard.clone() })
         });
-        RemoteConfig { bucket: Some(source), ..self.settings.clone() }
+        RemoteConfig { bucket: Some(source), ..RemoteConfig::default() }
     }
 
     /// Begins a fault of the later requests of some nodes.

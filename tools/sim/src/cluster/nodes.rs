@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use ouzel_broker::{BrokerConfig, SimulatedNode, SimulatedShard, TransactionConfig};
+use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex, SetId, TopicId};
 use ouzel_runtime::sim::{MachineId, World};
 use ouzel_storage::{Store, StoreConfig};
@@ -94,7 +95,7 @@ pub(super) struct Cluster {
     /// Whether later starts have no peers.
     pub(super) is_alone: bool,
     pub(super) bucket: Option<SimulatedBucket>,
-    /// The settings of a cluster for transactions. Such a cluster listens for Kafka's clients too.
+    /// Set for a cluster that runs transactions, which also listens for Kafka clients. Only `epoch_max` is used.
     transactions: Option<TransactionConfig>,
 }
 
@@ -185,11 +186,12 @@ impl Cluster {
             node: NodeId(node as u32),
             native,
             kafka: self.transactions.map(|_| kafka_address(place)),
-            transactions: self.transactions.unwrap_or_default(),
+            producer_epoch_max: self.transactions.unwrap_or_default().epoch_max,
             shards,
             memory_bytes_max: u64::from(shards) * size.memory_bytes,
             journal_bytes_max: u64::from(shards) * size.journal_bytes,
             accept_loss: std::mem::take(&mut self.accepts_loss),
+            cluster_settings: self.bucket.as_ref().map(|bucket| bucket.settings.clone()).unwrap_or_default(),
             remote: self.bucket.as_ref().map(|bucket| bucket.config(node)).unwrap_or_default(),
             ..DEFAULTS.clone()
         };
@@ -199,9 +201,9 @@ impl Cluster {
         if self.is_alone {
             config.cluster = DEFAULTS.cluster.clone();
         }
-        config.topic_defaults.retention_check_ms = 200;
+        config.cluster_settings.set_number(ClusterKey::RetentionCheckMs, 200);
         // The last checks need partitions that stay where they are.
-        config.topic_defaults.balances = false;
+        config.cluster_settings.set_number(ClusterKey::Balance, 0);
         config
     }
 

@@ -3,7 +3,8 @@
 
 use std::rc::Rc;
 
-use ouzel_broker::{RemoteConfig, SimulatedShard};
+use ouzel_broker::SimulatedShard;
+use ouzel_broker_core::{ClusterKey, ClusterSettings};
 use ouzel_protocol::{PartitionId, PartitionIndex, TopicId};
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -18,27 +19,24 @@ use super::{admin, events};
 
 /// Returns a bucket with random settings.
 pub(super) fn draw_bucket(rng: &mut SmallRng) -> SimulatedBucket {
-    SimulatedBucket::new(RemoteConfig {
-        chunk_bytes: 1024 << rng.random_range(0..4),
-        upload_interval_ms: rng.random_range(50..400),
-        // Deletion relies on the end of each PUT within its interval.
-        delete_interval_ms: LATENESS_MAX.as_millis() as u64 + rng.random_range(200..700),
-        backup_interval_ms: rng.random_range(300..1_500),
-        // A backup keeps its chunks from deletion.
-        backup_retention_ms: if rng.random() { rng.random_range(1..3_000) } else { 60_000 },
-        ..RemoteConfig::default()
-    })
+    let mut settings = ClusterSettings::default();
+    settings.set_number(ClusterKey::ChunkBytes, 1024 << rng.random_range(0..4));
+    settings.set_number(ClusterKey::UploadIntervalMs, rng.random_range(50..400));
+    // Deletion relies on the end of each PUT within its interval.
+    settings.set_number(ClusterKey::DeleteIntervalMs, LATENESS_MAX.as_millis() as u64 + rng.random_range(200..700));
+    settings.set_number(ClusterKey::BackupIntervalMs, rng.random_range(300..1_500));
+    // A backup keeps its chunks from deletion.
+    settings.set_number(ClusterKey::BackupRetentionMs, if rng.random() { rng.random_range(1..3_000) } else { 60_000 });
+    SimulatedBucket::new(settings)
 }
 
 /// Returns a bucket that gets backups only on demand.
 pub(super) fn bucket_of_scenarios() -> SimulatedBucket {
-    let defaults = RemoteConfig::default();
-    SimulatedBucket::new(RemoteConfig {
-        chunk_bytes: 16 * 1024,
-        upload_interval_ms: 100,
-        backup_interval_ms: 0,
-        ..defaults
-    })
+    let mut settings = ClusterSettings::default();
+    settings.set_number(ClusterKey::ChunkBytes, 16 * 1024);
+    settings.set_number(ClusterKey::UploadIntervalMs, 100);
+    settings.set_number(ClusterKey::BackupIntervalMs, 0);
+    SimulatedBucket::new(settings)
 }
 
 /// Returns the settings of a topic in a cluster with a bucket.

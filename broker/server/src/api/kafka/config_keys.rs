@@ -127,7 +127,7 @@ fn cluster_entry(image: &MetadataImage, key: ClusterKey) -> ConfigEntry {
         (ClusterKey::ReplicationFactor, 0) => image.replication_factor_default().to_string(),
         _ => key.text(value),
     };
-    let configured = image.configured_settings().get(key).unwrap_or_else(|| key.default_value());
+    let configured = image.configured_settings().value(key);
     let kind = if key == ClusterKey::RetentionCheckMs { LONG } else { kind(key.kind()) };
     let mut entry = setting(key.name(), kind, text(configured), configured == key.default_value());
     entry.read_only = !image.is_changeable(key);

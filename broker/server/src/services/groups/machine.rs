@@ -7,7 +7,7 @@ use ouzel_broker_core::allowance::Ledger;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
-use ouzel_groups::{GroupConfig, GroupCoordinator, GroupId, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
+use ouzel_groups::{GroupCoordinator, GroupId, GroupRecord, HeartbeatPace, Response, SnapshotCursor};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{EncodeError, StoredGroupRecord};
 use ouzel_protocol::native::{HeldEntries, PurgeRequest};
@@ -22,16 +22,14 @@ use crate::services::coordinators::{EffectsOf, StateMachine};
 
 /// The part that all groups of a shard have in common.
 pub(crate) struct SharedByGroups {
-    /// The settings of this node. Those of the cluster replace some of them.
-    node_config: GroupConfig,
     pub(super) pace: RefCell<HeartbeatPace>,
     /// Limits the lookups of offsets for share groups.
     pub(super) lookups: Semaphore,
 }
 
 impl SharedByGroups {
-    pub(crate) fn new(node_config: GroupConfig) -> Self {
-        Self { node_config, pace: RefCell::default(), lookups: Semaphore::new(OFFSET_LOOKUP_COUNT_MAX) }
+    pub(crate) fn new() -> Self {
+        Self { pace: RefCell::default(), lookups: Semaphore::new(OFFSET_LOOKUP_COUNT_MAX) }
     }
 }
 
@@ -45,8 +43,8 @@ impl StateMachine for GroupCoordinator {
     type SnapshotCursor = SnapshotCursor;
     type PurgeCursor = Option<GroupId>;
 
-    fn empty(shared: &SharedByGroups, image: &MetadataImage) -> Self {
-        Self::new(cluster_values::of_groups(image, shared.node_config))
+    fn empty(_: &SharedByGroups, image: &MetadataImage) -> Self {
+        Self::new(cluster_values::group_config(image))
     }
 
     fn encode(record: &GroupRecord, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError> {
@@ -99,8 +97,8 @@ impl StateMachine for GroupCoordinator {
         GroupCoordinator::parked(self)
     }
 
-    fn follow(&mut self, shared: &SharedByGroups, image: Arc<MetadataImage>) {
-        let config = cluster_values::of_groups(&image, shared.node_config);
+    fn follow(&mut self, _: &SharedByGroups, image: Arc<MetadataImage>) {
+        let config = cluster_values::group_config(&image);
         self.set_topics(image);
         self.set_config(config);
     }

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter};
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{MetadataImage, StateKind, Topic};
+use ouzel_protocol::ProducerEpoch;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::EncodeError;
 use ouzel_protocol::native::{HeldEntries, PurgeRequest};
-use ouzel_transactions::{
-    IdCursor, Response, TransactionConfig, TransactionCoordinator, TransactionCounts, TransactionRecord,
-};
+use ouzel_transactions::{IdCursor, Response, TransactionCoordinator, TransactionCounts, TransactionRecord};
 
 use crate::config::cluster_values;
 use crate::memory::state_memory::{Charge, StateMemory};
@@ -19,14 +18,13 @@ use crate::services::coordinators::{EffectsOf, StateMachine};
 
 /// The part that all coordinators of transactions on a shard have in common.
 pub(crate) struct SharedByTransactions {
-    /// The settings of this node. Those of the cluster replace some of them.
-    node_config: TransactionConfig,
+    epoch_max: ProducerEpoch,
     pub(super) counts: Rc<TransactionCounts>,
 }
 
 impl SharedByTransactions {
-    pub(crate) fn new(node_config: TransactionConfig) -> Self {
-        Self { node_config, counts: Rc::default() }
+    pub(crate) fn new(epoch_max: ProducerEpoch) -> Self {
+        Self { epoch_max, counts: Rc::default() }
     }
 }
 
@@ -41,7 +39,7 @@ impl StateMachine for TransactionCoordinator {
     type PurgeCursor = u32;
 
     fn empty(shared: &SharedByTransactions, image: &MetadataImage) -> Self {
-        Self::new(cluster_values::of_transactions(image, shared.node_config), Rc::clone(&shared.counts))
+        Self::new(cluster_values::transaction_config(image, shared.epoch_max), Rc::clone(&shared.counts))
     }
 
     fn encode(record: &TransactionRecord, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError> {
@@ -100,7 +98,7 @@ impl StateMachine for TransactionCoordinator {
     }
 
     fn follow(&mut self, shared: &SharedByTransactions, image: Arc<MetadataImage>) {
-        self.set_config(cluster_values::of_transactions(&image, shared.node_config));
+        self.set_config(cluster_values::transaction_config(&image, shared.epoch_max));
     }
 
     /// A deleted participant only needs no marker.
