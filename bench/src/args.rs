@@ -17,7 +17,6 @@ use crate::embedded::{EmbeddedOptions, own_binary};
 use crate::kafka::RunArgs;
 use crate::load::{Limits, ProduceSettings};
 use crate::payload::Shape;
-use crate::skew::Skew;
 
 /// Duration of a timed run without `--seconds` and `--records`, in seconds.
 const SECONDS_DEFAULT: f64 = 10.0;
@@ -32,7 +31,7 @@ pub enum BenchCommand {
     /// Measure producer throughput and acknowledgement latency
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
-                            ouzel bench produce --embedded --shards 1 --wraps 2 --broker-cpu 0 --cpu 1\n  \
+                            ouzel bench produce --embedded --shards 1 --warmup 5 --broker-cpu 0 --cpu 1\n  \
                             ouzel bench produce --embedded --transaction-records 1 --seconds 5\n  \
                             ouzel bench produce --rate 100000 --seconds 30")]
     Produce(ProduceArgs),
@@ -210,7 +209,7 @@ impl LoadArgs {
     /// Returns the limits of a run that is timed if no number of records is given.
     pub(crate) fn limits(&self) -> Limits {
         let seconds = self.seconds.or(self.records.is_none().then_some(SECONDS_DEFAULT));
-        Limits { records: self.records, seconds, warmup: self.warmup, wraps: None }
+        Limits { records: self.records, seconds, warmup: self.warmup }
     }
 
     /// Returns the number of records in a full batch. It is at least 1, even for a long record.
@@ -233,7 +232,6 @@ impl LoadArgs {
             interval: None,
             phase: Duration::ZERO,
             batches_per_request: 1,
-            skew: Skew::Uniform,
             idempotence: !self.no_idempotence,
         }
     }
@@ -258,25 +256,13 @@ pub struct ProduceArgs {
     /// Batches per request, sent to consecutive partitions
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) batches_per_request: u32,
-    /// How to distribute batches across partitions
-    #[arg(long, value_enum, value_name = "SKEW", default_value = "uniform")]
-    pub(crate) skew: Skew,
-    /// Measure until the journal has wrapped around this many times, instead of for --seconds
-    #[arg(long, value_name = "ROUNDS", value_parser = parse_seconds, conflicts_with_all = ["seconds", "warmup", "records"])]
-    pub(crate) wraps: Option<f64>,
-    /// Journal wraps before measuring starts
-    #[arg(long, value_name = "ROUNDS", default_value = "3", value_parser = parse_seconds, requires = "wraps")]
-    pub(crate) warmup_wraps: f64,
-    /// Maximum seconds to wait for those wraps, in the warm-up and again in the measurement
-    #[arg(long, value_name = "S", default_value = "120", value_parser = parse_seconds, requires = "wraps")]
-    pub(crate) wrap_seconds_max: f64,
     /// Which acknowledgement to wait for
     // `all` is the only value that is no number.
     #[arg(long, default_value = "all", value_parser = acks().map(|name| name.parse::<i8>().unwrap_or(-1)))]
     pub(crate) acks: i8,
     /// Commit transactions of this many records, one after another, and measure the time from begin to commit
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    #[arg(conflicts_with_all = ["rate", "batches_per_request", "skew", "wraps", "acks", "connections", "in_flight"])]
+    #[arg(conflicts_with_all = ["rate", "batches_per_request", "acks", "connections", "in_flight"])]
     pub(crate) transaction_records: Option<u64>,
     /// Number of concurrent transactional producers
     #[arg(long, value_name = "N", default_value_t = 1, requires = "transaction_records")]

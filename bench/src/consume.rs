@@ -74,7 +74,7 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
 /// to write first, because records in memory would be read in a moment.
 fn limits(load: &LoadArgs) -> Limits {
     let records = load.records.filter(|_| load.seconds.is_none());
-    Limits { records, seconds: load.seconds, warmup: load.warmup, wraps: None }
+    Limits { records, seconds: load.seconds, warmup: load.warmup }
 }
 
 async fn ranges(session: &mut Session) -> Result<BTreeMap<PartitionIndex, Range>> {

@@ -16,7 +16,7 @@ use ouzel_toolkit::host::default_parent;
 use rustix::thread::sched_setaffinity;
 use tempfile::TempDir;
 
-use crate::process::{self, Usage};
+use crate::process;
 
 /// Time limit for a broker to become ready, which includes the recovery of a full journal.
 const READY_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -70,7 +70,6 @@ impl EmbeddedOptions {
 /// The addresses of a broker's ready line. `None` if it printed `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ReadyLine {
-    kafka: Option<String>,
     native: Option<String>,
     admin: Option<String>,
 }
@@ -84,7 +83,7 @@ impl ReadyLine {
             let value = words.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))?;
             (value != "-").then(|| value.to_string())
         };
-        Some(ReadyLine { kafka: address("kafka"), native: address("native"), admin: address("admin") })
+        Some(ReadyLine { native: address("native"), admin: address("admin") })
     }
 }
 
@@ -128,11 +127,6 @@ impl Embedded {
         self.running().ready.native.as_deref().expect("a broker without a native listener is never kept")
     }
 
-    /// Returns the address of the Kafka listener.
-    pub fn kafka(&self) -> &str {
-        self.running().ready.kafka.as_deref().expect("an embedded broker is started with one")
-    }
-
     /// Returns the address of the admin listener.
     pub fn admin(&self) -> Option<&str> {
         self.running().ready.admin.as_deref()
@@ -141,11 +135,6 @@ impl Embedded {
     /// Returns the process id of the broker.
     pub fn pid(&self) -> u32 {
         self.running().child.id()
-    }
-
-    /// Returns the resources that the broker has used so far.
-    pub fn usage(&self) -> Result<Usage> {
-        Usage::of(self.pid()).context("the embedded broker is gone")
     }
 
     /// Kills the broker like `kill -9`, and reaps it. Its data remains. [`Embedded::restart`] starts it again.
@@ -338,7 +327,7 @@ mod tests {
     fn the_ready_line_is_parsed_and_a_dash_is_no_address() {
         let ready = ReadyLine::parse("ouzel ready kafka=- native=127.0.0.1:9192 admin=- shards=2\n").expect("ready");
         assert_eq!(ready.native.as_deref(), Some("127.0.0.1:9192"));
-        assert_eq!((ready.kafka, ready.admin), (None, None));
+        assert_eq!(ready.admin, None);
         assert_eq!(ReadyLine::parse("ouzel is warming up"), None);
     }
 

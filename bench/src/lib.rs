@@ -25,7 +25,6 @@ pub mod produce;
 pub mod progress;
 pub mod report;
 mod session;
-mod skew;
 mod stamped;
 mod stamps;
 mod templates;

@@ -26,7 +26,6 @@ use tokio::sync::Notify;
 
 use crate::latencies::Latencies;
 use crate::progress::{Phase, Progress};
-use crate::skew::{PartitionPicker, Skew};
 use crate::timer::Timer;
 
 /// Requests that are combined into one write at most.
@@ -50,17 +49,6 @@ pub(crate) struct Worker {
     pub(crate) in_flight: usize,
 }
 
-/// Limits of a measurement in rounds of the journal instead of seconds.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct WrapLimits {
-    /// Rounds of the journal before the measurement starts.
-    pub(crate) warmup: f64,
-    /// Rounds of the journal that are measured.
-    pub(crate) measured: f64,
-    /// Time limit in seconds for each of the two parts. The report contains the rounds that were reached.
-    pub(crate) seconds_max: f64,
-}
-
 /// Limits of a run. It ends at the first one that is reached.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
@@ -70,8 +58,6 @@ pub(crate) struct Limits {
     pub(crate) seconds: Option<f64>,
     /// Seconds of load before the measurement starts.
     pub(crate) warmup: f64,
-    /// Limits in rounds of the journal, instead of both limits in seconds.
-    pub(crate) wraps: Option<WrapLimits>,
 }
 
 /// The state that all workers of a run share: the clock, the budget of records and the results.
@@ -79,10 +65,9 @@ pub(crate) struct Limits {
 pub(crate) struct Run {
     /// Start of the load. The times in the records count from here.
     pub(crate) start: Instant,
-    /// `None` during a warm-up that is counted in rounds of the journal.
-    measure_from: Cell<Option<Instant>>,
-    deadline: Cell<Option<Instant>>,
-    wrap_limits: Option<WrapLimits>,
+    /// End of the warm-up.
+    measure_from: Instant,
+    deadline: Option<Instant>,
     remaining: Cell<u64>,
     progress: Arc<Progress>,
     latencies: RefCell<Latencies>,
@@ -119,14 +104,8 @@ impl Run {
         let measure_from = start + Duration::from_secs_f64(limits.warmup);
         Run {
             start,
-            measure_from: Cell::new(limits.wraps.is_none().then_some(measure_from)),
-            deadline: Cell::new(
-                limits
-                    .seconds
-                    .filter(|_| limits.wraps.is_none())
-                    .map(|seconds| measure_from + Duration::from_secs_f64(seconds)),
-            ),
-            wrap_limits: limits.wraps,
+            measure_from,
+            deadline: limits.seconds.map(|seconds| measure_from + Duration::from_secs_f64(seconds)),
             remaining: Cell::new(limits.records.unwrap_or(u64::MAX)),
             progress,
             latencies: RefCell::new(Latencies::new()),
@@ -147,13 +126,13 @@ impl Run {
 
     /// Starts a run without limits that uses the clock of another run.
     pub(crate) fn start_unlimited(other: &Run, progress: Arc<Progress>) -> Run {
-        Run { start: other.start, measure_from: other.measure_from.clone(), ..Run::start(Limits::default(), progress) }
+        Run { start: other.start, measure_from: other.measure_from, ..Run::start(Limits::default(), progress) }
     }
 
     /// Returns whether nothing more may be sent: time or records are used up, or the operator has stopped the run.
     pub(crate) fn is_over(&self, now: Instant) -> bool {
         self.remaining.get() == 0
-            || self.deadline.get().is_some_and(|deadline| now >= deadline)
+            || self.deadline.is_some_and(|deadline| now >= deadline)
             || self.progress.is_cancelled()
     }
 
@@ -171,7 +150,7 @@ impl Run {
         if self.is_shown {
             self.progress.add(records, bytes);
         }
-        if self.measure_from.get().is_none_or(|from| now < from) {
+        if now < self.measure_from {
             return;
         }
         self.latencies.borrow_mut().record(latency, records);
@@ -194,35 +173,13 @@ impl Run {
         }
     }
 
-    /// Returns the limits in rounds of the journal, if the run has such.
-    pub(crate) fn wrap_limits(&self) -> Option<WrapLimits> {
-        self.wrap_limits
-    }
-
-    /// Waits until the warm-up has ended. Not for runs that are limited in rounds of the journal.
+    /// Waits until the warm-up has ended.
     pub(crate) async fn warmed_up(&self) {
-        let measure_from = self.measure_from.get().expect("the clock decides");
-        if measure_from > Instant::now() {
+        if self.measure_from > Instant::now() {
             self.progress.enter(Phase::WarmingUp);
-            tokio::time::sleep_until(measure_from.into()).await;
+            tokio::time::sleep_until(self.measure_from.into()).await;
         }
         self.progress.enter(Phase::Measuring);
-    }
-
-    /// Shows a phase on the progress line.
-    pub(crate) fn enter(&self, phase: Phase) {
-        self.progress.enter(phase);
-    }
-
-    /// Ends the warm-up.
-    pub(crate) fn start_measuring(&self, now: Instant) {
-        self.progress.enter(Phase::Measuring);
-        self.measure_from.set(Some(now));
-    }
-
-    /// Ends the run: nothing more is sent.
-    pub(crate) fn end(&self) {
-        self.deadline.set(Some(Instant::now()));
     }
 
     /// Watches the broker. Returns only with an error, when the broker has sent no response for 60 s.
@@ -242,7 +199,7 @@ impl Run {
             latencies: self.latencies.borrow().clone(),
             records: self.records.get(),
             bytes: self.bytes.get(),
-            seconds: end.saturating_duration_since(self.measure_from.get().unwrap_or(end)).as_secs_f64().max(1e-9),
+            seconds: end.saturating_duration_since(self.measure_from).as_secs_f64().max(1e-9),
             errors: self.errors.get(),
             first_error: self.first_error.borrow().clone(),
         }
@@ -272,8 +229,6 @@ pub(crate) struct ProduceSettings {
     /// Batches in one request. Each is for the next partition of the order, so a request may contain several for the
     /// same one.
     pub(crate) batches_per_request: usize,
-    /// The choice of the next partition.
-    pub(crate) skew: Skew,
     /// Whether each connection is an idempotent producer.
     pub(crate) idempotence: bool,
 }
@@ -336,7 +291,7 @@ async fn send_batches(
 ) -> Result<()> {
     let mut timer = Timer::new()?;
     let mut next_intended = run.start + settings.phase;
-    let mut picker = PartitionPicker::new(settings.skew, &worker.partitions);
+    let mut round_robin = worker.partitions.iter().copied().cycle();
     loop {
         if settings.interval.is_some() {
             timer.wait_until(next_intended).await?;
@@ -366,7 +321,7 @@ async fn send_batches(
             let mut partitions = Vec::with_capacity(settings.batches_per_request);
             let mut left = records;
             while left > 0 {
-                let partition = picker.next();
+                let partition = round_robin.next().expect("a worker has at least one partition");
                 let of_batch = left.min(records_per_batch);
                 left -= of_batch;
                 let mut batch = source.batch(partition, of_batch, intended)?;
@@ -511,7 +466,7 @@ mod tests {
     use super::*;
 
     fn run(records: Option<u64>, seconds: Option<f64>, warmup: f64) -> Run {
-        Run::start(Limits { records, seconds, warmup, wraps: None }, Arc::new(Progress::default()))
+        Run::start(Limits { records, seconds, warmup }, Arc::new(Progress::default()))
     }
 
     #[test]
@@ -526,8 +481,7 @@ mod tests {
         let run = run(None, Some(1.0), 3600.0);
         run.done(Instant::now(), Duration::from_micros(5), 16, 16_384);
         assert_eq!(run.finish().records, 0);
-        let measure_from = run.measure_from.get().expect("the clock decides");
-        run.done(measure_from + Duration::from_secs(1), Duration::from_micros(5), 16, 16_384);
+        run.done(run.measure_from + Duration::from_secs(1), Duration::from_micros(5), 16, 16_384);
         let result = run.finish();
         assert_eq!((result.records, result.bytes, result.latencies.count()), (16, 16_384, 16));
         assert!((result.seconds - 1.0).abs() < 1e-6);

@@ -1,10 +1,9 @@
 //! The costs of a load during the measurement: CPU and memory of both processes, bytes written to the device, and the
-//! change of the broker's own counters. This module also waits for full rounds of the journal (docs/rules.md M2). It
-//! never sends a record. Runs on the generator's thread.
+//! change of the broker's own counters. Runs on the generator's thread.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use ouzel_admin_api::NodeStatus;
 use ouzel_admin_api::client::{Http, HttpError};
 use ouzel_protocol::counters;
@@ -12,10 +11,6 @@ use serde::Serialize;
 
 use crate::load::Run;
 use crate::process::Usage;
-use crate::progress::Phase;
-
-/// Time between two requests for the progress of the journal.
-const POLL_EVERY: Duration = Duration::from_millis(50);
 
 /// Access to a broker under load.
 #[derive(Debug)]
@@ -34,14 +29,6 @@ impl BrokerProbe<'_> {
             Err(HttpError::Denied { .. } | HttpError::Tls { .. }) => Ok(None),
             other => Ok(Some(other?)),
         }
-    }
-
-    /// Returns the rounds of the journal since the broker started.
-    async fn wraps(&mut self) -> Result<f64> {
-        let Some(status) = &mut self.status else {
-            bail!("journal wraps are read from the broker's admin port; specify it with --admin HOST:PORT")
-        };
-        Ok(wraps(&status.node().await?))
     }
 }
 
@@ -124,33 +111,14 @@ impl Measurement {
     }
 }
 
-/// Waits for the start of the measurement and reads the figures. If the run is limited in rounds of the journal, also
-/// waits for its end and ends the run. Otherwise the run's own clock ends it.
+/// Waits until the warm-up has ended, and then reads the figures.
 pub(crate) async fn measure(
     run: &Run,
     broker: &mut BrokerProbe<'_>,
     measurement: &mut Option<Measurement>,
 ) -> Result<()> {
-    let Some(window) = run.wrap_limits() else {
-        run.warmed_up().await;
-        return Measurement::start(broker, measurement).await;
-    };
-    run.enter(Phase::WarmingUp);
-    wait_for_wraps(broker, window.warmup, window.seconds_max).await?;
-    let from = broker.wraps().await?;
-    Measurement::start(broker, measurement).await?;
-    run.start_measuring(Instant::now());
-    wait_for_wraps(broker, from + window.measured, window.seconds_max).await?;
-    run.end();
-    Ok(())
-}
-
-async fn wait_for_wraps(broker: &mut BrokerProbe<'_>, wanted: f64, seconds_max: f64) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs_f64(seconds_max);
-    while Instant::now() < deadline && broker.wraps().await? < wanted {
-        tokio::time::sleep(POLL_EVERY).await;
-    }
-    Ok(())
+    run.warmed_up().await;
+    Measurement::start(broker, measurement).await
 }
 
 /// Returns the rounds of the journals: the number of files taken into use, divided by the number of files. A file
@@ -179,6 +147,8 @@ fn work_between(before: &NodeStatus, after: &NodeStatus) -> StorageWork {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use ouzel_admin_api::ShardStatus;
 

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use crate::args::{LoadArgs, ProduceArgs};
-use crate::load::{Limits, ProduceSettings, Run, Worker, WrapLimits, pace};
+use crate::load::{Limits, ProduceSettings, Run, pace};
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
-use crate::skew::Skew;
 use crate::templates::{self, Templates};
 use crate::transactions;
 
@@ -22,17 +21,12 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
     }
     let load = &args.load;
     let batches_per_request = args.batches_per_request as usize;
-    let wraps = args.wraps.map(|measured| WrapLimits {
-        warmup: args.warmup_wraps,
-        measured,
-        seconds_max: args.wrap_seconds_max,
-    });
     block_on(async {
         let mut session = Session::open(load).await?;
-        let workers = connect_workers(workers(&session, load, args.skew), &load.security).await?;
+        let workers = connect_workers(session.workers(load, false), &load.security).await?;
         let connections = workers.len();
         let templates = Rc::new(Templates::build(load.shape())?);
-        let run = Rc::new(Run::start(Limits { wraps, ..load.limits() }, progress.clone()));
+        let run = Rc::new(Run::start(load.limits(), progress.clone()));
         let mut tasks = Vec::with_capacity(connections);
         for (index, worker) in workers.into_iter().enumerate() {
             let records_per_request = load.records_per_batch() * batches_per_request as u64;
@@ -42,7 +36,6 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
                 interval,
                 phase,
                 batches_per_request,
-                skew: args.skew,
                 ..load.produce_settings(session.topic.topic_id)
             };
             tasks.push(templates::produce(&run, worker, settings, &templates, index));
@@ -59,19 +52,6 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
         session.close().await?;
         Ok(Report { batches_per_request, ..report })
     })
-}
-
-/// Returns the workers of the run. Uniform workers divide the partitions of a shard among them. Skewed workers each use
-/// all partitions of their shard, because otherwise the distribution would depend on the number of connections.
-fn workers(session: &Session, load: &LoadArgs, skew: Skew) -> Vec<Worker> {
-    let mut workers = session.workers(load, false);
-    if skew != Skew::Uniform {
-        for worker in &mut workers {
-            let here = session.topic.partitions.iter().filter(|(_, address)| *address == worker.address);
-            worker.partitions = here.map(|(partition, _)| *partition).collect();
-        }
-    }
-    workers
 }
 
 /// Writes `records` records to the session's topic at full speed.

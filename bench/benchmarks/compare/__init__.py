@@ -1,16 +1,15 @@
-"""Compares ouzel with Apache Kafka, NATS JetStream and Redis Streams on this machine, in interleaved rounds. Each peer
-runs with its default durability, and with a sync before each acknowledgement. Prints a table for each load, and exits 1
-if a load cannot be measured. The peer `glommio` is ouzel on its second executor. docs/reference/benchmarks.md describes the
-method.
+"""Compares ouzel with Apache Kafka on this machine, in interleaved rounds. Kafka runs once with its default durability,
+and once with an fsync before each acknowledgement. Prints a table for each load, and exits 1 if a load cannot be
+measured. The peer `glommio` is ouzel on its second executor. docs/reference/benchmarks.md describes the method.
 
-Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka with Maven, NATS with Go (1.21 or
-later), and Redis, librdkafka and fio with apt-get.
+Uses cores 0 (servers, fio) and 1 (generator), and 15 GB of disk. Installs Kafka with Maven, and librdkafka and fio with
+apt-get.
 
 With --cluster, compares ouzel and Kafka as they are really run: three nodes with TLS, under a steady load for ten
 minutes each. That takes 30 to 45 minutes, all cores and 24 GB of disk. It exits 1 if a record was lost or repeated.
 
 Examples:
-  bench/compare glommio,kafka,nats,redis --rounds 3
+  bench/compare glommio,kafka --rounds 3
   bench/compare kafka --cluster --cloud-volumes --report target/comparison
 """
 import ctypes
@@ -94,6 +93,6 @@ def facts(asked):
 def method(asked, contest):
     version = ctypes.CDLL("librdkafka.so.1").rd_kafka_version_str
     version.restype = ctypes.c_char_p
-    return {"Generator": f"librdkafka {version().decode()} for ouzel and Kafka, plain sockets for NATS and Redis. It has one core, the server another.",
+    return {"Generator": f"librdkafka {version().decode()}. It has one core, the server another.",
             "Rounds": f"{asked.rounds}, interleaved. Producers are measured for {contest.seconds:g} s."
                       + (" This is a quick run: do not judge by it." if asked.quick else "")}

@@ -54,13 +54,13 @@ STORED = replace(LOADS["large-batches"], record_kib=16, batch_records=60)
 @contextlib.contextmanager
 def started(machine, peers, seconds, all_modes=True):
     """Starts ouzel and the peers. They all run until the end of the block, but only one has a load at a time."""
+    servers.generator()
     with machine.new_directory(15) as directory, contextlib.ExitStack() as stack:
         modes = []
         for make in [servers.ouzel, *(servers.PEERS[peer] for peer in peers)]:
             for mode in make(machine, os.path.join(directory, make.__name__)):
                 if all_modes or mode.is_first:
                     stack.callback(mode.server.kill)
-                    servers.generator(mode.server.protocol)
                     if not mode.server.runs():
                         mode.server.start()
                     modes.append(mode)
@@ -96,7 +96,7 @@ class Contest:
         if isinstance(load, Produce):
             modes, prepare, measure = self.modes, self.warm_up, self.produce
         else:
-            modes = [mode for mode in self.modes if mode.is_first and (mode.server.reads_from_disk or not load.is_cold)]
+            modes = [mode for mode in self.modes if mode.is_first]
             prepare, measure = self.store, self.read
         for mode in modes:
             prepare(mode, load)
@@ -165,7 +165,7 @@ class Contest:
             server.forget()
             self.machine.settle(server)
         # The first reader comes just before, because some hosts reclaim an idle page cache.
-        if server.reads_from_disk and not load.is_cold:
+        if not load.is_cold:
             self.fetch(server, replace(load, readers=1))
         before = server.cache_counts()
         found = self.metered(server, lambda: self.fetch(server, load, ANY_SECONDS if load.readers == 1 else self.seconds))
@@ -196,4 +196,4 @@ def send(server, topic, load, partitions=1, seconds=ANY_SECONDS, size=ANY_BYTES,
 
 
 def generate(server, kind, *words):
-    return json.loads(run([servers.generator(server.protocol), kind, server.port, *words], core=GENERATOR_CORE))
+    return json.loads(run([servers.generator(), kind, server.port, *words], core=GENERATOR_CORE))

@@ -1,16 +1,12 @@
 """The servers of the comparison. Each can create and delete a topic, and forget the records that it has in memory."""
 import glob
-import json
 import os
-import socket
 from dataclasses import dataclass
 
 from benchmarks.measuring import BROKER_CORE, Missing, Serve, drop_pages, run
 from harness import brokers, cache, command, install, wire
 from harness.results import until
 
-# Debian 12 has 2.9, which cannot sync before it acknowledges.
-NATS = "github.com/nats-io/nats-server/v2@v2.15.0"
 # ouzel's default.
 MEMORY_MIB = 512
 SOURCES = os.path.join(os.path.dirname(__file__), "generator")
@@ -44,42 +40,26 @@ def kafka(_, directory):
     yield Mode("Kafka, synced", server, True, "Each batch, before its acknowledgement: flush.messages=1.", False)
 
 
-def nats(_, directory):
-    yield Mode("NATS", Nats(f"{directory}/default", "2m"), False, "JetStream's files every two minutes. This is the default.")
-    yield Mode("NATS, synced", Nats(f"{directory}/synced", "always"), True, "Each record, before its acknowledgement: sync_interval=always.", False)
+PEERS = {"glommio": glommio, "kafka": kafka}
 
 
-def redis(_, directory):
-    yield Mode("Redis", Redis(f"{directory}/default", "no"), False, "Nothing: records are only in memory. This is the default, without its snapshots.")
-    yield Mode("Redis, synced", Redis(f"{directory}/synced", "yes"), True,
-               "The append-only file, before the acknowledgement: appendfsync=always. The file is never rewritten.", False)
-
-
-PEERS = {"glommio": glommio, "kafka": kafka, "nats": nats, "redis": redis}
-
-
-def generator(protocol):
-    """Returns the path of the generator for a protocol. Compiles it once."""
+def generator():
+    """Returns the path of the load generator, which is compiled on first use."""
     def compile_into(directory):
         command.prepared("prepare_host")
-        if protocol == "kafka" and not os.path.exists("/usr/include/librdkafka/rdkafka.h"):
+        if not os.path.exists("/usr/include/librdkafka/rdkafka.h"):
             command.prepared("install_programs", "no-program:librdkafka-dev")
-        install.Installed().run([install.need("cc"), "-O2", "-Wall", "-pthread", "-o", f"{directory}/load", "load.c", f"{protocol}.c",
-                                 "-lrdkafka" if protocol == "kafka" else "lines.c"], cwd=SOURCES)
+        install.Installed().run([install.need("cc"), "-O2", "-Wall", "-pthread", "-o", f"{directory}/load", "load.c", "kafka.c", "-lrdkafka"], cwd=SOURCES)
 
     sources = [install.contents(path) for path in sorted(glob.glob(f"{SOURCES}/*"))]
-    return os.path.join(cache.entry(f"load-{protocol}", sources, compile_into), "load")
-
-
-def install_nats(directory):
-    installed = install.Installed()
-    installed.run([installed.go_compiler(), "install", NATS], env={**os.environ, "GOBIN": directory, "CGO_ENABLED": "0"})
+    return os.path.join(cache.entry("load-generator", sources, compile_into), "load")
 
 
 class Server:
-    """The behaviour that most servers share."""
+    """The behaviour that ouzel and Kafka share."""
 
-    reads_from_disk = True
+    # The topic settings that make the server fsync before it acknowledges.
+    synced = ()
 
     def forget(self):
         """Empties the server's own caches with a restart, and drops its files from the page cache."""
@@ -99,10 +79,6 @@ class Server:
         """Returns the hits and the misses of the server's own cache, if it has one."""
         return 0, 0
 
-
-class KafkaWire(Server):
-    protocol, synced = "kafka", ()
-
     def create(self, topic, partitions, is_durable):
         with wire.Client(self.bootstrap) as client:
             client.create_topics([topic], partitions, self.synced if is_durable else ())
@@ -114,7 +90,7 @@ class KafkaWire(Server):
             client.delete_topics([topic])
 
 
-class Ouzel(KafkaWire, Serve):
+class Ouzel(Server, Serve):
     def __init__(self, machine, directory, **settings):
         super().__init__(machine, directory, {**machine.journal, "memory.bytes.max": f"{MEMORY_MIB}MiB", **settings})
 
@@ -128,7 +104,7 @@ class Ouzel(KafkaWire, Serve):
         return self.metric("ouzel_cache_hits_total"), self.metric("ouzel_cache_misses_total")
 
 
-class Kafka(KafkaWire, brokers.Kafka):
+class Kafka(Server, brokers.Kafka):
     synced = [("flush.messages", "1")]
 
     def version(self):
@@ -142,75 +118,3 @@ class Kafka(KafkaWire, brokers.Kafka):
     def forget(self):
         """Keeps the JVM warm: Kafka has no cache of its own."""
         self.drop_pages()
-
-
-class TextServer(Server, brokers.Broker):
-    """A server whose protocol is made of lines."""
-
-    def is_ready(self):
-        def responds():
-            try:
-                return bool(self.version())
-            except (OSError, Missing):
-                return False
-        return until(True, responds, 1, 0.01)
-
-    def ask(self, request, start):
-        """Sends a request. Returns the first line of the response that has this start."""
-        with socket.create_connection(("127.0.0.1", self.port), 60) as connection, connection.makefile() as lines:
-            connection.sendall(f"{request}\r\n".encode())
-            line = next((line.strip() for line in lines if line.startswith((start, "-"))), "-no response")
-        if line.startswith("-") or '"error"' in line:
-            raise Missing(f"{self.protocol}: {line}")
-        return line
-
-
-class Nats(TextServer):
-    protocol = "nats"
-
-    def __init__(self, directory, sync_interval):
-        super().__init__(directory, cpus=BROKER_CORE)
-        self.program = os.path.join(cache.entry("nats", [NATS], install_nats), "nats-server")
-        with open(f"{directory}/nats.conf", "w") as file:
-            json.dump({"listen": self.bootstrap, "jetstream": {"store_dir": self.data, "sync_interval": sync_interval}}, file, indent=1)
-
-    def command(self):
-        return [self.program, "--config", "nats.conf"]
-
-    def version(self):
-        return "NATS " + json.loads(self.ask("PING", "INFO").removeprefix("INFO"))["version"]
-
-    def create(self, topic, *_):
-        self.call(f"CREATE.{topic}", json.dumps({"name": topic, "storage": "file"}))
-
-    def delete(self, topic):
-        self.call(f"DELETE.{topic}", "")
-
-    def call(self, api, body):
-        self.ask(f"CONNECT {{}}\r\nSUB response 1\r\nPUB $JS.API.STREAM.{api} response {len(body)}\r\n{body}", "{")
-
-
-class Redis(TextServer):
-    protocol, reads_from_disk = "redis", False
-
-    def __init__(self, directory, appends):
-        super().__init__(directory, cpus=BROKER_CORE)
-        command.prepared("install_programs", "redis-server:redis-server")
-        self.program, self.appends = install.need("redis-server"), appends
-
-    def command(self):
-        # Snapshots and rewrites would run during the turns of other servers.
-        return [self.program, "--bind", "127.0.0.1", "--port", self.port, "--save", "", "--appendonly", self.appends,
-                "--appendfsync", "always", "--auto-aof-rewrite-percentage", 0]
-
-    def version(self):
-        return "Redis " + self.ask("INFO server", "redis_version:").partition(":")[2]
-
-    def create(self, *_):
-        """Does nothing: the first record creates a stream."""
-
-    def delete(self, topic):
-        self.ask(f"DEL {topic}", ":")
-
-    def forget(self):
-        """Does nothing: Redis has all records in memory."""

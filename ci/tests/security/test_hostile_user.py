@@ -154,7 +154,7 @@ def report_honest_load(deployment, bytes_per_s, attacked):
 
     with concurrent.futures.ThreadPoolExecutor() as pool:
         load = pool.submit(cluster.run, "bench", "produce", "--record-bytes", 1000, "--rate", bytes_per_s // 1000, "--seconds", HONEST_S,
-                           "--warmup-wraps", 0, within_s=HONEST_S + WITHIN_S)
+                           within_s=HONEST_S + WITHIN_S)
         honest = run_pipeline(f"{VICTIM}-honest", settings, HONEST_S)
     load.result()
 

@@ -1,4 +1,4 @@
-// The load generator of bench/compare. It is linked with one protocol, talks to loopback, and prints one JSON object.
+// The load generator of bench/compare. It talks to a broker on the loopback interface, and prints one JSON object.
 #include "load.h"
 
 #include <malloc.h>

@@ -1,4 +1,4 @@
-// The interface between the generator (load.c) and one protocol. Any error ends the program.
+// The interface between the generator (load.c) and its Kafka client (kafka.c). Any error ends the program.
 #include <err.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,12 +23,3 @@ long receive_acks(void);
 void open_reader(int number);
 // Waits for this thread's next records and returns the bytes of their values.
 long receive_values(void);
-
-// One connection for each thread, for protocols that are made of lines (lines.c).
-int connect_lines(void);
-// Returns the next line without its end. The next read overwrites it.
-char *read_line(void);
-// Returns the next `count` bytes, and skips the line end after them.
-char *read_block(size_t count);
-// Sends each value of a batch after `head`, in one write. All calls must have the same head.
-void write_values(int socket, const char *head);
