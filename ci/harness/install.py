@@ -172,7 +172,7 @@ class Installed:
 
     def java(self):
         """Returns the class path of JavaClient."""
-        return self.compiled("java-client", os.path.join(HOSTS, "JavaClient.java"), parts=[os.path.join(HOSTS, "JavaTransactions.java")])
+        return self.compiled("java-client", os.path.join(HOSTS, "JavaClient.java"))
 
     @once
     def node(self, kind="node", packages=NPM):

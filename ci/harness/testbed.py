@@ -47,7 +47,7 @@ class Testbed(contextlib.ExitStack):
 
     def client(self, library, broker):
         """Starts the host program of a client library. It gets the address of one node, and must find the others."""
-        kind, words, environment = (hosts.kinds(self.installed) | hosts.transactional_kinds(self.installed))[library]()
+        kind, words, environment = hosts.kinds(self.installed)[library]()
         client = kind(library, words, self.mkdir(library), broker.bootstrap.rpartition(",")[2], environment)
         client.nodes = len(broker.nodes) if isinstance(broker, nodes.Cluster) else self.options.nodes
         return self.start(client)

@@ -6,6 +6,7 @@ older    the binary of the feature level before, from which the tests upgrade
 clients  Kafka's clients and tools, pytest and cargo-nextest
 """
 from harness import command, dependencies, install, older
+from harness.hosts import transactors
 
 
 def main():
@@ -36,6 +37,7 @@ def clients():
     installed.program(*install.NEXTEST)
     installed.python()
     installed.java()
+    transactors.java(installed)
     installed.node()
     installed.go()
 

@@ -60,7 +60,7 @@ def java(example, testbed):
 def go(example, testbed):
     example.words[0] = testbed.installed.go_compiler()
     for name in ("go.mod", "go.sum"):
-        shutil.copy(os.path.join(install.HOSTS, "franz_transactor", name), example.directory)
+        shutil.copy(os.path.join(install.HOSTS, "go_transactor", name), example.directory)
     example.expect_version("@" + re.search(r"franz-go (\S+)", install.contents(example.path("go.mod")))[1])
 
 

@@ -117,7 +117,6 @@ public class JavaClient {
     static Object done(JsonNode c) throws Exception {
         String topic = c.path("topic").asText();
         int partition = c.path("partition").asInt(-1), partitions = c.path("partitions").asInt();
-        if (c.path("do").asText().startsWith("transaction_")) return JavaTransactions.handle(c);
         switch (c.path("do").asText()) {
             case "hello":
                 return Map.of("name", "kafka-clients (Java)", "version", AppInfoParser.getVersion(), "codecs",
@@ -217,8 +216,6 @@ public class JavaClient {
                 return produce(c, topic, partitions);
             case "send":
                 return send(c, topic);
-            case "values":
-                return JavaTransactions.values(c);
             case "read":
                 return read(topic, partitions, c.path("dump").asText(null));
             case "fetch":

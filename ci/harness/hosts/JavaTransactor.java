@@ -9,6 +9,7 @@ import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.KafkaException;
@@ -20,14 +21,14 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 public class JavaTransactor {
     static final int REQUEST_TIMEOUT_MS = 3000, COPY_TIMEOUT_MS = 10_000, COPY_TURN_MS = 500, COPY_ABORTS_EVERY = 5;
-    static final int LAG_MS = 3000;
+    static final int LAG_MS = 3000, VALUES_POLLS_MAX = 30;
     static final Map<String, Object> common = new HashMap<>();
     static final List<Future<?>> sent = new ArrayList<>();
     static KafkaProducer<String, String> producer;
 
     public static void main(String[] arguments) {
-        common.putAll(Map.of("bootstrap.servers", arguments[0], "request.timeout.ms", REQUEST_TIMEOUT_MS,
-            "enable.metrics.push", false));
+        common.put("bootstrap.servers", arguments[0]);
+        if (!arguments[1].equals("check")) common.putAll(Map.of("request.timeout.ms", REQUEST_TIMEOUT_MS, "enable.metrics.push", false));
         System.getenv().getOrDefault("CI_JAVA_PROPERTIES", "").lines()
             .forEach(line -> common.put(line.split("=", 2)[0], line.split("=", 2)[1]));
         try {
@@ -47,7 +48,7 @@ public class JavaTransactor {
     static String respond(String[] words) {
         try {
             switch (words[0]) {
-                case "init" -> init(words[1], Integer.parseInt(words[2]));
+                case "init" -> init(words[1], Integer.parseInt(words[2]), words.length > 3 ? words[3] : "none");
                 case "begin" -> {
                     sent.clear();
                     producer.beginTransaction();
@@ -57,10 +58,15 @@ public class JavaTransactor {
                     producer.flush();
                     for (var record : sent) record.get();
                 }
+                case "offset" -> sendOffset(words[1], words[2], Long.parseLong(words[3]));
                 case "commit" -> {
                     return commit();
                 }
                 case "abort" -> producer.abortTransaction();
+                case "close" -> producer.close(Duration.ofSeconds(1));
+                case "values" -> {
+                    return values(words[1], words[2], words[3]);
+                }
                 default -> throw new IllegalArgumentException(words[0]);
             }
             return "ok";
@@ -69,12 +75,19 @@ public class JavaTransactor {
         }
     }
 
-    static void init(String id, int timeoutMs) {
+    static void init(String id, int timeoutMs, String codec) {
         if (producer != null) producer.close(Duration.ZERO);
         var settings = new HashMap<>(common);
-        settings.putAll(Map.of("transactional.id", id, "transaction.timeout.ms", timeoutMs, "delivery.timeout.ms", timeoutMs));
+        settings.putAll(Map.of("transactional.id", id, "transaction.timeout.ms", timeoutMs, "delivery.timeout.ms", timeoutMs,
+            "compression.type", codec));
         producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         producer.initTransactions();
+    }
+
+    static void sendOffset(String group, String topic, long offset) {
+        try (var consumer = consumer(Map.of("group.id", group))) {
+            producer.sendOffsetsToTransaction(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(offset)), consumer.groupMetadata());
+        }
     }
 
     static String commit() {
@@ -108,6 +121,19 @@ public class JavaTransactor {
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
 
+    static String values(String topic, String isolation, String last) {
+        var found = new StringBuilder();
+        try (var consumer = consumer(Map.of("isolation.level", isolation, "fetch.max.wait.ms", 100))) {
+            consumer.assign(List.of(new TopicPartition(topic, 0)));
+            for (int poll = 0; poll < VALUES_POLLS_MAX; poll++)
+                for (var record : consumer.poll(Duration.ofSeconds(1))) {
+                    found.append(" " + record.offset() + "=" + record.value());
+                    if (record.value().equals(last)) return "ok" + found;
+                }
+        }
+        return "error the last value does not follow" + found;
+    }
+
     static void read(KafkaConsumer<String, String> consumer, List<String> topics, int pauseMs) throws InterruptedException {
         consumer.assign(topics.stream().flatMap(topic -> consumer.partitionsFor(topic).stream())
             .map(found -> new TopicPartition(found.topic(), found.partition())).toList());
@@ -118,7 +144,7 @@ public class JavaTransactor {
     }
 
     static void copy(String id, String group, String from, String to) throws InterruptedException {
-        init(id, COPY_TIMEOUT_MS);
+        init(id, COPY_TIMEOUT_MS, "none");
         var consumer = consumer(Map.of("group.id", group, "group.instance.id", id));
         consumer.subscribe(List.of(from));
         for (int count = 0; ; Thread.sleep(COPY_TURN_MS)) {

@@ -26,11 +26,14 @@ class Client(Child):
         self.environment = {**os.environ, "KAFKAJS_NO_PARTITIONER_WARNING": "1", **(environment or {})}
         self.received = b""
 
-    def start(self):
+    def launch(self):
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log,
                                             env=self.environment)
         self.received = b""
+
+    def start(self):
+        self.launch()
         hello = self.call("hello")
         if "ok" not in hello:
             raise RuntimeError(f"{self.name} does not start: {hello}; its log: {self.log}")
@@ -324,9 +327,3 @@ def kinds(installed):
         "kcat": lambda: (Client, ["python3", "-m", "harness.hosts.kcat", install.need("kcat")], None),
         "kafka-tools": lambda: java(Tools),
     }
-
-
-def transactional_kinds(installed):
-    """Returns the like of `kinds` for the libraries whose host program has only the commands for transactions."""
-    go = lambda name: lambda: (Client, [installed.go("go-transactions"), name], None)
-    return {name: go(name) for name in ("franz-go", "sarama")}

@@ -409,7 +409,8 @@ def run(clients, library, names):
 
     def outcomes_of(name):
         helper.again()
-        steps = Steps(clients[library], helper, clients.topic(f"{library}-{name.replace(' ', '-')}"), clients.base)
+        client = clients.for_transactions(library) if name == "transactions" else clients[library]
+        steps = Steps(client, helper, clients.topic(f"{library}-{name.replace(' ', '-')}"), clients.base)
         FEATURES[name](steps)
         return steps.outcomes
 

@@ -7,13 +7,17 @@ import time
 import pytest
 
 from harness import hosts
+from harness.hosts import transactors
 from harness.options import only_if
 from harness.results import until
+
+from . import driven
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 LIBRARIES = list(hosts.kinds(None))
 # Only --long runs these libraries, because their first build takes a minute.
-TRANSACTIONS_ONLY = list(hosts.transactional_kinds(None))
+TRANSACTIONS_ONLY = [transactors.FRANZ, transactors.SARAMA]
+JAVA = "kafka-clients"
 
 only_long = only_if(lambda options: options.long)
 # The group of the tests in which all clients read each other.
@@ -26,7 +30,7 @@ class ClientPool:
     def __init__(self, testbed, broker):
         self.testbed = testbed
         self.broker = broker
-        self.started = {}
+        self.started, self.driven = {}, {}
         self.lock = threading.Lock()
         # The timestamp of the first record of each topic.
         self.base = int(time.time() * 1000) - 600_000
@@ -36,6 +40,22 @@ class ClientPool:
             self.started[library] = self.start(library)
         self.started[library].again()
         return self.started[library]
+
+    def for_transactions(self, library):
+        """Returns the client that has the library's transaction commands: its transactor, or else its host program."""
+        if library not in (JAVA, *TRANSACTIONS_ONLY):
+            return self[library]
+
+        with self.lock:
+            if library not in self.driven:
+                installed, one_node = self.testbed.installed, self.broker.bootstrap.rpartition(",")[2]
+                command = transactors.java(installed) if library == JAVA else transactors.go(installed, library)
+                self.driven[library] = driven.DrivenClient(library, command, self.testbed.mkdir(f"{library}-transactor"), one_node)
+                self.testbed.callback(self.driven[library].kill)
+            return self.driven[library]
+
+    def version(self, library):
+        return driven.go_version(library) if library in TRANSACTIONS_ONLY else self[library].version
 
     @functools.cached_property
     def helper(self):

@@ -6,41 +6,7 @@ import signal
 from harness.program import Program
 from harness.results import WITHIN_S, until
 
-TIMEOUT_MS = 60_000
-
-
-class Failed(Exception):
-    """The response or the exit code of a program that has failed."""
-
-
-class Driven:
-    """A producer in a process of `transactor`."""
-
-    def __init__(self, native, id, timeout_ms):
-        self.program = native.started([native.transactor, native.broker.native, "drive"], responds=True)
-        self.ask(f"init {id} {timeout_ms}")
-
-    def ask(self, line):
-        print(line, file=self.program.process.stdin, flush=True)
-        if (response := self.program.process.stdout.readline().strip()) != "ok":
-            raise Failed(response or f"the program has ended; its log: {self.program.log}")
-
-    def begin(self):
-        self.ask("begin")
-
-    def send(self, topic, values):
-        for value in values:
-            self.ask(f"send {topic} 0 key {value}")
-        self.ask("flush")
-
-    def commit(self):
-        self.ask("commit")
-
-    def abort(self):
-        self.ask("abort")
-
-    def close(self):
-        self.program.kill()
+from .driven import TIMEOUT_MS, DrivenClient, Failed
 
 
 class Piped:
@@ -69,40 +35,34 @@ class Piped:
         self.program.process.send_signal(signal.SIGINT)
         self.program.process.wait(WITHIN_S)
 
-    def close(self):
+    def kill(self):
         pass
 
 
-class Native:
+class Native(DrivenClient):
     """ouzel's own client, with the commands of a host program that `SharedPartition` needs."""
 
     name = "ouzel"
 
     def __init__(self, broker, transactor, logs):
+        super().__init__(self.name, [transactor], logs, broker.native, mode="drive")
         self.broker, self.binary, self.transactor = broker, os.path.abspath(broker.binary), transactor
-        self.log, self.producers, self.programs = os.path.join(logs, "native.log"), {}, []
+        self.log = os.path.join(logs, "native.log")
 
-    def started(self, command, responds=False):
-        self.programs.append(Program(command, self.log, responds))
+    def started(self, command):
+        self.programs.append(Program(command, self.log))
         self.programs[-1].start()
         return self.programs[-1]
 
-    def stop(self):
-        for program in self.programs:
-            program.kill()
-
-    def call(self, verb, name=None, **arguments):
-        try:
-            if verb == "values":
-                return {"ok": self.values(**arguments)}
-            if verb == "transaction_init":
-                return {"ok": self.init(name, **arguments)}
-            return {"ok": getattr(self.producers[name], verb.removeprefix("transaction_"))(**arguments)}
-        except Failed as error:
-            return {"error": {"code": None, "text": str(error)}}
-
     def init(self, name, id, codec="none", timeout_ms=TIMEOUT_MS):
-        self.producers[name] = Driven(self, id, timeout_ms) if codec == "none" else Piped(self, id, codec)
+        if codec != "none":
+            self.producers[name] = Piped(self, id, codec)
+            return
+        self.producers[name] = self.take_process()
+        self.producers[name].ask(f"init {id} {timeout_ms}")
+
+    def close(self, name):
+        self.producers.pop(name).kill()
 
     def values(self, topic, isolation, last):
         def read():

@@ -37,7 +37,7 @@ def runs(request, clients, options):
 @pytest.mark.parametrize(("library", "feature"), CASES, ids=lambda name: name.replace(" ", "_"))
 def test_a_client_has_the_same_outcomes_as_with_kafka(clients, runs, options, record_property, library, feature):
     outcomes = runs[library].result()[feature].result()
-    record_property("version", (library, clients[library].version))
+    record_property("version", (library, clients.version(library)))
     if options.record:
         expected.record(library, feature, outcomes)
 

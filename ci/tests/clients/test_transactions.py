@@ -28,13 +28,13 @@ def native(clients, options):
     if not is_ouzel(options):
         return None
     client = Native(clients.broker, clients.testbed.example("ouzel-bench", "transactor"), clients.testbed.mkdir("native"))
-    clients.testbed.callback(client.stop)
+    clients.testbed.callback(client.kill)
     return client
 
 
 @pytest.fixture(scope="module")
 def partition(clients, native, options):
-    writers = [clients[library] for library in WRITERS + (TRANSACTIONS_ONLY if options.long else [])]
+    writers = [clients.for_transactions(library) for library in WRITERS + (TRANSACTIONS_ONLY if options.long else [])]
     shared = SharedPartition(clients.topic("all-transactions"), clients.helper)
     shared.fill([*writers, native] if native else writers)
     return shared
@@ -42,7 +42,7 @@ def partition(clients, native, options):
 
 @pytest.fixture
 def reader(request, clients, native):
-    return native if request.param == Native.name else clients[request.param]
+    return native if request.param == Native.name else clients.for_transactions(request.param)
 
 
 @pytest.mark.parametrize("writer", [*WRITERS, *OPTIONAL])
@@ -104,4 +104,4 @@ def test_the_native_client_is_refused_a_timeout_above_the_maximum(native):
 
 
 def first_word(response):
-    return response["error"]["text"].split()[0] if "error" in response else "ok"
+    return response["error"]["result"] if "error" in response else "ok"

@@ -10,6 +10,8 @@ A host program keeps its transactional producers by `name`, and uses partition 0
 
 The command `values` has no producer. It reads `topic` with an `isolation` level up to the value `last`, and returns the
 offset and the value of each record.
+
+The Java, Go and native clients have no such commands of their own. driven.py runs them on their transactors.
 """
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -66,7 +68,7 @@ def transaction_steps(s):
     s.note("init of a successor", new.call("init", id=t, **consumed))
     s.note("commit of the fenced producer", old.call("commit"))
     for ending, offset in (("commit", 3), ("abort", 7)):
-        s.note(f"{ending} with an offset", new.transact(ending, t, f"{ending} {offset}", offset=offset, **consumed))
+        s.note(f"{ending} with an offset", new.transact(ending, t, f"{ending}-{offset}", offset=offset, **consumed))
         s.outcomes[f"the group's offset after the {ending}"] = s.outcome(s.helper.call("stable_offset", **consumed), int)
     s.note("commit after an abort", new.transact("commit", t, LAST))
     for level in LEVELS:

@@ -1,4 +1,4 @@
-module ouzel/transactions
+module ouzel/transactor
 
 go 1.26.0
 
