@@ -3,7 +3,7 @@
 //!
 //! | Files | Job |
 //! |---|---|
-//! | `http.rs`, `exposition.rs`, `sampler.rs` | Ask the broker over HTTP. |
+//! | `exposition.rs`, `sampler.rs` | Ask the broker over HTTP. |
 //! | `sample.rs` | Holds the numbers of one moment. |
 //! | `rates.rs`, `picture.rs` | Compute rates from two samples. |
 //! | `tables.rs`, `grid.rs`, `overview.rs` | Arrange the lists and the summary of the node. |
