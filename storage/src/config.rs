@@ -100,8 +100,6 @@ pub struct StoreConfig {
     pub cache_bytes_max: usize,
     /// The part of the cache that remainders may take, in percent. Beyond it, padding completes their blocks.
     pub remainder_percent_max: usize,
-    /// Whether [padding](crate::format::padding) may be written without a call of [`crate::Store::allow_padding`].
-    pub allows_padding: bool,
     /// Memory for the keys of the partition that is being compacted.
     pub compaction_bytes_max: usize,
     /// The memory for unpacking and compressing batches. The shards of a node must have clones of one value.
@@ -176,7 +174,6 @@ impl StoreConfig {
             dirty_bytes_max: memory_bytes_max / 2,
             cache_bytes_max: memory_bytes_max / 8 * 5,
             remainder_percent_max: 62,
-            allows_padding: true,
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             codec_memory: CodecMemory::new(memory_bytes_max),
             throttle: Arc::default(),

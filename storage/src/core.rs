@@ -58,10 +58,8 @@ pub(crate) struct Core {
     pub(crate) shard_index: u16,
     pub(crate) data_dir: PathBuf,
     pub(crate) config: StoreConfig,
-    /// See [`crate::Store::allow_padding`].
-    pub(crate) allows_padding: Cell<bool>,
-    /// See [`crate::Store::allow_sparse_entries`].
-    pub(crate) allows_sparse_entries: Cell<bool>,
+    /// Set once the recovered tails are in the new journal. Until then, no padding may be written.
+    pub(crate) may_pad: Cell<bool>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) partitions: Partitions,
     pub(crate) producer_holders: RefCell<ProducerHolders>,
@@ -98,8 +96,7 @@ impl Core {
         Self {
             shard: shard.clone(),
             shard_index,
-            allows_padding: Cell::new(false),
-            allows_sparse_entries: Cell::new(false),
+            may_pad: Cell::new(false),
             lifecycle: Lifecycle::default(),
             partitions: Partitions::default(),
             producer_holders: RefCell::default(),
@@ -359,7 +356,7 @@ impl Core {
         if partition.appended == align_up(partition.appended) {
             return;
         }
-        if self.allows_padding.get() && self.change(partition, Partition::fill_block) {
+        if self.may_pad.get() && self.change(partition, Partition::fill_block) {
             self.partitions.note(Condition::Writable, partition);
             self.metrics.count(|stats| stats.padded_blocks += 1);
         } else {
@@ -370,7 +367,7 @@ impl Core {
     /// Returns whether remainders take too much memory, and padding can free it.
     pub(crate) fn has_remainder_excess(&self) -> bool {
         self.cache.has_remainder_excess(self.config.remainder_percent_max)
-            && self.allows_padding.get()
+            && self.may_pad.get()
             && !self.space.is_full()
     }
 

@@ -24,12 +24,6 @@ pub enum StorageError {
     /// Bytes that must be sound are damaged. They are neither served nor removed.
     #[error("corrupt {what} in {path} at byte {position}: {detail}")]
     Corrupt { what: &'static str, path: PathBuf, position: u64, detail: String },
-    /// The bytes are sound, but no supported feature level writes their format. They stay as they are.
-    #[error(
-        "{path} has format version {version}, which is too old for this binary: keep the older ouzel for this data, \
-         and copy its topics into a new cluster"
-    )]
-    OlderFormat { path: PathBuf, version: u64 },
     /// Stored records are damaged. The records before `from` can be read, and so can those from `end` on.
     #[error("offsets {from}..{end} of partition {partition} are damaged in {path} at byte {position}: {detail}")]
     DamagedRecords { partition: PartitionId, from: Offset, end: Offset, path: PathBuf, position: u64, detail: String },

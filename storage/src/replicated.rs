@@ -104,12 +104,6 @@ impl Store {
         self.0.config.may_write_directly(bytes)
     }
 
-    /// Lets adjacent batches share a replicated direct write from now on, also if their entries have other operations.
-    /// Older versions cannot read such [entries](crate::format::sparse_entry).
-    pub fn allow_sparse_entries(&self) {
-        self.0.allows_sparse_entries.set(true);
-    }
-
     /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
     /// been applied or staged here.
     ///
@@ -269,14 +263,13 @@ impl Store {
         idle_ms: Option<u64>,
     ) -> Result<(), StorageError> {
         // The gaps of two replicas need not begin at the same offset.
-        if header.is_placeholder() && (header.producer().is_none() || header.base_offset < self.end_offset(id)?) {
+        if header.is_placeholder() {
             return self.fill(id, header.end_offset()).await;
         }
 
-        // A real batch keeps its epoch (rule G31). Below feature level 7, a source makes up batches without one.
-        let is_made_up = header.is_placeholder() || (header.is_control() && header.max_timestamp < 0);
+        // The batch keeps its epoch (rule G31).
         let mut leader_epoch = header.leader_epoch;
-        if is_made_up || Mutation::CopyRestampsEpoch.is_active() {
+        if Mutation::CopyRestampsEpoch.is_active() {
             leader_epoch = leader_epoch.max(self.0.partitions.find(id)?.borrow().leader_epoch);
         }
         self.fill_before(id, header.base_offset, leader_epoch).await?;

@@ -524,12 +524,6 @@ impl Store {
         self.0.cache.scale.set(scale);
     }
 
-    /// Lets the store write [padding](crate::format::padding) from now on. Older versions cannot read them. Without
-    /// padding, the remainders of very many partitions exceed the memory budget, or end their segments early.
-    pub fn allow_padding(&self) {
-        self.0.allows_padding.set(true);
-    }
-
     /// Makes this store take turns for large batches with the other stores that have these lines.
     pub fn share_excess(&self, lines: &ExcessLines) {
         self.0.excess.lines.replace(lines.clone());

@@ -7,13 +7,13 @@
 //! | Bytes | Header field | Why here |
 //! |---|---|---|
 //! | 0..2 | version = 1, or 2 if the partition has had a transaction | of its own, because checkpoints and entries do not know the content |
-//! | 2..4 | 1 if the awaited snapshot follows the last producer, else 0 | only from feature level 7 on (rule G30) |
+//! | 2..4 | 1 if the awaited snapshot follows the last producer, else 0 | rule G30 |
 //! | 4..8 | producer count | |
 //! | 8..16 | end offset | the snapshot covers every batch below it, and replay continues from there |
 //!
-//! Version 2 continues with the fields of [`TransactionSnapshot`]: listed from (u64), unused (u64), and the number of
-//! aborted transactions (u64). Each of these takes 32 bytes, in the order of the markers: producer id, first offset,
-//! offset of the marker, last stable offset after the marker.
+//! Version 2 continues with the fields of [`TransactionSnapshot`]: listed from (u64), and the number of aborted
+//! transactions (u64). Each of these takes 32 bytes, in the order of the markers: producer id, first offset, offset of
+//! the marker, last stable offset after the marker.
 //!
 //! Per producer, by ascending id, 24 bytes, then its ongoing transaction, its last marker and its batches:
 //!
@@ -402,11 +402,8 @@ mod tests {
         }
     }
 
-    /// The bytes of version 2 that only binaries of feature level 6 use.
-    const UNUSED: std::ops::Range<usize> = 24..32;
-
     const GOLDEN_WITH_TRANSACTIONS: &str = "0200 0000 01000000 0a00000000000000 \
-        0300000000000000 0000000000000000 0100000000000000 \
+        0300000000000000 0100000000000000 \
         0200000000000000 0500000000000000 0700000000000000 0800000000000000 \
         0200000000000000 0100 06 00 00000000 6300000000000000 \
         0800000000000000 6200000000000000 0700000000000000 06000000 00000000";
@@ -441,8 +438,7 @@ mod tests {
             for bit in 0..8 {
                 let mut damaged = bytes.clone();
                 damaged[at] ^= 1 << bit;
-                let is_unused = sample().transactions.is_some() && UNUSED.contains(&at);
-                assert_eq!(ProducerSnapshot::decode(&damaged) == Ok(sample()), is_unused, "bit {bit} of byte {at}");
+                assert_ne!(ProducerSnapshot::decode(&damaged), Ok(sample()), "bit {bit} of byte {at}");
             }
         }
         let mut padded = bytes.clone();

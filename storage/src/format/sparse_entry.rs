@@ -8,7 +8,7 @@
 //! | the length | whole operations as the body has them, or one reference (`replicated_direct_write.rs`) |
 //!
 //! If the only part is a reference without a shared block, the payload is that reference. This short form has its own
-//! kind of journal entry, which all feature levels know. Both have the header of a set entry (`sets.rs`).
+//! kind of journal entry. Both have the header of a set entry (`sets.rs`).
 
 use super::FormatError;
 use super::commit::EntryKind;
@@ -16,7 +16,7 @@ use super::replicated_direct_write::ReplicatedDirectWriteRef;
 use super::sets::BatchOrigin;
 
 /// Bytes of an operation before its batch: the kind, the partition and the length.
-pub(crate) const BATCH_PREFIX_BYTES: usize = 13;
+const BATCH_PREFIX_BYTES: usize = 13;
 const OPERATIONS: u8 = 0;
 const REFERENCE: u8 = 1;
 

@@ -67,7 +67,7 @@ pub(crate) async fn create(
     with_all_reserves(&core, async || write_checkpoint(&core, core.journal.before_oldest()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
     // Not earlier: a tail whose segment has ended would get no carry.
-    core.allows_padding.set(core.config.allows_padding);
+    core.may_pad.set(true);
     match core.fill_reserve().await {
         // The disk counts as full: reads and deletes continue, appends are refused.
         Err(error) if error.is_disk_full() => {}

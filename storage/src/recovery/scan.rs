@@ -337,9 +337,6 @@ async fn read_checkpoint(
                     best = Some(checkpoint);
                 }
             }
-            Err(error) if error.what == VERSION_RULE && error.got < error.expected => {
-                return Err(StorageError::OlderFormat { path, version: error.got });
-            }
             Err(error) if error.what == VERSION_RULE => {
                 return Err(StorageError::corrupt(NEWER_FORMAT, &path, 0, error));
             }

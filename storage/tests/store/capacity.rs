@@ -43,7 +43,6 @@ impl Sizes {
             commits_in_flight: Some(1),
             direct_write_bytes_min: usize::MAX,
             remainder_percent_max: 62,
-            allows_padding: true,
             compaction_bytes_max: 0,
             codec_memory: StoreConfig::default().codec_memory,
             throttle: Default::default(),
@@ -215,21 +214,18 @@ async fn move_all(shard: Shard, sizes: Sizes, seed: u64, batch_bytes: usize) -> 
 
 #[test]
 fn a_journal_works_with_more_partitions_than_it_can_carry() {
-    for allows_padding in [false, true] {
-        let cannot_carry = |&seed: &u64| {
-            let mut sizes = Sizes::small(60);
-            sizes.store.allows_padding = allows_padding;
-            // The bookkeeping of the partitions must not make memory short before the journal is.
-            sizes.store.cache_bytes_max += 30 * KIB;
-            // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
-            let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, sizes, seed, 3_900));
-            let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
-            assert!(stats.carries > 0 && (allows_padding || stats.padded_blocks == 0), "seed {seed}: {stats:?}");
-            if allows_padding { stats.padded_blocks > 0 } else { stats.segments_ended > 0 }
-        };
-        // In some schedules every carry finds capacity.
-        assert_eq!((1..=200).filter(cannot_carry).take(2).count(), 2);
-    }
+    let cannot_carry = |&seed: &u64| {
+        let mut sizes = Sizes::small(60);
+        // The bookkeeping of the partitions must not make memory short before the journal is.
+        sizes.store.cache_bytes_max += 30 * KIB;
+        // 60 remainders of nearly 4 KiB are more than this journal may carry when it is recycled.
+        let outcome = run_sim(seed, SimDisk::new(seed), |shard| move_all(shard, sizes, seed, 3_900));
+        let SimOutcome::Done(stats) = outcome else { panic!("seed {seed}: it did not end") };
+        assert!(stats.carries > 0, "seed {seed}: {stats:?}");
+        stats.padded_blocks > 0
+    };
+    // In some schedules every carry finds capacity.
+    assert_eq!((1..=200).filter(cannot_carry).take(2).count(), 2);
 }
 
 #[test]

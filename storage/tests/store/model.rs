@@ -33,7 +33,6 @@ fn small_config() -> StoreConfig {
         commits_in_flight: Some(3),
         direct_write_bytes_min: 8 * 1024,
         remainder_percent_max: 0,
-        allows_padding: true,
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         throttle: Default::default(),

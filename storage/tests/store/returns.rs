@@ -22,7 +22,7 @@ use rand::{RngExt, SeedableRng};
 const KIB: usize = 1024;
 const DATA: &str = "/data";
 const ID: PartitionId = PartitionId(0);
-/// The stays before this one share their number, as they do below feature level 7.
+/// The assignment epochs before this one share their number, so that the test also covers a reused directory name.
 const FIRST_NUMBERED_EPOCH: u8 = 8;
 
 /// The facts that outlive a crash.

@@ -72,7 +72,6 @@ impl RoundPlan {
             commits_in_flight: Some([1, 1, 2, 4][seed as usize % 4]),
             direct_write_bytes_min: [0, 16 * KIB, usize::MAX][seed as usize % 3],
             remainder_percent_max: [0, 62][seed as usize / 3 % 2],
-            allows_padding: !seed.is_multiple_of(5),
             compaction_bytes_max: 0,
             codec_memory: StoreConfig::default().codec_memory,
             throttle: Default::default(),

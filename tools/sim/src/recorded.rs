@@ -183,7 +183,6 @@ fn plan() -> RoundPlan {
         commits_in_flight: Some(2),
         direct_write_bytes_min: 0,
         remainder_percent_max: 0,
-        allows_padding: true,
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         throttle: Default::default(),

@@ -365,8 +365,6 @@ impl BrokerConfig {
         let background = self.background_bytes_per_second_max.and_then(|bytes| NonZeroU64::new(bytes / shards));
         StoreConfig {
             background_bytes_per_second_max: background,
-            // The feature level is not known yet.
-            allows_padding: false,
             codec_memory: CodecMemory::new(memory_bytes.saturating_mul(self.shards.into())),
             ..StoreConfig::for_shard(self.journal_bytes_max / shards, memory_bytes)
         }

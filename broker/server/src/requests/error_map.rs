@@ -26,8 +26,6 @@ pub(crate) fn of_storage(error: &StorageError) -> ErrorCode {
         StorageError::BatchTooLarge { .. } => ErrorCode::MessageTooLarge,
         StorageError::Full { .. } => ErrorCode::PolicyViolation,
         StorageError::Producer { reason, .. } => of_producer(*reason),
-        // Only a start reads these formats.
-        StorageError::OlderFormat { .. } => ErrorCode::Unknown,
         StorageError::Closing => ErrorCode::ShuttingDown,
     }
 }
@@ -288,7 +286,6 @@ mod tests {
             E::Producer { .. } => rejected(ProducerError::Fenced { current: ProducerEpoch(1) }), false;
             E::Producer { .. } => rejected(ProducerError::OutsideTransaction), false;
             E::Producer { .. } => rejected(ProducerError::NoRoom), true;
-            E::OlderFormat { .. } => E::OlderFormat { path: path(), version: 1 }, false;
             E::Closing => E::Closing, true;
         }}
     }

@@ -16,7 +16,7 @@ use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
 use ouzel_protocol::{
-    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
+    ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
 };
 use ouzel_remote::ChunkError;
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
@@ -384,16 +384,10 @@ impl ShardState {
         }
     }
 
-    /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
+    /// Follows a new image: passes it to the bucket, and counts the memory of its topics for the node.
     pub(crate) fn follow_image(&self) {
         if let Some(bucket) = &self.bucket {
             bucket.follow(&self.topics.image());
-        }
-        if self.topics.image().level() >= FeatureLevel::PADDING {
-            self.store.allow_padding();
-        }
-        if self.topics.image().level() >= FeatureLevel::SPARSE_ENTRIES {
-            self.store.allow_sparse_entries();
         }
         if self.index == ShardIndex(0) {
             self.state_memory.follow(&self.topics.image(), self.node);

@@ -8,7 +8,6 @@ use ouzel_broker::{BrokerConfig, RecoverError, StartError, Survivors};
 use ouzel_broker_core::{MetadataError, Record};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::{ClusterId, FeatureLevel};
-use ouzel_storage::StorageError;
 use ouzel_storage::format::BLOCK;
 use ouzel_storage::format::metadata::{MetadataHeader, MetadataKind, encode_metadata_entry, metadata_padded_bytes};
 
@@ -38,22 +37,6 @@ fn metadata_below_the_oldest_level_is_refused_and_no_file_changes() {
         assert!(matches!(survivors.recover(None, |_| true), Err(RecoverError::Start(StartError::OlderData { .. }))));
         assert_eq!(checksums(dir), before);
     }
-}
-
-#[test]
-fn a_checkpoint_below_the_oldest_level_is_refused_and_no_file_changes() {
-    let nodes = stopped_member();
-    let dir = &nodes.configs[0].data_dir;
-    for path in checksums(dir).keys().filter(|path| path.file_stem().is_some_and(|stem| stem == "checkpoint")) {
-        fs::write(path, include_bytes!("../golden/checkpoint-v2.bin")).expect("the file is ours");
-    }
-
-    let before = checksums(dir);
-    for accept_loss in [false, true] {
-        let error = support::try_start(BrokerConfig { accept_loss, ..nodes.configs[0].clone() }).err();
-        assert!(matches!(error, Some(StartError::Storage(StorageError::OlderFormat { version: 2, .. }))), "{error:?}");
-    }
-    assert_eq!(checksums(dir), before);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl LastMarker {
 
 impl TransactionSnapshot {
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        let head = [self.listed_from.0, 0, self.aborted.len() as u64];
+        let head = [self.listed_from.0, self.aborted.len() as u64];
         let numbers =
             |one: &AbortedTransaction| [one.producer.0, one.first_offset.0, one.marker_offset.0, one.stable_after.0];
         out.extend(head.into_iter().chain(self.aborted.iter().flat_map(numbers)).flat_map(u64::to_le_bytes));
@@ -92,8 +92,6 @@ impl TransactionSnapshot {
     pub(super) fn decode(rest: &mut &[u8], end: Offset) -> Result<Self, FormatError> {
         let beyond = Offset(end.0.saturating_add(1));
         let listed_from = offset_below("start of the aborted index", rest, beyond)?;
-        // Binaries of feature level 6 store an offset here.
-        take::<U64>("unused field of transactions", rest)?;
         let count = take::<U64>("number of aborted transactions", rest)?.get();
         FormatError::at_most("aborted transactions (at most)", (rest.len() / ABORTED_BYTES) as u64, count)?;
         let mut aborted: Vec<AbortedTransaction> = Vec::with_capacity(count as usize);

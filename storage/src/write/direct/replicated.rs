@@ -13,7 +13,6 @@ use ouzel_runtime::TailChunk;
 use crate::config::{BLOCK, CHUNK_BYTES_MAX, SEGMENT_WRITE_BYTES_MAX, StoreConfig};
 use crate::core::Core;
 use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWriteRef};
-use crate::format::sparse_entry::BATCH_PREFIX_BYTES;
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
 use crate::journal::{AppliedBatches, QueuedBatch};
 use crate::state::partition::{Phase, Slices};
@@ -25,12 +24,9 @@ pub(crate) struct AdjacentBatches(Vec<(ReplicatedDirectWrite, Bytes)>);
 impl AdjacentBatches {
     /// Returns the groups of queued batches that are worth a direct write.
     pub(super) fn find(core: &Core, queued: Vec<QueuedBatch>) -> Vec<Self> {
-        let may_share = core.allows_sparse_entries.get();
         let mut by_partition = BTreeMap::<_, Vec<_>>::new();
         for batch in queued {
-            if may_share || batch.entry_bytes == BATCH_PREFIX_BYTES + batch.bytes.len() {
-                by_partition.entry((batch.origin.set, batch.partition)).or_default().push(batch);
-            }
+            by_partition.entry((batch.origin.set, batch.partition)).or_default().push(batch);
         }
         by_partition.retain(|_, batches| core.config.may_write_directly(batches.iter().map(|of| of.bytes.len()).sum()));
         if by_partition.is_empty() {
@@ -41,7 +37,7 @@ impl AdjacentBatches {
         let mut found = Vec::new();
         for ((set, id), batches) in by_partition {
             let located = locate(core, set, id, batches, &applied);
-            let groups = located.chunk_by(|(one, _), (next, _)| may_share && next.location.follows(&one.location));
+            let groups = located.chunk_by(|(one, _), (next, _)| next.location.follows(&one.location));
             found.extend(groups.map(|group| Self(group.to_vec())).filter(|group| group.is_worthwhile(&core.config)));
         }
         found

@@ -33,7 +33,6 @@ pub(crate) fn config() -> StoreConfig {
         commits_in_flight: Some(1),
         direct_write_bytes_min: usize::MAX,
         remainder_percent_max: 62,
-        allows_padding: true,
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         throttle: Default::default(),

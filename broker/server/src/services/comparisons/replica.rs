@@ -53,7 +53,7 @@ async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
 }
 
 /// Makes digests. In the background, all requests together read as slowly as the scrub does.
-async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: DigestRequest) -> PeerResponse {
+async fn digests(state: Rc<ShardState>, id: PartitionId, _: Call, request: DigestRequest) -> PeerResponse {
     let DigestRequest { from, end, is_by_record, is_background, .. } = request;
     let comparisons = &state.comparisons;
     let permit = if is_background { Some(comparisons.background.acquire(1).await) } else { None };
@@ -66,7 +66,7 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
     let image = state.topics.image();
     let is_compacted = image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
     let has_placeholders = !is_compacted || image.has_chunks(id);
-    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests, has_placeholders };
+    let scope = DigestScope { is_by_record, has_placeholders };
     let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {

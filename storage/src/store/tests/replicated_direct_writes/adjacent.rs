@@ -129,11 +129,10 @@ impl Replica {
 }
 
 /// Writes 10 commits with 64 batches of 16 KB each. Returns the written bytes in percent of these, and the writes.
-fn write_small_batches(allows_sparse_entries: bool, waits_for_flush: bool) -> (u64, u64) {
+fn write_small_batches(waits_for_flush: bool) -> (u64, u64) {
     let disk = SimDisk::new(1);
     let mut replica = Replica::default();
     let cost = with_store(&disk, 1, config(), async |store| {
-        store.0.allows_sparse_entries.set(allows_sparse_entries);
         replica.start(store).await;
         let writes = disk.stats().writes;
         for _ in 0..10 {
@@ -151,7 +150,7 @@ fn write_small_batches(allows_sparse_entries: bool, waits_for_flush: bool) -> (u
 
         assert!(store.0.sets.direct_writes.is_empty());
         let stats = store.stats();
-        assert_eq!(stats.direct_write_bytes > 0, allows_sparse_entries);
+        assert!(stats.direct_write_bytes > 0);
         (100 * (stats.journal_bytes + stats.segment_bytes) / stats.payload_bytes, disk.stats().writes - writes)
     });
 
@@ -165,15 +164,9 @@ fn write_small_batches(allows_sparse_entries: bool, waits_for_flush: bool) -> (u
 #[test]
 fn adjacent_batches_share_a_write_whether_they_commit_before_or_after_the_flush() {
     for waits_for_flush in [false, true] {
-        let (percent, writes) = write_small_batches(true, waits_for_flush);
+        let (percent, writes) = write_small_batches(waits_for_flush);
         assert!(percent <= 130 && writes <= 100, "{percent} % in {writes} writes");
     }
-}
-
-#[test]
-fn small_batches_go_through_the_journal_until_sparse_entries_are_allowed() {
-    let (percent, _) = write_small_batches(false, true);
-    assert!(percent > 180, "{percent} %");
 }
 
 /// Plays a history with small direct writes, cuts the power, and checks the recovery.
@@ -181,7 +174,6 @@ fn assert_survives(history: impl AsyncFnOnce(&Store, &mut Replica, &SimDisk)) {
     let disk = SimDisk::new(1);
     let mut replica = Replica::default();
     with_store(&disk, 1, StoreConfig { direct_write_bytes_min: 0, ..config() }, async |store| {
-        store.allow_sparse_entries();
         replica.start(store).await;
         history(store, &mut replica, &disk).await;
     });
@@ -247,7 +239,6 @@ fn cut_power_in_random_histories(seeds: std::ops::Range<u64>) {
         let outcome = run_start(&disk, 1, sizes, async |store| {
             // Each first start has the same random numbers.
             (0..seed * 100).for_each(|_| _ = store.0.shard.random());
-            store.allow_sparse_entries();
             replica.start(store).await;
             disk.cut_power_after(1 + store.0.shard.random() as u64 % 600);
             loop {
