@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::ops::{Add, AddAssign};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident($inner:ty);)*) => {$(
@@ -68,23 +69,29 @@ ids! {
     ShareSequence(u64);
 }
 
+/// Set only by `ouzel-next`, before it does anything else.
+static SUPPORTS_TEST_LEVEL: AtomicBool = AtomicBool::new(false);
+
 impl FeatureLevel {
     /// The lowest level that this binary supports. The levels below it were never released.
-    pub const OLDEST: FeatureLevel = FeatureLevel(5);
-    /// Segments have fillers.
-    pub const PADDING: FeatureLevel = FeatureLevel(6);
-    /// The stays of partitions and the starts of nodes have names that never return.
-    pub const HISTORY: FeatureLevel = FeatureLevel(7);
-    /// A node can be in maintenance.
-    pub const MAINTENANCE: FeatureLevel = FeatureLevel(8);
-    /// Journals have sparse entries of replica sets.
-    pub const SPARSE_ENTRIES: FeatureLevel = FeatureLevel(9);
-    /// Partitions have tiers in a bucket, and the cluster makes backups.
-    pub const TIERS: FeatureLevel = FeatureLevel(10);
-    /// Groups have settings, and share groups exist.
-    pub const QUEUES: FeatureLevel = FeatureLevel(11);
-    /// The highest level that this binary supports.
-    pub const NEWEST: FeatureLevel = Self::QUEUES;
+    pub const OLDEST: FeatureLevel = FeatureLevel(12);
+    /// The highest level that has real formats and messages.
+    const NEWEST: FeatureLevel = Self::OLDEST;
+
+    /// Returns the highest level that this binary supports.
+    #[must_use]
+    pub fn newest() -> FeatureLevel {
+        if SUPPORTS_TEST_LEVEL.load(Ordering::Relaxed) { FeatureLevel(Self::NEWEST.0 + 1) } else { Self::NEWEST }
+    }
+
+    /// Makes this process support one more level, which changes no format, so that tests have something to upgrade to.
+    ///
+    /// Only `tools/next` may call this. A future release will give that level a meaning, and would then misread the
+    /// data of any cluster that had been raised to it.
+    #[doc(hidden)]
+    pub fn support_test_level() {
+        SUPPORTS_TEST_LEVEL.store(true, Ordering::Relaxed);
+    }
 }
 
 impl SetId {

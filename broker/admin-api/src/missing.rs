@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The part of the cluster that the responding node could not reach. Null in a complete response.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Missing {
-    /// The nodes that are down, are late, or have an older binary.
+    /// The nodes that are down or late.
     pub nodes: Vec<u32>,
     /// The number of partitions with unknown values. A list of groups counts a partition once for each group.
     pub partitions: u64,

@@ -3,20 +3,16 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The security of a cluster. A node of the previous feature level omits the fields that have a default.
+/// The security of a cluster.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct SecurityStatus {
     pub is_enforced: bool,
-    #[serde(default)]
     pub is_token_required: bool,
-    #[serde(default)]
     pub has_old_ca: bool,
     pub nodes: Vec<NodeSecurity>,
     pub violations: Vec<Violation>,
     /// The users whose passwords were set before all nodes had the token.
-    #[serde(default)]
     pub early_users: Vec<String>,
-    #[serde(default)]
     pub unready_clients: Vec<UnreadyClient>,
     /// The reasons why security cannot be enforced yet.
     pub blockers: Vec<String>,
@@ -62,8 +58,7 @@ pub struct UnreadyClient {
 pub struct Enforcement {
     /// Whether to proceed even if some clients would fail.
     pub force: bool,
-    /// Whether to proceed even if there are `early_users`. Nodes at the previous feature level reject this field.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Whether to proceed even if there are `early_users`.
     pub keep_passwords: bool,
 }
 

@@ -13,8 +13,7 @@ pub struct NewVerification {
     #[serde(default)]
     pub repair: bool,
     /// Whether all chunks in the bucket are read and checked too.
-    // A node with an older binary refuses the field.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     pub remote: bool,
 }
 

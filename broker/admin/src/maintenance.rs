@@ -6,8 +6,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{SetSummary, View};
-use ouzel_broker_core::{Command, MetadataError};
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId};
+use ouzel_broker_core::Command;
+use ouzel_protocol::{NodeId, SetId};
 
 use super::Admin;
 use super::changes::propose_about;
@@ -37,13 +37,6 @@ pub(super) async fn change(
     let node = NodeId(node);
     let view = admin.calls().view().await?;
     check_member(&view, node)?;
-
-    // A leader with an older binary could not read the command.
-    let level = view.image.level();
-    if level < FeatureLevel::MAINTENANCE {
-        let why = MetadataError::LevelTooLow { needed: FeatureLevel::MAINTENANCE, level };
-        return Err(HttpError::of_code(ErrorCode::PolicyViolation, "maintenance is not possible", why.to_string()));
-    }
 
     let command = Command::SetMaintenance { node, is_on: maintenance };
     let done = if maintenance { "put into maintenance" } else { "taken out of maintenance" };

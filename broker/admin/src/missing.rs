@@ -21,7 +21,7 @@ pub(super) fn describe(nodes: &BTreeSet<NodeId>, partitions: u64, coordinators: 
     }
     if !nodes.is_empty() {
         let names: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
-        facts.push(format!("nodes that are down, slow or running an older version: {}", names.join(", ")));
+        facts.push(format!("nodes that are down or slow: {}", names.join(", ")));
     }
 
     let message = format!("{}; see `ouzel cluster status`", facts.join("; "));

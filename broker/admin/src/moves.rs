@@ -147,7 +147,7 @@ pub(super) async fn unclean_election(
 /// Raises the feature level to that of this binary.
 pub(super) async fn upgrade(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Upgrade> {
     let before = admin.calls().view().await?.image.level();
-    let level = FeatureLevel::NEWEST;
+    let level = FeatureLevel::newest();
     propose_about(&admin, &client, Command::RaiseLevel { level }, "the cluster", "upgraded").await?;
     Ok(Json(api::Upgrade { level_before: before.0, level: level.0 }))
 }

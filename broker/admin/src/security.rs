@@ -215,8 +215,8 @@ impl Status {
 
     fn unsafe_passwords(&self) -> Option<String> {
         if !self.access.is_token_required() {
-            let blocker = "the cluster does not require the token from all nodes yet: if this persists, run \
-                 `ouzel cluster upgrade`, or restart the node if it is the only one";
+            let blocker = "the cluster does not require the token from all nodes yet: if this persists and the \
+                 cluster has only one node, restart that node";
             return Some(blocker.to_owned());
         }
         let users = self.access.early_users();

@@ -47,7 +47,7 @@ pub enum MetadataError {
     LevelTooOld { level: FeatureLevel },
     #[error(
         "the cluster is at feature level {level}, but this binary only supports up to level {}: install a newer ouzel",
-        FeatureLevel::NEWEST
+        FeatureLevel::newest()
     )]
     LevelTooHigh { level: FeatureLevel },
     #[error(

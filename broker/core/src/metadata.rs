@@ -22,7 +22,7 @@ mod factor;
 mod footprint;
 mod index;
 pub mod internal;
-pub mod level;
+mod level;
 mod moves;
 mod node_registry;
 mod node_traits;
@@ -134,7 +134,7 @@ pub struct Topic {
     pub replication_factor: u16,
     /// Set if nobody has named the factor. It then rises when the cluster grows.
     pub has_default_factor: bool,
-    /// The client that has created the topic. Unknown for the topics of the broker, and below feature level 7.
+    /// The client that has created the topic. Unknown for the topics of the broker.
     pub holder: Holder,
     pub config: TopicConfig,
     pub partitions: Vec<Partition>,

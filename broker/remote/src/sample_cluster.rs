@@ -8,9 +8,7 @@ use std::rc::Rc;
 use futures_util::FutureExt;
 use ouzel_broker_core::{ChunkEntry, ChunkId, Command, MetadataImage, Tier, TierChange, TierStep};
 use ouzel_protocol::peer::{PackId, Piece};
-use ouzel_protocol::{
-    BatchHeader, ClusterId, FeatureLevel, Incarnation, LeaderEpoch, NodeId, Offset, PartitionId, TopicId,
-};
+use ouzel_protocol::{BatchHeader, ClusterId, Incarnation, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
 use crate::{
     Backup, ChunkReader, ChunkWriter, Depth, Lineage, MemoryBucket, ObjectName, PackWriter, PartitionBackup,
@@ -36,7 +34,6 @@ pub(crate) fn ready<T>(future: impl Future<Output = T>) -> T {
 impl SampleCluster {
     pub(crate) fn new() -> Self {
         let mut cluster = Self::default();
-        cluster.change(Command::RaiseLevel { level: FeatureLevel::NEWEST });
         cluster.change(Command::NameCluster { cluster_id: ClusterId(1) });
         cluster.change(Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 });
         cluster.change(Command::CreateTopic {

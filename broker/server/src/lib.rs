@@ -62,7 +62,6 @@ pub use memory::size_limits::SizeLimits;
 pub use net::addresses::{Addresses, BoundListener, unmapped};
 pub use net::loopback::is_loopback;
 pub use node::liveness::{LivenessError, LivenessProbe};
-pub use node::older_data::refuse_older_data;
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(not(test))]
 pub use node::restore::{Restore, RestoreError, RestoredCluster};

@@ -14,7 +14,6 @@ mod identity;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness;
 mod metadata_repair;
-pub(crate) mod older_data;
 mod open_files;
 pub(crate) mod recovery;
 pub(crate) mod restore;
@@ -118,7 +117,6 @@ impl Broker {
     ) -> Result<RunningBroker, StartError> {
         config.check()?;
         let data_dir = DataDir::lock(&config.data_dir)?;
-        older_data::refuse_older_data(data_dir.path())?;
         privacy::enforce(data_dir.path());
         let inodes = ReleasedInodes::release(data_dir.path());
         let report = probe(data_dir.path(), config.executor)?;

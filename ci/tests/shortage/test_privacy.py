@@ -40,7 +40,7 @@ def use(cluster):
 
 
 def check_older_directory(node):
-    """Gives a data directory the modes of an older version. A start must make only the node's own files private."""
+    """Gives a data directory the modes of a careless copy. A start must make only the node's own files private."""
     node.stop()
     notes = os.path.join(node.data, "notes")
     with open(notes, "w"):

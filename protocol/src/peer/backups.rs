@@ -1,4 +1,4 @@
-//! The calls with which the leader of the metadata makes a backup. They need feature level 10.
+//! The calls with which the leader of the metadata makes a backup.
 
 use super::message::choices;
 use crate::ids::{LeaderEpoch, MetadataVersion, Offset, PartitionId};

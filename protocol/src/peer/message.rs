@@ -58,7 +58,7 @@ choices! {
         9: Relay(relay: Relay);
         /// Tells the leader of a set that clients read at this follower, which therefore needs each commit at once.
         10: Readers(set: SetId);
-        /// Follows the hellos, if both have the level [`FeatureLevel::HISTORY`].
+        /// Follows the hellos.
         11: HistoryReport(testimony: HistoryReport);
         /// The new end of the sender's history.
         12: Step(mark: HistoryMark);

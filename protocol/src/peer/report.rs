@@ -62,7 +62,7 @@ choices! {
         13: SettingDiffers(reason: Reason);
         /// The node was started with a list of this many nodes, and fewer have joined.
         14: NodesDue(count: u32);
-        /// A certificate that the node shows to clients has expired. Binaries below level 7 are not told.
+        /// A certificate that the node shows to clients has expired.
         15: CertificateExpired;
     }
 }

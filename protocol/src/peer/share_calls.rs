@@ -1,5 +1,4 @@
-//! The bodies of the calls between the leader of a partition and the coordinator of a share group. They need feature
-//! level 11.
+//! The bodies of the calls between the leader of a partition and the coordinator of a share group.
 
 use crate::ids::{LeaderEpoch, Offset};
 use crate::limits::BATCH_BYTES_MAX;

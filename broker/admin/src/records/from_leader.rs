@@ -3,7 +3,7 @@
 use ouzel_broker::admin::{PartitionRef, ReadPart, ReadStart};
 use ouzel_client::wire::Connection;
 use ouzel_client::{Address, Client};
-use ouzel_protocol::native::{FEATURE_TRANSACTIONS, FetchPartition, FetchRequest, FetchResult};
+use ouzel_protocol::native::{FetchPartition, FetchRequest, FetchResult};
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec};
 
 use crate::limits::ADMIN_READ_BYTES_MAX;
@@ -44,9 +44,6 @@ pub(super) async fn read(
     let max_bytes = ADMIN_READ_BYTES_MAX as u32;
     let partitions = vec![FetchPartition { topic_id, partition, offset: from, max_bytes }];
     let connection = Connection::connect(Address::parse(address)?, &remote.config()).await?;
-    // An older node has no transactions.
-    let has_transactions = connection.hello().features & FEATURE_TRANSACTIONS != 0;
-    let isolation = if has_transactions { isolation } else { IsolationLevel::ReadUncommitted };
     let mut request = FetchRequest { max_wait_ms: 0, min_bytes: 1, max_bytes, partitions, isolation };
     let is_pending = |result: &FetchResult| result.records.is_empty() && from < result.last_stable;
     let mut result = fetch(&connection, &request).await?;

@@ -210,8 +210,6 @@ fn the_search_for_prefixes_finds_the_same_rules_as_a_scan() {
 fn a_user_is_early_until_each_of_its_credentials_is_newer_than_the_token() {
     let require = |is_required| AccessChange::RequireToken { is_required };
     let mut image = MetadataImage::new();
-    assert!(image.propose(Command::AlterAccess { change: require(true) }).is_err(), "older binaries cannot read it");
-    image.apply(&Record::LevelRaised { level: ouzel_protocol::FeatureLevel::HISTORY }).unwrap();
     for (change, expected) in [
         (password("alice", ScramMechanism::Sha512, 1), "alice"),
         (password("bob", ScramMechanism::Sha256, 2), "alice bob"),

@@ -10,11 +10,11 @@ use crate::metadata::Decommission;
 
 pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
     let image = survey.image;
-    if image.level() < FeatureLevel::NEWEST && !image.members().is_empty() {
+    if image.level() < FeatureLevel::newest() && !image.members().is_empty() {
         let what = format!(
             "the cluster is at feature level {}, but this node supports level {}",
             image.level(),
-            FeatureLevel::NEWEST
+            FeatureLevel::newest()
         );
         findings.warning(what, "once all nodes are on this version, run `ouzel cluster upgrade`");
     }

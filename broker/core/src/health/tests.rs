@@ -23,7 +23,6 @@ struct Cluster {
 impl Cluster {
     fn whole(count: u32) -> Self {
         let mut image = MetadataImage::new();
-        run(&mut image, Command::RaiseLevel { level: ouzel_protocol::FeatureLevel::NEWEST });
         let linked: BTreeSet<_> = (0..count).map(NodeId).collect();
         linked.iter().for_each(|node| join(&mut image, *node));
         for (name, replication_factor) in [("three", 3), ("one", 1)] {

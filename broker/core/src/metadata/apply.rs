@@ -30,7 +30,8 @@ impl MetadataImage {
             Record::SettingsBootstrapped { settings } => self.settings.bootstrapped.as_ref() != Some(settings),
             Record::BatchLimitsSet { node, limits } => self.batch_limits(*node) != Some(*limits),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
-            Record::LevelRaised { level } => *level > self.level(),
+            // Every log must begin with its level, even if that is the level of an empty image.
+            Record::LevelRaised { level } => *level > self.level() || self.version.0 == 0,
             Record::NodeAltered { node, traits } => self.traits(*node) != *traits,
             Record::Moved(step) => step.count() > 0,
             Record::PredecessorsForgotten => !self.predecessors.is_empty(),
@@ -106,9 +107,6 @@ impl MetadataImage {
             Record::NodeRemoved { node } => self.apply_removal(*node)?,
             Record::Moved(step) => self.apply_moves(step, next_version)?,
             Record::PredecessorsForgotten => self.predecessors = Arc::default(),
-            Record::BucketOwnerSet { .. } if self.level() < FeatureLevel::TIERS => {
-                return Err(self.does_not_fit("the feature level does not support a bucket".to_owned()));
-            }
             Record::BucketOwnerSet { owner } => self.bucket_owner = Some(*owner),
             Record::GroupConfigured { group } => self.apply_group(group)?,
             Record::TiersChanged { tiers } => self.apply_tiers(tiers)?,

@@ -1,6 +1,5 @@
 //! The id that the object `owner` in the bucket must have, so that the nodes may write there (decision 85).
 
-use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 
 use super::MetadataImage;
@@ -19,15 +18,11 @@ impl MetadataImage {
     }
 
     pub(super) fn write_bucket_owner(&self, out: &mut Vec<u8>) {
-        if self.level() >= FeatureLevel::TIERS {
-            self.bucket_owner.write(out);
-        }
+        self.bucket_owner.write(out);
     }
 
     pub(super) fn read_bucket_owner(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if self.level() >= FeatureLevel::TIERS {
-            self.bucket_owner = reader.read("owner of the bucket")?;
-        }
+        self.bucket_owner = reader.read("owner of the bucket")?;
         Ok(())
     }
 }
@@ -39,7 +34,6 @@ mod tests {
     #[test]
     fn the_owner_changes_by_compare_and_set_and_survives_a_snapshot() {
         let mut image = MetadataImage::new();
-        image.apply(&Record::LevelRaised { level: FeatureLevel::TIERS }).expect("it fits");
         for (before, owner, expected) in [(None, 1, 1), (None, 2, 1), (Some(2), 3, 1), (Some(1), 4, 4)] {
             let record = image.propose_bucket_owner(before.map(OwnerId), OwnerId(owner));
             image.apply(&record).expect("it fits");

@@ -90,9 +90,10 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     run(&mut image, command);
     assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
     let unset = "00".repeat(48);
+    let empty = format!("{} 00 {}", "00000000".repeat(7), "00000000".repeat(3));
     assert_golden(
         &image.encode_snapshot(),
-        &format!("0900 0500 0600 0100000000000000 {unset} 01000000 {member} {sets} {}", "00000000".repeat(7)),
+        &format!("0900 0c00 0600 0100000000000000 {unset} 01000000 {member} {sets} {empty}"),
     );
     let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
     assert_golden(&created[created.len() - 14..], "0000000000000000 ffff 01000000");
@@ -212,17 +213,13 @@ fn all_nodes_lead_equally_many_partitions() {
 }
 
 #[test]
-fn maintenance_needs_its_level_and_survives_a_start_beside_a_drain() {
+fn maintenance_survives_a_start_beside_a_drain() {
     let node = NodeId(1);
     let begin = Command::SetMaintenance { node, is_on: true };
     let mut image = cluster(3);
-    let refusal = image.propose_without(begin.clone(), &BTreeSet::new());
-    assert!(matches!(refusal, Err(MetadataError::LevelTooLow { .. })), "{refusal:?}");
-
     run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Drain) });
     assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0]);
 
-    run(&mut image, Command::RaiseLevel { level: FeatureLevel::MAINTENANCE });
     run(&mut image, begin);
     run(&mut image, Command::NodeStarted { node, incarnation: Incarnation(2), shards: 2 });
     assert_eq!(encode(&image.traits(node)), [3, 1, 0, 0, 0]);

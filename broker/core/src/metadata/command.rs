@@ -10,7 +10,6 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::owner_id::OwnerId;
-use super::settings::level_of_setting;
 use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, TierChange, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
@@ -47,7 +46,7 @@ pub enum Command {
     NodeStarted { node: NodeId, incarnation: Incarnation, shards: u16 },
     /// Gives an id to a cluster that has none. The id never changes.
     NameCluster { cluster_id: ClusterId },
-    /// Takes a block of producer ids. Only older binaries send it, since shards now draw their ids at random.
+    /// Takes a block of producer ids. Only tests send it, because shards draw their ids at random.
     AllocateProducerIds { count: u32 },
     /// Adds a node to the cluster, or updates its addresses. A new directory of a known node must name the present
     /// member in `replaces`, so that a late command cannot displace a newer member. Unless it `may_lose`
@@ -105,15 +104,15 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns the command with its client, if it may fill a shared table and a cluster of this level records holders.
+    /// Returns the command with its client, if it may fill a shared table.
     #[must_use]
-    pub fn charged_to(self, holder: &Holder, level: FeatureLevel) -> Self {
+    pub fn charged_to(self, holder: &Holder) -> Self {
         let is_charged = match &self {
             Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } => !internal::is_internal(name),
             Self::AlterGroupSettings { .. } => true,
             _ => false,
         };
-        if level < FeatureLevel::HISTORY || *holder == Holder::UNKNOWN || !is_charged {
+        if *holder == Holder::UNKNOWN || !is_charged {
             return self;
         }
         Self::ChargedTo { holder: holder.clone(), command: Box::new(self) }
@@ -154,21 +153,11 @@ impl Command {
     }
 
     /// Returns the lowest feature level whose binaries can read the record of the command.
+    ///
+    /// No command needs more than the oldest level yet. When one does, match on it here, but without recursion: Rust
+    /// 1.95 miscompiles a function that returns the `max` of its own call (decision 90).
     pub(super) fn level(&self) -> FeatureLevel {
-        // Rust 1.95 miscompiles the recursive form of this function (decision 90).
-        let level = match self.uncharged() {
-            Self::AlterCluster { configs } => {
-                let names = configs.iter().filter(|(_, text)| text.is_some()).map(|(name, _)| name);
-                names.map(|name| level_of_setting(name)).fold(FeatureLevel::OLDEST, FeatureLevel::max)
-            }
-            Self::AlterAccess { change: AccessChange::RequireToken { .. } } => FeatureLevel::HISTORY,
-            Self::SetMaintenance { .. } => FeatureLevel::MAINTENANCE,
-            Self::ChangeTiers { .. } | Self::ForgetPredecessors => FeatureLevel::TIERS,
-            Self::SetBucketOwner { .. } => FeatureLevel::TIERS,
-            Self::AlterGroupSettings { .. } => FeatureLevel::QUEUES,
-            _ => FeatureLevel::OLDEST,
-        };
-        if matches!(self, Self::ChargedTo { .. }) { level.max(FeatureLevel::HISTORY) } else { level }
+        FeatureLevel::OLDEST
     }
 
     /// Returns the number of moves or sets that the command names.

@@ -6,7 +6,6 @@ mod tests;
 
 use std::sync::Arc;
 
-use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{Field, Reader};
 
@@ -97,9 +96,6 @@ impl MetadataImage {
     }
 
     pub(super) fn apply_group(&mut self, group: &ConfiguredGroup) -> Result<(), MetadataError> {
-        if self.level() < FeatureLevel::QUEUES {
-            return Err(self.does_not_fit("the feature level does not support group settings".to_owned()));
-        }
         if self.is_new(group) && self.groups.size() >= limits::with_reserve(CONFIGURED_GROUP_COUNT_MAX) {
             return Err(self.does_not_fit("too many groups have settings".to_owned()));
         }
@@ -117,16 +113,11 @@ impl MetadataImage {
     }
 
     pub(super) fn write_groups(&self, out: &mut Vec<u8>) {
-        if self.level() >= FeatureLevel::QUEUES {
-            self.groups.size().write(out);
-            self.groups.values().for_each(|group| group.write(out));
-        }
+        self.groups.size().write(out);
+        self.groups.values().for_each(|group| group.write(out));
     }
 
     pub(super) fn read_groups(&mut self, reader: &mut Reader<'_>) -> Result<(), MetadataError> {
-        if self.level() < FeatureLevel::QUEUES {
-            return Ok(());
-        }
         for _ in 0..reader.count("groups", ENTRY_BYTES_MIN, limits::with_reserve(CONFIGURED_GROUP_COUNT_MAX))? {
             let group = ConfiguredGroup::read(reader)?;
             if !self.is_new(&group) {

@@ -1,54 +1,70 @@
-//! The feature level in stored metadata. Every metadata log begins with its level: in the snapshot, or else in the
-//! first record. Metadata of an unsupported level is refused, and is no damage.
+//! The feature level in stored metadata. Every metadata log begins with its level, either in the snapshot or in the
+//! first record. Metadata of an unsupported level is refused with an error of its own, so it never counts as damage.
 
 use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::native::Reader;
 
-use super::record::{LEVEL_RAISED, VERSION};
 use crate::error::{MetadataError, malformed};
 
 /// The version with which a snapshot begins. The level follows.
 pub(super) const SNAPSHOT_VERSION: u16 = 9;
-/// The level of metadata that names none.
-const UNNAMED: FeatureLevel = FeatureLevel(1);
-
-// A bootstrap node writes its level only because that changes an empty image.
-const _: () = assert!(FeatureLevel::OLDEST.0 < FeatureLevel::NEWEST.0);
-
-/// Returns the level of a snapshot.
-///
-/// # Errors
-/// This binary does not support the level, or the bytes are malformed.
-pub fn of_snapshot(bytes: &[u8]) -> Result<FeatureLevel, MetadataError> {
-    read_from_snapshot(&mut Reader::new("metadata snapshot", bytes))
-}
-
-/// Returns the level in the first entry of a log that has no snapshot.
-///
-/// # Errors
-/// This binary does not support the level, or the bytes are malformed.
-pub fn of_first_entry(bytes: &[u8]) -> Result<FeatureLevel, MetadataError> {
-    let mut reader = Reader::new("first metadata entry", bytes);
-    match reader.read::<(u16, u8)>("version and kind")? {
-        (VERSION, LEVEL_RAISED) => read(&mut reader),
-        (1..=VERSION, _) => Err(MetadataError::LevelTooOld { level: UNNAMED }),
-        (version, _) => Err(malformed(&reader, format!("expected version {VERSION}, got {version}"))),
-    }
-}
 
 pub(super) fn read_from_snapshot(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
     match reader.read::<u16>("version")? {
         SNAPSHOT_VERSION => read(reader),
-        1..SNAPSHOT_VERSION => Err(MetadataError::LevelTooOld { level: UNNAMED }),
         version => Err(malformed(reader, format!("expected version {SNAPSHOT_VERSION}, got {version}"))),
     }
 }
 
-/// Reads a level. A binary that does not support the level can read nothing behind it.
+/// Reads a level. A binary that does not support the level can read nothing after it.
 pub(super) fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
     match reader.read("feature level")? {
-        level if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
+        level if level > FeatureLevel::newest() => Err(MetadataError::LevelTooHigh { level }),
         level if level < FeatureLevel::OLDEST => Err(MetadataError::LevelTooOld { level }),
         level => Ok(level),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::ClusterId;
+
+    use super::*;
+    use crate::{Command, MetadataImage, Record};
+
+    #[test]
+    fn a_log_begins_with_its_level_and_the_level_only_rises() {
+        let oldest = Record::LevelRaised { level: FeatureLevel::OLDEST };
+        let mut image = MetadataImage::new();
+        assert!(image.is_changed_by(&oldest));
+        image.apply(&oldest).unwrap();
+        assert!(!image.is_changed_by(&oldest));
+
+        let level = FeatureLevel(FeatureLevel::OLDEST.0 + 1);
+        image.apply(&Record::LevelRaised { level }).unwrap();
+        assert_eq!(image.level(), level);
+        assert!(image.apply(&oldest).is_err());
+    }
+
+    #[test]
+    fn a_level_above_that_of_the_binary_is_neither_proposed_nor_read() {
+        let level = FeatureLevel(FeatureLevel::newest().0 + 1);
+        let too_high = Some(MetadataError::LevelTooHigh { level });
+        assert_eq!(MetadataImage::new().propose(Command::RaiseLevel { level }).err(), too_high);
+        assert_eq!(Record::decode(&Record::LevelRaised { level }.encode()).err(), too_high);
+
+        let raised = MetadataImage { raised_level: Some(level), ..MetadataImage::new() };
+        assert_eq!(MetadataImage::decode_snapshot(&raised.encode_snapshot()).err(), too_high);
+    }
+
+    #[test]
+    fn a_command_is_refused_until_the_cluster_has_its_level() {
+        // No command needs more than the oldest level yet, so the image has to pretend.
+        let needed = FeatureLevel::OLDEST;
+        let level = FeatureLevel(needed.0 - 1);
+        let image = MetadataImage { raised_level: Some(level), ..MetadataImage::new() };
+
+        let outcome = image.propose(Command::NameCluster { cluster_id: ClusterId(1) });
+        assert_eq!(outcome, Err(MetadataError::LevelTooLow { needed, level }));
     }
 }

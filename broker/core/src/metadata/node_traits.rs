@@ -10,7 +10,7 @@ use crate::tagged::variants;
 
 /// The flag of encoded traits that says that a decommission follows.
 const LEAVES: u8 = 1;
-/// The flag of a node in maintenance, from feature level 8 on.
+/// The flag of a node in maintenance.
 const IN_MAINTENANCE: u8 = 2;
 
 /// The way in which a node leaves.

@@ -111,7 +111,9 @@ impl MetadataImage {
                 Some(cluster_id) => Err(MetadataError::ClusterNamed { cluster_id }),
             },
             Command::AllocateProducerIds { count } => self.propose_producer_ids(count),
-            Command::RaiseLevel { level } if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
+            Command::RaiseLevel { level } if level > FeatureLevel::newest() => {
+                Err(MetadataError::LevelTooHigh { level })
+            }
             Command::RaiseLevel { level } => Ok(Record::LevelRaised { level }),
             Command::SetFactor { name, factor } => {
                 let topic_id = self.existing(&name)?.topic_id;

@@ -446,24 +446,6 @@ pub(super) fn read_settings(reader: &mut Reader<'_>) -> Result<ClusterSettings, 
     Ok(settings)
 }
 
-/// Writes the settings that a single node can change: the defaults of topic settings, and `num.partitions` or 0.
-pub(super) fn write_topic_defaults(settings: &ClusterSettings, out: &mut Vec<u8>) {
-    write_config(&settings.topics, out);
-    (settings.get(ClusterKey::Partitions).unwrap_or(0) as u32).write(out);
-}
-
-pub(super) fn read_topic_defaults(reader: &mut Reader<'_>) -> Result<ClusterSettings, MetadataError> {
-    let mut settings = ClusterSettings::of_topics(read_config(reader)?);
-    match reader.read::<u32>("partition count")? {
-        0 => {}
-        count @ 1..=limits::TOPIC_PARTITION_COUNT_MAX => {
-            _ = settings.numbers.insert(ClusterKey::Partitions, count.into())
-        }
-        count => return Err(malformed(reader, format!("new topics cannot have {count} partitions"))),
-    }
-    Ok(settings)
-}
-
 /// Reads the id of a cluster, where 0 stands for `None`. No cluster has the id 0.
 pub(super) fn read_cluster_id(reader: &mut Reader<'_>) -> Result<Option<ClusterId>, MetadataError> {
     Ok(match reader.read::<u128>("cluster id")? {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use ouzel_protocol::{FeatureLevel, NodeId};
+use ouzel_protocol::NodeId;
 
 use super::MetadataImage;
 use super::record::Record;
@@ -200,19 +200,8 @@ impl MetadataImage {
             return Ok(Record::SettingsBootstrapped { settings });
         }
         let mut settings = ClusterSettings::default();
-        let mut readable = configs.iter().filter(|(name, _)| level_of_setting(name) <= self.level());
-        readable.try_for_each(|(name, text)| settings.set(name, Some(text)))?;
+        configs.iter().try_for_each(|(name, text)| settings.set(name, Some(text)))?;
         Ok(Record::SettingsBootstrapped { settings })
-    }
-}
-
-/// Returns the lowest feature level whose binaries know a setting of the cluster.
-pub(super) fn level_of_setting(name: &str) -> FeatureLevel {
-    match ClusterKey::named(name) {
-        Some(ClusterKey::TransactionalIdExpirationMs) => FeatureLevel::HISTORY,
-        Some(ClusterKey::BalanceWindowMs) => FeatureLevel::MAINTENANCE,
-        Some(key) if key.is_of_bucket() => FeatureLevel::TIERS,
-        _ => FeatureLevel::OLDEST,
     }
 }
 

@@ -88,7 +88,7 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use ouzel_protocol::native::{Field, Reader};
-    use ouzel_protocol::{FeatureLevel, Incarnation, NodeId, TopicId};
+    use ouzel_protocol::{Incarnation, NodeId, TopicId};
 
     use super::*;
     use crate::metadata::internal::OFFSETS_TOPIC;
@@ -103,12 +103,10 @@ mod tests {
         image.apply(&Record::decode(&record.encode())?)
     }
 
-    fn started(level: FeatureLevel) -> MetadataImage {
+    fn started() -> MetadataImage {
         let mut image = MetadataImage::new();
         let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 };
-        for command in [Command::RaiseLevel { level }, start] {
-            run(&mut image, command, 0).unwrap();
-        }
+        run(&mut image, start, 0).unwrap();
         image
     }
 
@@ -118,14 +116,14 @@ mod tests {
             let topic_id = TopicId(image.version().0.into());
             let name = topic_id.0.to_string();
             let command = Command::CreateTopic { name, topic_id, partitions, replication_factor: 0, configs: vec![] };
-            run(image, command.charged_to(&Holder::user(user), image.level()), bytes_max).ok()
+            run(image, command.charged_to(&Holder::user(user)), bytes_max).ok()
         };
         std::iter::from_fn(create).count()
     }
 
     #[test]
     fn the_user_with_all_partitions_keeps_nobody_else_from_creating_topics() {
-        let mut image = started(FeatureLevel::HISTORY);
+        let mut image = started();
         assert_eq!(fill(&mut image, "tenant", 8_192, usize::MAX) * 8_192, limits::PARTITION_COUNT_MAX);
         run(&mut image, Command::create_internal_topic(OFFSETS_TOPIC, TopicId(999)), usize::MAX).unwrap();
         assert!(fill(&mut image, "shop", 1_000, usize::MAX) > 10);
@@ -134,7 +132,7 @@ mod tests {
 
     #[test]
     fn three_users_that_fill_the_memory_leave_room_also_after_a_restart() {
-        let mut image = started(FeatureLevel::HISTORY);
+        let mut image = started();
         for user in ["a", "b", "c", "shop"] {
             assert!(fill(&mut image, user, 1, 2 << 20) > 0, "{user}");
             let loaded = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
@@ -142,12 +140,5 @@ mod tests {
             assert_eq!(loaded, image);
         }
         assert!(image.memory_bytes(NodeId(0)) <= limits::with_reserve(2 << 20));
-    }
-
-    #[test]
-    fn below_its_feature_level_no_holder_is_recorded() {
-        let mut image = started(FeatureLevel::OLDEST);
-        assert!(fill(&mut image, "tenant", 1, 1 << 16) > 0);
-        assert!(image.topics().all(|topic| topic.holder == Holder::UNKNOWN));
     }
 }

@@ -10,8 +10,7 @@
 //! | metadata version, next partition id, next producer id | u64, u64, u64 |
 //! | cluster id | u128, 0 while there is none |
 //! | first leader epoch | u32 |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6, below level 10 |
-//! | changed settings | as in a record; only in versions 5 and 6, from feature level 10 on |
+//! | changed settings | as in a record; only in versions 5 and 6 |
 //! | changed settings, settings of the bootstrap node | each as in a record; only in version 7 |
 //! | nodes | u32 x (node u32, incarnation u64, shards u16) |
 //! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); from version 6 on |
@@ -21,10 +20,10 @@
 //! | topics with the default factor, removed members | u32 x topic id, u32 x replica id |
 //! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
 //! | users, ACLs, quotas | u32 x change (`access/change.rs`) |
-//! | owner of the bucket | optional u128; from feature level 10 on |
-//! | predecessors | u32 x cluster id; from feature level 10 on |
-//! | tiers | u32 x (partition id, tier), see `tier.rs`; from feature level 10 on |
-//! | groups with settings | u32 x group, as in a record; from feature level 11 on |
+//! | owner of the bucket | optional u128 |
+//! | predecessors | u32 x cluster id |
+//! | tiers | u32 x (partition id, tier), see `tier.rs` |
+//! | groups with settings | u32 x group, as in a record |
 //! | holders of topics | u32 x (holder text, u32 x topic id); only if a topic has one |
 //!
 //! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
@@ -40,8 +39,8 @@ use ouzel_protocol::{FeatureLevel, NodeId, PartitionId, ReplicaId, SetId, TopicI
 use super::batch_limits::BatchLimits;
 use super::cluster::Member;
 use super::record::{
-    Placement, read_cluster_id, read_config, read_holder, read_name, read_placement, read_settings,
-    read_topic_defaults, write_config, write_placement, write_settings, write_topic_defaults,
+    Placement, read_cluster_id, read_config, read_holder, read_name, read_placement, read_settings, write_config,
+    write_placement, write_settings,
 };
 use super::tiers::{read_tiers, write_tiers};
 use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, level};
@@ -83,8 +82,7 @@ impl MetadataImage {
             Some(bootstrapped) => {
                 [&self.settings.changed, bootstrapped].into_iter().for_each(|one| write_settings(one, out))
             }
-            None if self.level() >= FeatureLevel::TIERS => write_settings(&self.settings.changed, out),
-            None => write_topic_defaults(&self.settings.changed, out),
+            None => write_settings(&self.settings.changed, out),
         }
         self.nodes.len().write(out);
         for (node, state) in self.nodes() {
@@ -113,9 +111,7 @@ impl MetadataImage {
         write_moves(self, out);
         self.access.as_changes().write(out);
         self.write_bucket_owner(out);
-        if self.level() >= FeatureLevel::TIERS {
-            self.predecessors.to_vec().write(out);
-        }
+        self.predecessors.to_vec().write(out);
         write_tiers(self, out);
         self.write_groups(out);
         write_holders(self, out);
@@ -175,8 +171,7 @@ impl MetadataImage {
             let bootstrapped = read_settings(&mut reader)?;
             image.change_settings(|sources| (sources.changed, sources.bootstrapped) = (changed, Some(bootstrapped)));
         } else {
-            let read = if level >= FeatureLevel::TIERS { read_settings } else { read_topic_defaults };
-            let changed = read(&mut reader)?;
+            let changed = read_settings(&mut reader)?;
             image.change_settings(|sources| sources.changed = changed);
         }
         read_nodes(&mut reader, &mut image)?;
@@ -202,9 +197,7 @@ impl MetadataImage {
         read_moves(&mut reader, &mut image)?;
         image.access = Arc::new(read_access(&mut reader)?);
         image.read_bucket_owner(&mut reader)?;
-        if level >= FeatureLevel::TIERS {
-            image.predecessors = reader.read::<Vec<_>>("predecessors")?.into();
-        }
+        image.predecessors = reader.read::<Vec<_>>("predecessors")?.into();
         read_tiers(&mut reader, &mut image)?;
         image.read_groups(&mut reader)?;
         if reader.location().1 < bytes.len() {
@@ -399,9 +392,9 @@ mod tests {
         image
     }
 
-    const GOLDEN: &str = "0900 0500 \
+    const GOLDEN: &str = "0900 0c00 \
         0500 0700000000000000 0300000000000000 e803000000000000 44330000000000000000000000000000 00000000 \
-        01000000 0c00 726574656e74696f6e2e6d73 0400 31303030 06000000 \
+        01000000 0c00 726574656e74696f6e2e6d73 0400 31303030 01000000 0e00 6e756d2e706172746974696f6e73 0100 36 \
         01000000 00000000 0200000000000000 0100 \
         02000000 \
         09000000000000000000000000000000 0100 62 0100 \
@@ -411,7 +404,7 @@ mod tests {
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
         02000000 0100000000000000 0000 00000000 01000000 01000000 \
                  0200000000000000 0000 00000000 01000000 00000000 \
-        00000000 00000000 00000000 00000000 00000000 00000000";
+        00000000 00000000 00000000 00000000 00000000 00000000 00 00000000 00000000 00000000";
 
     #[test]
     fn a_snapshot_has_the_golden_bytes_and_reads_back() {
@@ -421,15 +414,6 @@ mod tests {
         let golden: Vec<u8> = digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect();
         assert_eq!(image.encode_snapshot(), golden);
         assert_eq!(MetadataImage::decode_snapshot(&golden), Ok(image));
-    }
-
-    #[test]
-    fn a_snapshot_below_the_oldest_level_is_refused_with_its_level() {
-        let too_old = |level| Err(MetadataError::LevelTooOld { level: FeatureLevel(level) });
-        let mut bytes = sample().encode_snapshot();
-        bytes[2] = 4;
-        assert_eq!(MetadataImage::decode_snapshot(&bytes), too_old(4));
-        assert_eq!(MetadataImage::decode_snapshot(&bytes[4..]), too_old(1));
     }
 
     #[test]

@@ -59,9 +59,10 @@ impl MetadataImage {
         let skipped = term_max.saturating_add(SKIPPED_UNCLEAN_ELECTION_COUNT * SKIPPED_EPOCH_COUNT);
         let raised = |epoch, max| far_above(epoch, skipped, max);
         let unstarted = NodeState { incarnation: Incarnation(0), shards: 1 };
+        let level = FeatureLevel::newest();
         let mut next = Self {
             version: MetadataVersion(version.0 + 1),
-            raised_level: Some(FeatureLevel::NEWEST),
+            raised_level: (level > FeatureLevel::OLDEST).then_some(level),
             cluster_id: Some(cluster_id),
             next_partition_id: self.next_partition_id.saturating_add(SKIPPED_ID_COUNT).min(PARTITION_ID_MAX),
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
@@ -137,7 +138,7 @@ impl MetadataImage {
     /// backup. Does nothing unless the start of `node` has skipped incarnations since `before`, as a restore does.
     pub(super) fn skip_after_restore(&mut self, node: NodeId, before: NodeState) {
         let skipped = self.nodes[&node].incarnation.0 - before.incarnation.0;
-        if skipped < RESTORE_INCARNATION_COUNT / 2 || self.level() < FeatureLevel::HISTORY {
+        if skipped < RESTORE_INCARNATION_COUNT / 2 {
             return;
         }
 
@@ -196,7 +197,6 @@ mod tests {
         let mut image = MetadataImage::new();
         let name = "orders".to_owned();
         for command in [
-            Command::RaiseLevel { level: FeatureLevel::NEWEST },
             Command::NameCluster { cluster_id: ClusterId(1) },
             Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
             Command::CreateTopic { name, topic_id: TopicId(9), partitions: 1, replication_factor: 1, configs: vec![] },

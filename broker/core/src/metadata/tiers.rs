@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_protocol::PartitionId;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::{FeatureLevel, PartitionId};
 
 use super::tier::{Tier, TierChange, TierStep};
 use super::{Command, MetadataImage, Record, Topic};
@@ -37,7 +37,7 @@ impl MetadataImage {
 
     /// Returns whether the partitions of a topic may get chunks, now or after a change of its settings for tiers.
     fn admits_chunks(&self, topic: &Topic) -> bool {
-        self.level() >= FeatureLevel::TIERS && !topic.is_internal() && topic.config.rules().compaction.is_none()
+        !topic.is_internal() && topic.config.rules().compaction.is_none()
     }
 
     /// Returns whether leaders with a bucket upload the records of a topic, for its own sake or for backups.
@@ -116,8 +116,7 @@ impl MetadataImage {
     }
 
     pub(super) fn apply_tiers(&mut self, tiers: &[(PartitionId, Tier)]) -> Result<(), MetadataError> {
-        let fits =
-            |id, tier: &Tier| self.level() >= FeatureLevel::TIERS && self.locate(id).is_some() && tier.is_sound();
+        let fits = |id, tier: &Tier| self.locate(id).is_some() && tier.is_sound();
         if let Some((id, _)) = tiers.iter().find(|(id, tier)| !fits(*id, tier)) {
             return Err(self.does_not_fit(format!("partition {id} cannot have this tier")));
         }
@@ -142,19 +141,13 @@ impl MetadataImage {
     }
 }
 
-/// Writes the tiers into a snapshot, if its level has them.
+/// Writes the tiers into a snapshot.
 pub(super) fn write_tiers(image: &MetadataImage, out: &mut Vec<u8>) {
-    if image.level() >= FeatureLevel::TIERS {
-        image.tiers.size().write(out);
-        image.tiers().for_each(|(id, tier)| (id, *tier).write(out));
-    }
+    image.tiers.size().write(out);
+    image.tiers().for_each(|(id, tier)| (id, *tier).write(out));
 }
 
 pub(super) fn read_tiers(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    if image.level() < FeatureLevel::TIERS {
-        return Ok(());
-    }
-
     for _ in 0..reader.read::<usize>("tiers")? {
         let (id, tier): (PartitionId, Tier) = reader.read("tier")?;
         if image.tiers.last().is_some_and(|(last, _)| *last >= id) || image.apply_tiers(&[(id, tier)]).is_err() {

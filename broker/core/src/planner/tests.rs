@@ -5,7 +5,7 @@ mod traffic;
 
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{DiskUse, MoveProgress, NodeReport};
-use ouzel_protocol::{DirectoryId, FeatureLevel, LeaderEpoch, Offset, TopicId};
+use ouzel_protocol::{DirectoryId, LeaderEpoch, Offset, TopicId};
 
 use super::*;
 use crate::unclean_election::{SurvivingReplica, UncleanElection};
@@ -32,7 +32,6 @@ fn join(image: &mut MetadataImage, node: u32, shards: u16, rack: Option<char>) {
 /// Returns a cluster of equal nodes, with topics of these sizes and the default factor.
 fn cluster(nodes: u32, topics: &[u32]) -> MetadataImage {
     let mut image = MetadataImage::new();
-    run(&mut image, Command::RaiseLevel { level: FeatureLevel::NEWEST });
     (0..nodes).for_each(|node| join(&mut image, node, 2, None));
     for (id, &partitions) in (1..).zip(topics) {
         let (name, topic_id, configs) = (format!("t{id}"), TopicId(id), Vec::new());

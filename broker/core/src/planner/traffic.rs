@@ -33,7 +33,7 @@ const CHECK_COST: usize = 100;
 pub enum TrafficObstacle {
     #[error("node {0} did not respond in time; try again")]
     Silent(NodeId),
-    #[error("node {0} has not measured traffic for a full balance.window.ms yet, or runs an older binary")]
+    #[error("node {0} has not measured traffic for a full balance.window.ms yet")]
     Unmeasured(NodeId),
     #[error("node {0} is in maintenance")]
     Maintenance(NodeId),

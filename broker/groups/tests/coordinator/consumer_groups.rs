@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_groups::{Generation, GroupConfig, GroupError};
-use ouzel_protocol::{FeatureLevel, TopicId};
+use ouzel_protocol::TopicId;
 
 use crate::support::consumer::{beat, first, hear};
 use crate::support::orders::{ORDERS, Orders};
@@ -36,9 +36,7 @@ fn the_times_of_a_group_replace_those_of_the_cluster_also_after_a_restart() {
     let changes = times.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
     let alter = Command::AlterGroupSettings { group: GROUP.to_owned(), changes };
     let mut image = MetadataImage::new();
-    for command in [Command::RaiseLevel { level: FeatureLevel::QUEUES }, alter] {
-        image.apply(&image.propose(command).unwrap()).unwrap();
-    }
+    image.apply(&image.propose(alter).unwrap()).unwrap();
     let mut fixture = fixture(hasty());
     fixture.coordinator.set_topics(Arc::new(image));
 

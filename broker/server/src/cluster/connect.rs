@@ -130,7 +130,7 @@ async fn exchange_testimonies(
     peer: ReplicaId,
     level: FeatureLevel,
 ) -> io::Result<Option<HistoryReport>> {
-    if level < FeatureLevel::HISTORY {
+    if level < FeatureLevel::OLDEST {
         return Ok(None);
     }
     wire.send(history::testify(member, peer)).await?;
@@ -146,7 +146,7 @@ fn hello(member: &ShardPeers) -> Message {
         cluster_id: state.cluster_id().0,
         replica: Some(member.id),
         shard: state.index,
-        level: FeatureLevel::NEWEST,
+        level: FeatureLevel::newest(),
     })
 }
 

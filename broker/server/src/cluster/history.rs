@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_broker_core::history::{History, HistoryComparison};
 use ouzel_protocol::peer::{HistoryMark, HistoryReport, Message};
-use ouzel_protocol::{FeatureLevel, MetadataVersion, ReplicaId, ShardIndex};
+use ouzel_protocol::{MetadataVersion, ReplicaId, ShardIndex};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::HistoryFile;
 use ouzel_storage::format::history::CONTENT_BYTES_MAX;
@@ -146,9 +146,7 @@ pub(crate) async fn finish(member: &ShardPeers) {
 fn publish(member: &ShardPeers, mark: HistoryMark) {
     assert_eq!(member.history.lock().step(), mark, "only one task makes steps");
     for node in &member.state.topics.leaders().linked {
-        if member.levels.borrow().get(node) >= Some(&FeatureLevel::HISTORY) {
-            member.link((*node, ShardIndex(0))).send(Message::Step(mark));
-        }
+        member.link((*node, ShardIndex(0))).send(Message::Step(mark));
     }
 }
 

@@ -77,7 +77,7 @@ impl JoiningNode<'_> {
             return self.ask_all().await;
         }
         let replica = self.list.is_first.then(|| ReplicaId::first(self.node));
-        let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), level: FeatureLevel::NEWEST };
+        let hello = Hello { cluster_id: 0, replica, shard: ShardIndex(0), level: FeatureLevel::newest() };
         match select(pin!(self.ask_all()), pin!(greet_as_empty(self.port, hello))).await {
             Either::Left((image, _)) => image,
             Either::Right((never, _)) => match never {},
@@ -169,7 +169,7 @@ impl JoiningNode<'_> {
             cluster_id,
             replica: None,
             shard: ShardIndex(0),
-            level: FeatureLevel::NEWEST,
+            level: FeatureLevel::newest(),
         }))
         .await?;
         let received = wire.receive(HELLO_BYTES_MAX).await.map_err(|error| match error.kind() {

@@ -24,7 +24,7 @@ const PROBE_WAIT: Duration = Duration::from_secs(2);
 pub(super) async fn close(member: Rc<ShardPeers>) {
     let state = &member.state;
     let may_decide = || {
-        state.topics.image().level() >= FeatureLevel::HISTORY
+        state.topics.image().level() >= FeatureLevel::OLDEST
             && state.topics.leaders().leader(SetId::METADATA) == Some(state.node)
     };
     while state.security.mode() != SecurityMode::Open && !state.topics.image().access().is_token_required() {

@@ -62,8 +62,6 @@ pub(crate) enum Resumption {
 #[derive(Default)]
 struct StartupResponses {
     testimonies: Vec<HistoryReport>,
-    /// Set if a member runs whose binary keeps no history.
-    has_older_member: bool,
     is_removed: bool,
 }
 
@@ -103,11 +101,11 @@ impl StartupCheck<'_> {
         let members = self.known.plan(SetId::METADATA);
         let mut logged = shard.now();
         loop {
-            let StartupResponses { testimonies, has_older_member, .. } = self.call_unless_removed().await?;
-            if !has_older_member && self.history.lock().restore(self.id, self.known.version(), &members, &testimonies) {
+            let StartupResponses { testimonies, .. } = self.call_unless_removed().await?;
+            if self.history.lock().restore(self.id, self.known.version(), &members, &testimonies) {
                 return Ok(Resumption::AsBefore);
             }
-            let peers = outdated_peers(self.id, &members, &testimonies).filter(|_| !has_older_member);
+            let peers = outdated_peers(self.id, &members, &testimonies);
             if let Some(newest) = peers.into_iter().flatten().map(|theirs| theirs.metadata_version).max()
                 && newest > self.known.version()
                 && let Some(image) = self.copy_metadata(newest).await
@@ -188,7 +186,7 @@ impl StartupCheck<'_> {
             match message {
                 Message::HistoryReport(theirs) => roll.testimonies.push(theirs),
                 Message::Refusal(_) => roll.is_removed = true,
-                _ => roll.has_older_member = true,
+                _ => {}
             }
         }
         roll
@@ -196,10 +194,7 @@ impl StartupCheck<'_> {
 
     /// Returns the last message of the member at an address.
     async fn call(&self, address: (&str, u16)) -> io::Result<Message> {
-        let (mut wire, id, theirs) = greet(self.port.shard, self.port.security, self.known, address).await?;
-        if theirs.level < FeatureLevel::HISTORY {
-            return Ok(Message::Hello(theirs));
-        }
+        let (mut wire, id, _) = greet(self.port.shard, self.port.security, self.known, address).await?;
         wire.send(self.testify(id)).await?;
         wire.receive(HELLO_BYTES_MAX).await
     }
@@ -276,5 +271,5 @@ async fn greet(
 
 fn hello(known: &MetadataImage) -> Hello {
     let cluster_id = known.cluster_id().map_or(0, |id| id.0);
-    Hello { cluster_id, replica: None, shard: ShardIndex(0), level: FeatureLevel::NEWEST }
+    Hello { cluster_id, replica: None, shard: ShardIndex(0), level: FeatureLevel::newest() }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ouzel_broker_core::metadata::OwnerId;
 use ouzel_broker_core::{ClusterKey, Command};
-use ouzel_protocol::FeatureLevel;
 use ouzel_remote::{Bucket, BucketError, Claimant, ObjectName, OwnerStep, StoredOwner};
 use ouzel_runtime::{Shard, timeout_at};
 
@@ -50,9 +49,8 @@ impl OwnerWatch {
     pub(super) async fn run(mut self, state: Rc<ShardState>) {
         let topics = &state.topics;
         topics.until(|| topics.leaders().is_started).await;
-        let facts = || (topics.image().level(), topics.image().bucket_owner());
         loop {
-            let seen @ (_, noted) = facts();
+            let noted = topics.image().bucket_owner();
             if self.claimant.rejects(noted) {
                 self.note(&state, noted, self.claimant.id).await;
             } else {
@@ -64,14 +62,12 @@ impl OwnerWatch {
             }
 
             let pause = Duration::from_millis(topics.setting(ClusterKey::UploadIntervalMs).min(CHECK_INTERVAL_MS_MAX));
-            let _ = timeout_at(&state.shard, state.shard.now() + pause, topics.until(|| facts() != seen)).await;
+            let changed = topics.until(|| topics.image().bucket_owner() != noted);
+            let _ = timeout_at(&state.shard, state.shard.now() + pause, changed).await;
         }
     }
 
     async fn check(&mut self, state: &ShardState, bucket: &ShardBucket) -> Result<WriteAccess, BucketError> {
-        if state.topics.image().level() < FeatureLevel::TIERS {
-            return Ok(WriteAccess::LevelTooLow);
-        }
         let name = ObjectName::owner(state.cluster_id());
         let content = StoredOwner::encode(self.claimant.id);
         if state.topics.image().bucket_owner().is_none() && !self.is_read_only && may_claim(state, bucket).await? {

@@ -40,7 +40,7 @@ pub enum PreviousShutdown {
     CleanStop,
     /// The process or the machine ended without a clean stop.
     Crash,
-    /// No journal has a witness, as after an older version of ouzel.
+    /// No journal has an intact witness.
     Unknown,
 }
 
@@ -340,8 +340,8 @@ pub(crate) async fn name_cluster(
     if controller.image().cluster_id().is_some() {
         return Ok(());
     }
-    // No older binary has seen a new cluster. The level must be the first record (`older_data.rs`).
-    commit(controller, Command::RaiseLevel { level: FeatureLevel::NEWEST }).await?;
+    // The level is the first record, so that a binary that does not support it reads nothing else.
+    commit(controller, Command::RaiseLevel { level: FeatureLevel::newest() }).await?;
     if security.mode() == SecurityMode::Enforcing {
         commit(controller, Command::AlterAccess { change: AccessChange::Enforce }).await?;
     }
@@ -353,7 +353,7 @@ pub(crate) async fn note_token(security: &Security, controller: &mut Controller)
     let image = controller.image();
     let is_required = security.mode() != SecurityMode::Open;
     let is_changed = !image.access().is_enforced() && image.access().is_token_required() != is_required;
-    if is_changed && image.members().is_empty() && image.level() >= FeatureLevel::HISTORY {
+    if is_changed && image.members().is_empty() {
         commit(controller, Command::AlterAccess { change: AccessChange::RequireToken { is_required } }).await?;
     }
     Ok(())

@@ -13,7 +13,6 @@ use ouzel_protocol::NodeId;
 use ouzel_runtime::{RunConfig, Shard, private, probe};
 
 use crate::config::broker::BrokerConfig;
-use crate::node::older_data::refuse_older_data;
 use crate::startup::data_dir::DataDir;
 use crate::startup::error::StartError;
 use directory::SurvivingDirectory;
@@ -118,9 +117,7 @@ fn lock(data_dir: &Path) -> Result<DataDir, RecoverError> {
     if !data_dir.is_dir() {
         return Err(RecoverError::NoDirectory { path: data_dir.to_owned() });
     }
-    let lock = DataDir::lock(data_dir)?;
-    refuse_older_data(data_dir)?;
-    Ok(lock)
+    Ok(DataDir::lock(data_dir)?)
 }
 
 /// Replaces the address of shard 0. The node registers all others when it starts.

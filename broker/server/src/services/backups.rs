@@ -19,9 +19,9 @@ mod round;
 pub(crate) mod schedule;
 pub(crate) mod upkeep;
 
+use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::Call;
-use ouzel_protocol::{ErrorCode, FeatureLevel};
 
 use self::error::RoundError;
 use self::round::Trigger;
@@ -32,9 +32,6 @@ use crate::shard::state::ShardState;
 /// Cancel-safe.
 pub(crate) async fn create(state: &ShardState, is_full: bool) -> PeerResponse<MadeBackup> {
     state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
-    if state.topics.image().level() < FeatureLevel::TIERS {
-        return Err(RoundError::OldLevel.into());
-    }
     match calls::metadata_leader(state) {
         None => Err((ErrorCode::NotController, "there is no metadata leader; see `ouzel cluster status`".to_owned())),
         Some(leader) if leader == state.node => Ok(Box::pin(round::run(state, Trigger::Operator { is_full })).await?),

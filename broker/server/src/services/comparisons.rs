@@ -193,7 +193,7 @@ impl Replicas {
         let is_background = self.is_background;
         let request =
             DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
-        let has_epochs = self.state.topics.image().level() >= FeatureLevel::HISTORY;
+        let has_epochs = self.state.topics.image().level() >= FeatureLevel::OLDEST;
         let ask = async |node: &NodeId| {
             if has_epochs {
                 self.call(*node, &GetDigests(request)).await

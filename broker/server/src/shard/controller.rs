@@ -15,7 +15,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::metadata::level;
 use ouzel_broker_core::{
     ClusterSettings, Command, MetadataError, MetadataImage, MoveRecord, Record, StateKind, decode_entry, encode_entry,
     limits as core_limits,
@@ -335,13 +334,7 @@ fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
 fn replay(loaded: &LoadedLog) -> Result<MetadataImage, MetadataError> {
     let mut image = match &loaded.snapshot {
         Some(snapshot) => MetadataImage::decode_snapshot(snapshot)?,
-        None => {
-            // An empty image has the oldest supported level, which a log without a level must not get.
-            if let Some(first) = loaded.entries.first() {
-                level::of_first_entry(first)?;
-            }
-            MetadataImage::new()
-        }
+        None => MetadataImage::new(),
     };
     for entry in &loaded.entries {
         for record in decode_entry(entry)? {

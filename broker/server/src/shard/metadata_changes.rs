@@ -47,9 +47,7 @@ pub(crate) async fn change(
 pub(crate) async fn change_all(state: &ShardState, requester: &Requester, commands: Vec<Command>) -> Vec<Outcome> {
     let changes: Vec<_> =
         commands.iter().map(|command| change_log::in_words(command, &state.topics.image())).collect_paced().await;
-    let level = state.topics.image().level();
-    let commands =
-        commands.into_iter().map(|command| command.charged_to(&requester.holder, level)).collect_paced().await;
+    let commands = commands.into_iter().map(|command| command.charged_to(&requester.holder)).collect_paced().await;
     let outcomes = propose_all(state, commands).await;
     let errors = outcomes.iter().map(|outcome| outcome.as_ref().err().map(|(code, _)| *code));
     changes.into_iter().zip(errors).for_each_paced(|(change, error)| requester.log_outcome(change, error)).await;
@@ -71,10 +69,8 @@ async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome>
 
 /// Checks a command before it leaves this node.
 fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
-    // A leader with an older binary cannot decode this command, and any user may send it.
-    if matches!(command.uncharged(), Command::AlterGroupSettings { .. }) {
-        state.topics.image().check_level(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
-    }
+    // During a rolling upgrade, the leader may not be able to decode a command of a higher level.
+    state.topics.image().check_level(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
     forming::check(state, command)
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerRespon
 async fn send(first: Rc<ShardState>, node: NodeId, call: QueryShard) -> Option<Bytes> {
     let link = first.replica(SetId::METADATA)?.links.borrow().get(&node).cloned()?;
     // An older binary would end the link.
-    if link.level.get()? < FeatureLevel::MAINTENANCE {
+    if link.level.get()? < FeatureLevel::OLDEST {
         return None;
     }
     link.call(&first.shard, &call).await.ok()

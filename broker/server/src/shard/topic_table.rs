@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, ReplicaDisposition, Tier, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{SetStatus, write_barrier};
-use ouzel_protocol::{ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
@@ -372,14 +372,9 @@ impl TopicTable {
     }
 }
 
-/// Returns the assignment epoch of a replica that comes to this node with `image`. Older binaries know only the name of
-/// the first one.
+/// Returns the assignment epoch of a replica that comes to this node with `image`.
 pub(crate) fn next_assignment_epoch(image: &MetadataImage) -> AssignmentEpoch {
-    if image.level() < FeatureLevel::HISTORY {
-        AssignmentEpoch::FIRST
-    } else {
-        AssignmentEpoch::arriving_at(image.version())
-    }
+    AssignmentEpoch::arriving_at(image.version())
 }
 
 fn has_start(image: &MetadataImage, node: NodeId, incarnation: Incarnation) -> bool {

@@ -43,9 +43,6 @@ pub enum StartError {
     /// The metadata log cannot be read or written.
     #[error("metadata: {0}")]
     MetadataLog(#[source] StorageError),
-    /// The data directory is from before the oldest supported feature level. `path` is its metadata log.
-    #[error("{path} is too old, and nothing was changed: {source}")]
-    OlderData { path: PathBuf, source: MetadataError },
     /// The metadata log holds records that contradict each other.
     #[error("metadata: {0}")]
     Metadata(#[from] MetadataError),

@@ -1,6 +1,6 @@
 //! Finds the files in a data directory that other users have access to, and makes them private. ouzel creates none,
-//! but older versions did, and a copy can have any modes. The data directory itself and entries that are not ouzel's
-//! are the operator's: their modes stay. The calls block.
+//! but a copy can have any modes. The data directory itself and entries that are not ouzel's are the operator's: their
+//! modes stay. The calls block.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;

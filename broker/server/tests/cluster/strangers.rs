@@ -79,7 +79,7 @@ fn a_peer_below_the_oldest_level_is_neither_joined_nor_admitted() {
 
 /// Returns a hello without an id, for the cluster of the node at `address`.
 fn hello_for(address: SocketAddr) -> Hello {
-    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), level: FeatureLevel::NEWEST };
+    let hello = Hello { cluster_id: 0, replica: None, shard: ShardIndex(0), level: FeatureLevel::newest() };
     let mut asking = support::raw(address);
     send(&mut asking, [Message::Hello(hello)]);
     let Some(Message::Hello(theirs)) = receive(&mut asking) else { panic!("a node greets a node that may join") };

@@ -1,5 +1,4 @@
-//! Records of share groups, kinds 1000 and above. Kafka has other records, in two topics. Owns their layouts. They need
-//! feature level 11. Any core.
+//! Records of share groups, kinds 1000 and above. Kafka has other records, in two topics. Owns their layouts. Any core.
 
 use super::consumer::only_version;
 use super::{Value, Versions};

@@ -90,8 +90,6 @@ pub(crate) fn stored_metadata(data_dir: &Path) -> Option<MetadataImage> {
 pub(crate) fn run(args: &InspectArgs, json: bool) -> Result<()> {
     let path = &args.path;
     let kind = kind_of(path)?;
-    // The path may name a part of a data directory.
-    std::path::absolute(path)?.ancestors().try_for_each(ouzel_broker::refuse_older_data)?;
     if args.records {
         return match kind {
             Kind::Segment => records::print_segments(std::slice::from_ref(path)),

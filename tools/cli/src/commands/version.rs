@@ -15,7 +15,7 @@ pub(crate) fn run(json: bool) -> Result<()> {
     if json {
         return print_json(&as_json());
     }
-    let level = FeatureLevel::NEWEST;
+    let level = FeatureLevel::newest();
     let executors = executors().join(", ");
     print_line(&format!("ouzel {VERSION}\nplatform: {ARCH}-{OS}\nfeature level: {level}\nexecutors: {executors}"))
 }
@@ -24,7 +24,7 @@ pub(crate) fn as_json() -> Value {
     json!({
         "version": VERSION,
         "platform": format!("{ARCH}-{OS}"),
-        "feature_level": FeatureLevel::NEWEST.0,
+        "feature_level": FeatureLevel::newest().0,
         "executors": executors(),
     })
 }

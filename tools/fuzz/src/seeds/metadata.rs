@@ -88,7 +88,7 @@ fn group_commands() -> [Command; 2] {
         [("share.auto.offset.reset", "by_duration:P1DT2H3M4.5S"), ("errors.deadletterqueue.topic.name", "dlq.a")];
     let changes = values.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
     [
-        Command::RaiseLevel { level: FeatureLevel::QUEUES },
+        Command::RaiseLevel { level: FeatureLevel::OLDEST },
         Command::AlterGroupSettings { group: "g".to_owned(), changes },
     ]
 }

@@ -92,9 +92,3 @@ fn the_bytes_of_settings_are_the_golden_ones() {
     let snapshot = image.encode_snapshot();
     assert_golden(&[&snapshot[4..6], &snapshot[50..85]].concat(), &format!("0700 00000000 00000000 00000000 {pairs}"));
 }
-
-#[test]
-fn the_oldest_level_refuses_a_setting_that_its_binaries_cannot_read() {
-    let refused = MetadataImage::new().propose(alter("transactional.id.expiration.ms", Some("1h"))).unwrap_err();
-    assert!(refused.to_string().contains("ouzel cluster upgrade"), "{refused}");
-}

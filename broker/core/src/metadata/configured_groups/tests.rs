@@ -15,22 +15,20 @@ fn run(image: &mut MetadataImage, command: &Command) -> Result<(), MetadataError
     image.apply(&Record::decode(&record.encode())?)
 }
 
-fn started(level: FeatureLevel) -> MetadataImage {
+fn started() -> MetadataImage {
     let mut image = MetadataImage::new();
-    run(&mut image, &Command::RaiseLevel { level }).unwrap();
     run(&mut image, &Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 }).unwrap();
     image
 }
 
 fn alter(user: &str, group: &str, name: &str, text: Option<&str>) -> Command {
     let changes = vec![(name.to_owned(), text.map(str::to_owned))];
-    Command::AlterGroupSettings { group: group.to_owned(), changes }
-        .charged_to(&Holder::user(user), FeatureLevel::QUEUES)
+    Command::AlterGroupSettings { group: group.to_owned(), changes }.charged_to(&Holder::user(user))
 }
 
 #[test]
 fn an_entry_keeps_its_first_holder_survives_a_snapshot_and_ends_with_its_last_value() {
-    let mut image = started(FeatureLevel::QUEUES);
+    let mut image = started();
     run(&mut image, &alter("shop", "mail", LOCK, Some("1s"))).unwrap();
     run(&mut image, &alter("admin", "mail", LOCK, Some("2s"))).unwrap();
     assert_eq!(["mail", "other"].map(|group| image.group_rules(group).share.lock_duration_ms), [2_000, 30_000]);
@@ -45,14 +43,8 @@ fn an_entry_keeps_its_first_holder_survives_a_snapshot_and_ends_with_its_last_va
 }
 
 #[test]
-fn a_cluster_with_an_older_binary_takes_no_settings() {
-    let refusal = run(&mut started(FeatureLevel::TIERS), &alter("shop", "mail", LOCK, Some("1s")));
-    assert_eq!(refusal, Err(MetadataError::LevelTooLow { needed: FeatureLevel::QUEUES, level: FeatureLevel::TIERS }));
-}
-
-#[test]
 fn a_full_table_refuses_only_new_groups_of_its_largest_holder() {
-    let mut image = started(FeatureLevel::QUEUES);
+    let mut image = started();
     let mut set = |user, group: usize| run(&mut image, &alter(user, &group.to_string(), LOCK, Some("1s"))).is_ok();
     assert!((0..CONFIGURED_GROUP_COUNT_MAX).all(|group| set("tenant", group)));
     assert!(!set("tenant", usize::MAX) && set("tenant", 0) && set("shop", usize::MAX));
@@ -60,7 +52,7 @@ fn a_full_table_refuses_only_new_groups_of_its_largest_holder() {
 
 #[test]
 fn full_memory_refuses_a_new_group_and_allows_changes() {
-    let mut image = started(FeatureLevel::QUEUES);
+    let mut image = started();
     run(&mut image, &alter("shop", "mail", LOCK, Some("1s"))).unwrap();
     let fits = |group| {
         let record = image.propose(alter("shop", group, "ouzel.share.order", Some("key"))).unwrap();
@@ -71,7 +63,7 @@ fn full_memory_refuses_a_new_group_and_allows_changes() {
 
 #[test]
 fn a_session_must_be_longer_than_the_heartbeat_interval() {
-    let mut image = started(FeatureLevel::QUEUES);
+    let mut image = started();
     for kind in ["consumer", "share"] {
         let mut set = |name, text| run(&mut image, &alter("shop", "mail", &format!("{kind}.{name}"), text)).is_ok();
         assert!(!set("session.timeout.ms", Some("5s")));
@@ -82,7 +74,7 @@ fn a_session_must_be_longer_than_the_heartbeat_interval() {
 
 #[test]
 fn a_group_has_a_warning_until_its_topic_takes_dead_letters() {
-    let mut image = started(FeatureLevel::QUEUES);
+    let mut image = started();
     let name = || "dlq.mail".to_owned();
     let topic_id = TopicId(1);
     let configs = vec![("errors.deadletterqueue.group.enable".to_owned(), Some("true".to_owned()))];

@@ -54,8 +54,7 @@ fn tiered() -> MetadataImage {
     let create =
         Command::CreateTopic { name: "t".into(), topic_id: TopicId(1), partitions: 1, replication_factor: 1, configs };
     let mut image = MetadataImage::new();
-    assert!(matches!(image.propose(extend(None, 5, 10)), Err(MetadataError::LevelTooLow { .. })));
-    for command in [Command::RaiseLevel { level: FeatureLevel::TIERS }, start(1), create, extend(None, 5, 10)] {
+    for command in [start(1), create, extend(None, 5, 10)] {
         run(&mut image, command).expect("legal");
     }
     image

@@ -16,7 +16,7 @@ pub(super) fn handle(connection: &KafkaConnection, request: &KafkaRequest, permi
     let body: ApiVersionsRequest<'_> = request.message()?;
     let response = match refusal(&connection.state, &body, request.version) {
         Some(error_code) => ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() },
-        None => features::listed(connection.state.topics.image().level(), ApiVersionsResponse::offered()),
+        None => features::listed(ApiVersionsResponse::offered()),
     };
     permit.respond(connection, &response)
 }

@@ -117,7 +117,7 @@ pub(super) async fn change_all<T>(
         let check_all = async move {
             let mut outcomes = Vec::with_capacity(commands.len());
             for command in commands {
-                let record = image.propose_without(command.charged_to(&holder, image.level()), &down);
+                let record = image.propose_without(command.charged_to(&holder), &down);
                 let checked = record.and_then(|record| image.check_memory(&record, bytes_max));
                 outcomes.push(checked.map_err(|error| ApiError::of_metadata(&error)));
                 pace().await;

@@ -16,7 +16,6 @@ use ouzel_runtime::{Instant, pace};
 use self::rows::Rows;
 use super::connection::KafkaConnection;
 use super::convert::{self, Conversion};
-use super::features;
 use super::names::partition_ref;
 use super::refusal::ApiError;
 use super::refused_response::refuse_with;
@@ -76,7 +75,7 @@ async fn try_fetch(
     permit: &mut ResponsePermit,
 ) -> Result<Rows, Failure> {
     let state = &connection.state;
-    let (group, member) = check_names(connection, fetch.group_id, fetch.member_id)?;
+    let (group, member) = check_names(fetch.group_id, fetch.member_id)?;
     if fetch.is_renew_ack && [fetch.max_wait_ms, fetch.min_bytes, fetch.max_bytes, fetch.max_records] != [0; 4] {
         return Err(invalid(
             "a fetch that renews locks cannot acquire records; set its wait time and size limits to 0",
@@ -125,7 +124,7 @@ async fn try_fetch(
 }
 
 async fn try_acknowledge(connection: &KafkaConnection, body: &ShareAcknowledgeRequest<'_>) -> Result<Rows, Failure> {
-    let names = check_names(connection, body.group_id, body.member_id)?;
+    let names = check_names(body.group_id, body.member_id)?;
     if body.share_session_epoch == ShareSession::OPENING_EPOCH {
         let message = "ShareAcknowledge cannot open a share session; open it with a fetch of epoch 0";
         return Err(Failure::Refused(ApiError::new(KafkaError::INVALID_SHARE_SESSION_EPOCH, message)));
@@ -145,14 +144,8 @@ async fn try_acknowledge(connection: &KafkaConnection, body: &ShareAcknowledgeRe
     Ok(rows)
 }
 
-/// Returns the group and the member of a request, if the cluster has share groups.
-fn check_names<'a>(
-    connection: &KafkaConnection,
-    group: Option<&'a str>,
-    member: Option<&'a str>,
-) -> Result<(&'a str, &'a str), Failure> {
-    features::check_share_groups(connection).map_err(Failure::Refused)?;
-
+/// Returns the group and the member of a request, if both are legal.
+fn check_names<'a>(group: Option<&'a str>, member: Option<&'a str>) -> Result<(&'a str, &'a str), Failure> {
     let legal = |name: Option<&'a str>| name.filter(|name| (1..=GROUP_ID_BYTES_MAX).contains(&name.len()));
     let names = legal(group).zip(legal(member));
     names

@@ -80,7 +80,7 @@ impl Puller {
             |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
         raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
 
-        let call = if self.state.topics.image().level() >= FeatureLevel::HISTORY {
+        let call = if self.state.topics.image().level() >= FeatureLevel::OLDEST {
             Call::GetRecords
         } else {
             Call::GetLegacyRecords

@@ -1,7 +1,7 @@
 //! The reasons why a round makes no backup.
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
 use ouzel_storage::StorageError;
 
@@ -11,8 +11,6 @@ use crate::shard::calls::ShardGone;
 pub(super) enum RoundError {
     #[error("no bucket is configured; set remote.storage.url on every node")]
     NoBucket,
-    #[error("backups need feature level {}; run `ouzel cluster upgrade`", FeatureLevel::TIERS)]
-    OldLevel,
     #[error("the node is not allowed to write to the bucket; run `ouzel cluster status` to see why")]
     ReadOnly,
     #[error(transparent)]
@@ -56,7 +54,7 @@ impl RoundError {
 
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NoBucket | Self::OldLevel | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
+            Self::NoBucket | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
             Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::LacksChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,

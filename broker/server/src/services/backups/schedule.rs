@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::ClusterKey;
-use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::peer::BackupStatus;
 use ouzel_remote::{Bucket, BucketError, list_backups};
 use ouzel_runtime::Instant;
@@ -43,7 +42,7 @@ pub(crate) async fn make_backups(state: Rc<ShardState>) {
         let is_able = backups.is_listed.get() && bucket.may_write() && backups.turn.available() > 0;
         if metadata_leader(&state) != Some(state.node) {
             backups.plans.take();
-        } else if is_due && is_able && state.topics.image().level() >= FeatureLevel::TIERS {
+        } else if is_due && is_able {
             if Box::pin(round::run(&state, round::Trigger::Schedule)).await.is_ok() {
                 made_at = Some(begun);
             }

@@ -9,7 +9,7 @@ use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Marker, ProducerIdentity};
 use super::machine::StateMachine;
 use crate::limits;
 
-/// Key of the record header that names the holder. Kafka's tools and older binaries ignore it.
+/// Key of the record header that names the holder. Kafka's tools ignore it.
 const HOLDER_HEADER: &str = "holder";
 
 /// The place of an event's records in the transactions of a log.

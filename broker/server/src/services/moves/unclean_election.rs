@@ -94,9 +94,8 @@ async fn plan(
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest replica.
-        let remedy = "upgrade it if it runs an older version than this node, then try again";
         let silent =
-            |(code, why)| (code, format!("node {node} is running but did not report its replicas: {why}; {remedy}"));
+            |(code, why)| (code, format!("node {node} is running but did not report its replicas: {why}; try again"));
         let (extents, copies) = response.map_err(silent)?;
         surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
     }

@@ -53,8 +53,6 @@ pub enum WriteAccess {
     Granted,
     /// The node has `remote.storage.read.only`.
     ReadOnly,
-    /// The feature level of the cluster has no tiers.
-    LevelTooLow,
     /// The cluster has used a bucket, but this one lacks its object `owner`.
     OwnerMissing,
     /// The object `owner` is damaged.
@@ -80,9 +78,6 @@ impl WriteAccess {
                 "remote.storage.read.only is set, which also suspends retention",
                 "unless this is a drill, start the node without that setting",
             ),
-            Self::LevelTooLow => {
-                ("a bucket needs feature level 10", "upgrade all nodes, and run `ouzel cluster upgrade`")
-            }
             Self::OwnerMissing => (
                 "the `owner` object is missing, so this is not the bucket that the cluster was using",
                 "fix remote.storage.url, or start one node once with --moved to use this bucket anyway",

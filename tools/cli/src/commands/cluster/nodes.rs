@@ -44,7 +44,7 @@ impl Node {
                     "{address} connects to node {found} instead; run the command on this node's own host"
                 );
             }
-            // The node runs. It may have an older version, or allow other requests.
+            // The node is running, and may allow other requests.
             Err(HttpError::Refused { .. } | HttpError::Denied { .. }) => {}
             Err(error) => return Err(error.into()),
         }

@@ -25,7 +25,7 @@ pub(crate) fn run(args: &UsageArgs, json: bool) -> Result<()> {
 
     let usage: Usage = parse(&body)?;
     for node in usage.missing_nodes {
-        print_note(&format!("warning: node {node} is down or has an older binary; see `ouzel cluster status`"));
+        print_note(&format!("warning: node {node} is down or slow; see `ouzel cluster status`"));
     }
     let header = ["table", "of", "used", "limit", "full", "holder", "holds"];
     print_line(&table(&header, &[2, 3, 4, 6], usage.tables.iter().flat_map(rows)))

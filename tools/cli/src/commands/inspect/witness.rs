@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Inspection;
 use super::findings::{Findings, Section};
 
-/// Reads a witness. A missing file and one torn slot are no damage: older versions and power cuts leave them.
+/// Reads a witness. A missing file and one torn slot do not count as damage, because power cuts leave them.
 pub(super) fn read(path: &Path, journal_id: Option<u64>, findings: &mut Findings) -> Option<Witness> {
     let mut bytes = Vec::new();
     if let Err(error) = File::open(path).and_then(|file| file.take(FILE_BYTES as u64).read_to_end(&mut bytes)) {

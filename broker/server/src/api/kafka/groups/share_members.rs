@@ -16,10 +16,10 @@ use super::admin::{MEMBER_BYTES, describe_each};
 use super::consumer::{assigned, authorize_topics, named, named_bytes};
 use super::{EncodeResult, Frame, at_group};
 use crate::api::kafka::connection::KafkaConnection;
+use crate::api::kafka::metadata;
 use crate::api::kafka::refusal::ApiError;
 use crate::api::kafka::refused_response::{refuse, refuse_with};
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
-use crate::api::kafka::{features, metadata};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::pace_bytes;
 use crate::services::groups::{CoordinatorRef, errors, heartbeat_interval_ms, share_calls};
@@ -31,8 +31,7 @@ pub(in crate::api::kafka) async fn heartbeat(
 ) -> HandlerResult {
     let body: ShareGroupHeartbeatRequest<'_> = request.message_paced().await?;
     let authorized = authorize_topics(connection, body.subscribed_topic_names.iter().flatten()).await;
-    let checked = authorized.map_err(ApiError::from).and_then(|()| features::check_share_groups(connection));
-    if let Err(ApiError { error, message }) = checked {
+    if let Err(ApiError { error, message }) = authorized.map_err(ApiError::from) {
         return refuse_with(connection, request, permit, error, &message).await;
     }
 

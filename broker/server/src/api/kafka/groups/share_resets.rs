@@ -18,11 +18,10 @@ use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
 use super::commits::in_words;
 use super::{EncodeResult, Frame, at_group, encode_response};
 use crate::api::kafka::connection::KafkaConnection;
+use crate::api::kafka::names;
 use crate::api::kafka::names::is_denied;
 use crate::api::kafka::refusal::{ApiError, check_count};
-use crate::api::kafka::refused_response::refuse_with;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
-use crate::api::kafka::{features, names};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
 use crate::services::groups::{CoordinatorRef, errors, is_any_group_kept, share_calls};
@@ -36,9 +35,6 @@ pub(in crate::api::kafka) async fn alter(
     request: &KafkaRequest,
     permit: ResponsePermit,
 ) -> HandlerResult {
-    if let Err(ApiError { error, message }) = features::check_share_groups(connection) {
-        return refuse_with(connection, request, permit, error, &message).await;
-    }
     let body: AlterShareGroupOffsetsRequest<'_> = request.message_paced().await?;
     let topics = check_topics(connection, body.topics.iter().map(|topic| topic.topic_name)).await;
     let requester = request.requester(connection);
