@@ -25,8 +25,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The tests of an upgrade build an older commit.
-          fetch-depth: 0
           persist-credentials: false
       - uses: actions/cache@v4
         with:

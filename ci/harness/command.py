@@ -93,3 +93,14 @@ def built(package, name, profile, kind="bin"):
 def ouzel(profile):
     """Returns the path of the binary to test."""
     return os.path.abspath(os.environ.get("OUZEL_BIN") or built("ouzel", "ouzel", profile))
+
+
+def ouzel_next(profile):
+    """Returns the path of the binary that the tests upgrade to: the same program with a test-only feature level."""
+    if not os.environ.get("OUZEL_BIN"):
+        return os.path.abspath(built("ouzel-next", "ouzel-next", profile))
+
+    path = os.path.join(os.path.dirname(ouzel(profile)), "ouzel-next")
+    if not os.path.isfile(path):
+        raise RuntimeError(f"an upgrade needs {path} next to OUZEL_BIN; `ci/build release` builds both")
+    return path

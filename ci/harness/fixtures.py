@@ -30,6 +30,12 @@ def binary(options):
     return command.ouzel(options.profile)
 
 
+@pytest.fixture(scope="session")
+def next_binary(options):
+    """The path of the ouzel to upgrade to, which supports one more feature level."""
+    return command.ouzel_next(options.profile)
+
+
 @pytest.fixture
 def seed(options):
     """The value of --seed, or a new seed. The report of a failed test shows it."""

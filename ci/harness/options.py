@@ -21,7 +21,6 @@ def pytest_addoption(parser):
     add("--record", action="store_true", help="ci/tests/clients: write the outcomes of the features as the expected ones")
     add("--node-faults", type=lambda text: text.split(","), default="kill,stop,term", metavar="LIST",
         help="the faults of ci/tests/cluster, which take turns: kill, stop, term, power-cut, blackout (default: the first three)")
-    add("--older", metavar="BINARY|REVISION", help="the binary before an upgrade (default: the last commit with a lower feature level)")
     add("--bars", action="store_true", help="judge the gaps of a fail-over as well, on a quiet machine")
     add("--data-dir", type=os.path.abspath, help="the place for data and logs (default: the temporary directory)")
     add("--packages", type=os.path.abspath, metavar="DIR", help="ci/tests/package: only run the files that tools/release has written to DIR")

@@ -1,11 +1,10 @@
 """Makes one of the builds that the tests need. Other people's crates come from the cache if it has them.
 
 dev      all programs, examples and tests, as plain cargo builds them
-release  the binary that people install
-older    the binary of the feature level before, from which the tests upgrade
+release  the binary that people install, and ouzel-next, to which the tests upgrade it
 clients  Kafka's clients and tools, pytest and cargo-nextest
 """
-from harness import command, dependencies, install, older
+from harness import command, dependencies, install
 
 
 def main():
@@ -27,7 +26,7 @@ def dev():
 
 def release():
     with dependencies.cached("release"):
-        command.build("ouzel", "release")
+        command.build("ouzel", "release", "--package", "ouzel", "--package", "ouzel-next")
 
 
 def clients():
@@ -40,4 +39,4 @@ def clients():
     installed.go()
 
 
-BUILDS = {"dev": dev, "release": release, "older": lambda: print(older.binary(None)), "clients": clients}
+BUILDS = {"dev": dev, "release": release, "clients": clients}

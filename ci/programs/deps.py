@@ -34,6 +34,7 @@ ALLOWED = {
     "ouzel-bench": "ouzel-client ouzel-protocol ouzel-toolkit ouzel-admin-api",
     "ouzel": "ouzel-protocol ouzel-security ouzel-runtime ouzel-storage ouzel-broker-core ouzel-groups ouzel-broker "
              "ouzel-admin ouzel-admin-api ouzel-client ouzel-toolkit ouzel-migration ouzel-bench ouzel-remote ouzel-bucket",
+    "ouzel-next": "ouzel ouzel-protocol",
     "ouzel-sim": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-remote",
     "ouzel-fuzz": "ouzel-broker ouzel-broker-core ouzel-storage ouzel-runtime ouzel-protocol ouzel-security "
                   "ouzel-transactions ouzel-remote",
@@ -88,7 +89,7 @@ def main():
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
-        faults += [*crate_faults(root), *handler_faults(root), *bench_faults(root), *path_faults(root)]
+        faults += [*crate_faults(root), *handler_faults(root), *bench_faults(root), *level_faults(root), *path_faults(root)]
         faults += [*documents.guarantee_faults(root), *documents.limit_faults(root)]
     for line in [*faults, f"{len(faults)} fault(s)"]:
         print(f"ci/deps: {line}")
@@ -135,6 +136,13 @@ def bench_faults(root):
     for source in sorted(cli.rglob("*.rs")):
         if "ouzel_bench" in source.read_text() and not source.with_suffix("").is_relative_to(cli / "commands/bench"):
             yield f"{source.relative_to(root)} must not import ouzel-bench, which only measures"
+
+
+def level_faults(root):
+    """Yields the files outside of tools/next that turn on the test-only feature level."""
+    for source in sorted(source for crate in circles.LARGEST for source in (root / crate / "src").rglob("*.rs")):
+        if "::support_test_level" in source.read_text():
+            yield f"{source.relative_to(root)} must not turn on the test-only feature level, which must never be shipped"
 
 
 def feature_faults(package):

@@ -9,7 +9,7 @@ import dataclasses
 
 from harness.results import Results
 from programs import tier
-from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_OLDER, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
+from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, cargo_test, nextest, on_dev, on_release, simulator
 
 UNTIMED = "-m 'not timed'"
 NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
@@ -27,8 +27,8 @@ def on_glommio(name, usual_s, words, load=Load.WAITS):
     return on_release(f"glommio-{name}", usual_s, words, load, OUZEL_EXECUTOR="glommio")
 
 
-def nemesis(name, usual_s, words, needs=()):
-    return on_release(f"nemesis-{name}", usual_s, f"ci/nemesis {words}", Load.STALLS, needs)
+def nemesis(name, usual_s, words):
+    return on_release(f"nemesis-{name}", usual_s, f"ci/nemesis {words}", Load.STALLS)
 
 
 def compaction_power_cuts(name, usual_s, seeds):
@@ -49,7 +49,6 @@ BUILDS = [
     BUILD_RELEASE,
     Step("lint", 300, "ci/lint", Load.COMPUTES),
     BUILD_DEV,
-    BUILD_OLDER,
     BUILD_CLIENTS,
 ]
 MUTATIONS = [
@@ -92,7 +91,7 @@ WAITING = [
     on_release("clients-moves", 40, "ci/pytest ci/tests/clients --nodes 3 -k 'kafka-tools and (reassign or leader_election)'"),
     on_release("clients-transactions", 300, "ci/pytest ci/tests/clients --long --nodes 3 -k transactions"),
     on_release("transactions-cluster", 300, f"ci/pytest ci/tests/transactions --nodes 3 {UNTIMED}"),
-    on_release("queues", 240, "ci/pytest ci/tests/queues -m '(slow or full) and not timed'", Load.WAITS, [BUILD_OLDER.name]),
+    on_release("queues", 240, "ci/pytest ci/tests/queues -m '(slow or full) and not timed'"),
     on_release("queues-cluster", 60, f"ci/pytest ci/tests/queues --short --nodes 3 {UNTIMED}"),
     on_release("queues-shards", 40, f"ci/pytest ci/tests/queues --short --shards 16 {UNTIMED}"),
     on_release("cluster", 150, f"ci/pytest ci/tests/cluster {NODE_FAULTS} {UNTIMED}"),
@@ -126,17 +125,17 @@ WAITING = [
 STALLING = [
     # A pod waits 15 s for a healthy cluster, in which each name must resolve within a second.
     on_release("helm", 400, "ci/pytest ci/tests/helm", Load.STALLS),
-    on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS, [BUILD_OLDER.name]),
+    on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3 --no-bucket"),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
     nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
-    nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade", [BUILD_OLDER.name]),
+    nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade --no-bucket"),
     on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),
     on_release("cluster-traffic", 80, "ci/pytest ci/tests/elastic/test_traffic.py"),
-    on_release("cluster-upgrade", 100, "ci/pytest ci/tests/elastic/test_upgrade.py -s", Load.STALLS, [BUILD_OLDER.name]),
+    on_release("cluster-upgrade", 100, "ci/pytest ci/tests/elastic/test_upgrade.py -s", Load.STALLS),
     nemesis("slow-links", 40, "--scenario slow-links"),
 ]
 TIMED = [

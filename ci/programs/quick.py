@@ -40,7 +40,7 @@ def targets_of(directory, changed, is_slow_too):
         else:
             targets += ["--test", name]
     if not only_tests:
-        if os.path.exists(f"{directory}/src/main.rs"):
+        if not os.path.exists(f"{directory}/src/lib.rs"):
             targets += ["--bin", package]
         elif any("#[cfg(test)]" in install.contents(path) for path in glob.glob(f"{directory}/src/**/*.rs", recursive=True)):
             targets += ["--lib"]

@@ -41,7 +41,7 @@ restore data. The seed selects them, and every replica is checked after each one
 
 With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
 With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
-With --upgrade, the nodes begin with an older binary. Before each fault one gets this binary, and at last the level rises.
+With --upgrade, one node gets ouzel-next before each fault, and at last the cluster is raised to its test-only level.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
 
@@ -61,7 +61,7 @@ import subprocess
 import sys
 import threading
 
-from harness import command, install, older, vdisk
+from harness import command, install, vdisk
 from harness.hosts import transactors
 from harness.network import UNSHARE
 from harness.results import Results, table
@@ -78,7 +78,7 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
-Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves older secure transactor stream aged has_bucket soak keep "
+Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
                                     "has_procedures procedures")
 
 
@@ -97,10 +97,9 @@ def arguments():
     parser.add_argument("--mistakes", action="store_true", help="add all mistakes of an operator, and search the files for records")
     parser.add_argument("--aged", action="store_true", help="fill the tables of the nodes before the first fault")
     parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
-    parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups; --upgrade implies it")
+    parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
-    parser.add_argument("--upgrade", action="store_true", help="begin with an older binary, and upgrade between faults")
-    parser.add_argument("--older", metavar="BINARY|REVISION", help="that binary, as for ci/pytest")
+    parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
     parser.add_argument("--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
@@ -112,7 +111,7 @@ def arguments():
     asked = parser.parse_args()
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
-    asked.has_bucket &= asked.scenario in WITH_FAULTS and not asked.upgrade
+    asked.has_bucket &= asked.scenario in WITH_FAULTS
     if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
         parser.error("this run has no bucket that could fail")
     possible = [kind for kind in faults.FAULTS if asked.has_bucket or kind not in bucket.FAULTS]
@@ -127,8 +126,6 @@ def arguments():
         parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
     if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS | MISTAKES)}")
-    if asked.secure and asked.upgrade:
-        parser.error("--secure does not work with --upgrade, because the older binary knows no token")
     if asked.transactions and (asked.upgrade or asked.scenario not in (*WITH_FAULTS, "planted")):
         parser.error("transactions work neither with --upgrade nor with a scenario that measures")
     # The scenario `planted` always has its histories of transactions, and needs no such clients.
@@ -163,12 +160,12 @@ def main():
     except install.Unavailable as why:
         results.fail(why)
         return results.end()
-    binary, first_binary = command.ouzel(asked.profile), asked.upgrade and older.binary(asked.older)
+    binary, next_binary = command.ouzel(asked.profile), asked.upgrade and command.ouzel_next(asked.profile)
     transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
-                first_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
+                next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
                 asked.has_procedures, asked.procedures)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)

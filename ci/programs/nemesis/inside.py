@@ -34,7 +34,7 @@ def main():
     memory = machines.isolate(directory)
     # The bucket of a soak takes the records of an hour, so it is on a real disk. The nodes' disks must not grow.
     objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS) if job.soak else bucket.Bucket(memory)
-    cluster = machines.Cluster(job.older or job.binary, directory, job.nodes,
+    cluster = machines.Cluster(job.binary, directory, job.nodes,
                                memory=memory, bucket=job.has_bucket and objects, chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
                                sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
@@ -68,12 +68,12 @@ def play(job, cluster, directory):
         one = kind(*parts, job.transactor, job.stream, job.aged)
     else:
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
-    if job.scenario in WITH_FAULTS and not job.older:
+    if job.scenario in WITH_FAULTS:
         one.add_queues()
     if job.has_bucket:
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     if job.has_procedures:
         one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
-    # The nodes that join have the new binary at once.
-    cluster.binary = job.binary
+    # During an upgrade, the nodes that join already have the new binary.
+    cluster.binary = job.next_binary or job.binary
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)

@@ -1,7 +1,6 @@
 """The nodes of a run. Each has a machine of its own: a network namespace, a disk and a clock."""
 import contextlib
 import copy
-import functools
 import glob
 import itertools
 import os
@@ -33,12 +32,6 @@ def isolate(directory):
         run("mount", "-t", "tmpfs", "-o", "size=90%", "tmpfs", point)
     os.environ["no_proxy"] = "*"
     return memory
-
-
-@functools.cache
-def knows_security(binary):
-    """Returns whether a binary has `--insecure`. The older binary of `--upgrade` may lack that flag."""
-    return "--insecure" in run(binary, "serve", "--help")
 
 
 class Node(nodes.Node):
@@ -83,7 +76,7 @@ class Node(nodes.Node):
                          "balance.enable": str(self.balances).lower(), **(self.bucket.settings if self.bucket else {})}
         clock = ["env", f"LD_PRELOAD={glob.glob(FAKETIME)[0]}", f"FAKETIME_TIMESTAMP_FILE={self.clock}", "FAKETIME_CACHE_DURATION=1",
                  "FAKETIME_DONT_FAKE_MONOTONIC=1"] if self.clock else []
-        insecure = ["--insecure"] if not logins.current() and knows_security(self.binary) else []
+        insecure = [] if logins.current() else ["--insecure"]
         # A paused node cannot notice that its standard input has ended.
         return [*self.interface.enter, "setpriv", "--pdeathsig", "KILL", *clock, *super().command(),
                 "--advertise", self.ip, *insecure, *self.flags]

@@ -14,12 +14,11 @@ from programs.nemesis import load, probes
 TOPICS = [probes.TOPIC, probes.OFFSETS_TOPIC, load.BULK, load.KEYS, load.LIBRDKAFKA]
 
 
-def draw(cluster, counts, topics, is_old, chance):
-    """Returns a change after which the number of nodes is among `counts`. `is_old` says that the feature level is old."""
+def draw(cluster, counts, topics, chance):
+    """Returns a change after which the number of nodes is among `counts`."""
     growing = [join, join] if len(cluster.nodes) + 1 in counts else []
     shrinking = [drain, remove] if len(cluster.nodes) - 1 in counts else []
-    maintaining = [] if is_old else [maintain]
-    return chance.choice([*growing, *shrinking, *maintaining, functools.partial(reassign, topics)])
+    return chance.choice([*growing, *shrinking, maintain, functools.partial(reassign, topics)])
 
 
 @contextlib.contextmanager

@@ -152,7 +152,7 @@ class Run:
         self.rest(chance)
         if not (self.heal() and self.upgrade(chance)):
             return False
-        with moves.draw(self.cluster, self.node_counts, self.reassigned, self.is_old, chance)(self.cluster, chance) as (text, lack):
+        with moves.draw(self.cluster, self.node_counts, self.reassigned, chance)(self.cluster, chance) as (text, lack):
             print(f"{time.monotonic() - self.began:4.0f} s  {text}")
             self.probes.watch_new_nodes()
             time.sleep(chance.uniform(0, HEAD_START_S_MAX))

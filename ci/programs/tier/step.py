@@ -57,7 +57,6 @@ def build(name, usual_s, load=Load.COMPUTES):
 
 BUILD_DEV = build("dev", 1200)
 BUILD_RELEASE = build("release", 1200)
-BUILD_OLDER = build("older", 400)
 BUILD_CLIENTS = build("clients", 200, Load.WAITS)
 
 

@@ -1,7 +1,6 @@
-"""Three nodes get this binary one at a time, and raise the feature level. Then a new node replaces an old one."""
+"""Three nodes get ouzel-next one at a time, and raise the feature level. Then a new node replaces an old one."""
 import pytest
 
-from harness import older
 from harness.results import until
 from harness.runbook import Section
 from tests.elastic.operation import ENDED_WITHIN_S, Operation
@@ -11,12 +10,12 @@ pytestmark = [pytest.mark.full, pytest.mark.timed]
 PAGE = "guides/upgrades.md"
 
 
-# The first run builds the older binary.
+# The first run may have to build both binaries.
 @pytest.mark.timeout(3600)
-def test_a_cluster_is_upgraded_under_load(testbed, binary, options, seed):
-    upgrade = Upgrade(testbed, older.binary(options.older), 3, seed)
+def test_a_cluster_is_upgraded_under_load(testbed, binary, next_binary, seed):
+    upgrade = Upgrade(testbed, binary, 3, seed)
     with upgrade.under_load():
-        upgrade.operate(binary)
+        upgrade.operate(next_binary)
 
 
 class Upgrade(Operation):
@@ -27,8 +26,6 @@ class Upgrade(Operation):
 
         for node in cluster.nodes:
             with Section(PAGE, "Give each node the new binary") as steps:
-                # The older binary cannot discover the admin port.
-                steps.prelude.append(f"export OUZEL_ADMIN={node.admin}")
                 steps.run(node)
                 self.restart(node)
                 steps.run(node)
@@ -39,13 +36,10 @@ class Upgrade(Operation):
 
         with self.step("upgrade", []), Section(PAGE, "Raise the level") as steps:
             steps.run(cluster.nodes[0])
-        raised = self.level()
+        raised = level + 1
         self.expect(f"all nodes have level {raised}",
                     lambda: [node.id for node in cluster.nodes if node.api("cluster")["feature_level"] != raised])
-        if raised == level:
-            print(f"both binaries have feature level {level}, so no rise of the level is tested")
-        else:
-            self.expect_refusal(old_binary)
+        self.expect_refusal(old_binary)
 
         self.join()
         self.remove(cluster.nodes[0])
@@ -55,7 +49,7 @@ class Upgrade(Operation):
         return self.cluster.nodes[0].api("cluster")["feature_level"]
 
     def restart(self, node):
-        """Stops a node with SIGTERM, and starts it with the binary under test."""
+        """Stops a node with SIGTERM, and starts it with the new binary."""
         with self.step("restart", [node.id], away=[node.id]):
             self.stop(node)
             node.binary = self.cluster.binary

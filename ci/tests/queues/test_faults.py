@@ -1,15 +1,15 @@
-"""Queues across restarts, new leaders and coordinators, moves, repairs, rescues, recoveries and upgrades."""
+"""Queues across restarts, new leaders and coordinators, moves, repairs, rescues and recoveries."""
 import pathlib
 import shutil
 import time
 
 import pytest
 
-from harness import older, queues
+from harness import queues
 from harness.program import execute
-from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, ORDER, REJECT, RELEASE, Queue, Session, jobs_of, values
+from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, ORDER, REJECT, RELEASE, Session, jobs_of, values
 from harness.transactions import errors, launch
-from harness.transactions.client import Client, error_of, eventually, fresh, only
+from harness.transactions.client import error_of, eventually, fresh, only
 
 from . import placement
 from .marks import own_broker
@@ -156,21 +156,3 @@ def test_new_jobs_at_the_offsets_of_finished_ones_are_delivered_after_a_loss(bro
     assert queue.settings() == settings
     assert queue.add(*"newer") == 0
     assert queue.session().take(5) == [(offset, 1, value) for offset, value in enumerate("newer")]
-
-
-@pytest.mark.slow
-def test_a_cluster_stores_nothing_of_queues_until_its_level_is_raised(testbed, binary, options):
-    cluster = testbed.enter_context(launch.started(older.binary(options.older), testbed.mkdir("cluster"), 3, shards=1))
-    for node in cluster.nodes:
-        node.binary = binary
-    cluster.restart_in_turn()
-    client = Client(cluster.bootstrap)
-    client.reconnects = True
-    queue = Queue(client, client.create())
-    queue.add("a")
-
-    assert errors.NONE not in (queue.try_configure(queues.SETTINGS), queue.try_reset(0), error_of(queues.Member(queue).heartbeat()))
-
-    cluster.order("upgrade")
-    cluster.wait_for_preferred_leaders()
-    assert queue.start().session().take() == [(0, 1, "a")]

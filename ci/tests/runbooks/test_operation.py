@@ -6,7 +6,6 @@ import tarfile
 
 import pytest
 
-from harness import older
 from harness.results import until
 from harness.runbook import Section
 from tests.runbooks import application, faults
@@ -157,20 +156,16 @@ def test_nodes_are_drained_balanced_and_removed(cluster):
     orders.expect_whole()
 
 
-# The first run builds the older binary.
+# The first run may have to build both binaries.
 @pytest.mark.timeout(3600)
-def test_a_cluster_is_upgraded(new_cluster, binary, options):
-    for node in new_cluster.nodes:
-        node.binary = older.binary(options.older)
+def test_a_cluster_is_upgraded(new_cluster, next_binary):
     cluster = new_cluster.open()
 
     for node in cluster.nodes:
         with Section(UPGRADES, "Give each node the new binary") as steps:
-            # The older binary cannot discover the admin port.
-            steps.prelude.append(f"export OUZEL_ADMIN={node.admin}")
             steps.run(node)
             node.end(is_clean=True)
-            node.binary = binary
+            node.binary = next_binary
             node.spawn()
             steps.run(node)
         cluster.application.expect_progress()

@@ -1,6 +1,8 @@
 //! The `ouzel` binary: reads the command line and calls one module for each command. This module owns the allocator,
 //! the log and the exit code. Never holds logic that a library could. Runs on the process's main thread.
 //!
+//! It is a library only so that `tools/next` can link the same program without compiling it again.
+//!
 //! | Module | Job |
 //! |---|---|
 //! | `args` | Lists the commands, and defines the flags that all of them take. |
@@ -56,7 +58,8 @@ use crate::logging::LogFormat;
 #[global_allocator]
 static ALLOCATOR: MappingAllocator<mimalloc::MiMalloc> = MappingAllocator(mimalloc::MiMalloc);
 
-fn main() -> ExitCode {
+/// Runs the command line of this process.
+pub fn main() -> ExitCode {
     ouzel_runtime::map_large_c_blocks();
     let words: Vec<_> = std::env::args_os().collect();
     if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
