@@ -1,0 +1,136 @@
+//! The `ouzel` binary: reads the command line and calls one module for each command. This module owns the allocator,
+//! the log and the exit code. Never holds logic that a library could. Runs on the process's main thread.
+//!
+//! It is a library only so that `tools/next` can link the same program without compiling it again.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `args` | Lists the commands, and defines the flags that all of them take. |
+//! | `commands` | Has one module for each command, with its arguments. The modules below are shared by commands. |
+//! | `target`, `profile`, `login`, `connect` | Select a cluster and its credentials, and connect. |
+//! | `config` | Combines flags, environment and file into the settings of a broker. |
+//! | `output`, `refusal`, `logging`, `urls` | Print tables, JSON, errors and the log, without the passwords of URLs. |
+#![forbid(unsafe_code)]
+
+mod args;
+mod bounds;
+mod bucket;
+mod commands;
+mod config;
+mod confirm;
+mod connect;
+mod environment;
+mod escapes;
+mod interrupt;
+mod logging;
+mod login;
+mod output;
+mod position;
+mod printable;
+#[cfg(test)]
+mod printed_commands;
+mod profile;
+mod progress;
+mod record_json;
+mod refusal;
+mod selection;
+mod shell;
+mod target;
+mod units;
+mod urls;
+
+use std::process::ExitCode;
+
+use clap::CommandFactory;
+use ouzel_runtime::MappingAllocator;
+
+use crate::args::{Cli, Command};
+use crate::commands::cluster::args::ClusterCommand;
+use crate::commands::debug::args::DebugCommand;
+use crate::commands::{
+    acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man,
+    migration, produce, quota, security, serve, token, top, topic, transaction, user, version,
+};
+use crate::logging::LogFormat;
+
+/// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
+/// share a lock. It would keep very large blocks resident after they are freed, so it does not get them.
+#[global_allocator]
+static ALLOCATOR: MappingAllocator<mimalloc::MiMalloc> = MappingAllocator(mimalloc::MiMalloc);
+
+/// Runs the command line of this process.
+pub fn main() -> ExitCode {
+    ouzel_runtime::map_large_c_blocks();
+    let words: Vec<_> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == completions::NAMES_COMMAND) {
+        return completions::print_names(Cli::command(), &words[1..]);
+    }
+    if words.get(1).is_some_and(|word| word == ouzel_admin::SCHEMA_DECODER_COMMAND) {
+        return ouzel_admin::run_schema_decoder();
+    }
+    if words.get(1).is_some_and(|word| word == kafka_tool::COMMAND) {
+        return kafka_tool::run(&words[1..])
+            .map_or_else(|error| refusal::report(&error, false), |()| ExitCode::SUCCESS);
+    }
+    let cli = match Cli::from_words(&words) {
+        Ok(cli) => cli,
+        Err(error) => return refusal::report_usage(&Cli::command(), &error, &words),
+    };
+    let json = cli.global.json || cli.global.log_format == LogFormat::Json;
+    match run(cli) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => refusal::report(&error, json),
+    }
+}
+
+fn run(cli: Cli) -> anyhow::Result<()> {
+    let is_server = matches!(cli.command, Command::Serve(_));
+    logging::install(cli.global.log_level.as_deref(), cli.global.log_format, is_server)?;
+    // The commands that read the settings of a broker refuse such a variable.
+    if !matches!(cli.command, Command::Serve(_) | Command::Config(_) | Command::Doctor(_)) {
+        config::unknown_variables(std::env::vars_os()).iter().for_each(|warning| tracing::warn!("{warning}"));
+    }
+    match cli.command {
+        Command::Serve(args) => serve::run(&args, cli.global.json || cli.global.log_format == LogFormat::Json),
+        Command::Cluster(ClusterCommand::Try(args)) => cluster::trial::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Config(args)) => cluster::settings::run(args, cli.global.json),
+        Command::Cluster(ClusterCommand::LogLevel(args)) => cluster::log_level::run(&args, cli.global.json),
+        Command::Topic(asking) => topic::run(asking.command, &asking.broker, cli.global.json),
+        Command::Produce(args) => produce::run(&args, cli.global.json),
+        Command::Consume(args) => consume::run(&args, cli.global.json),
+        Command::Profile(command) => commands::profile::run(command, cli.global.json),
+        Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
+        Command::Transaction(asking) => transaction::run(asking.command, &asking.broker, cli.global.json),
+        Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Maintenance(args)) => cluster::maintenance::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Drain(args)) => cluster::moves::drain(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Remove(args)) => cluster::moves::remove(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Shrink(args)) => cluster::moves::shrink(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Balance(args)) => cluster::moves::balance(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Usage(args)) => cluster::usage::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Lag(args)) => cluster::lag::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Queues(args)) => cluster::lag::queues(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Moves(args)) => cluster::moves::list(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Rescue(args)) => cluster::rescue::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Upgrade(args)) => cluster::moves::upgrade(&args, cli.global.json),
+        Command::Cluster(ClusterCommand::Verify(args)) => cluster::verify::run(&args, cli.global.json),
+        Command::Token(command) => token::run(&command, cli.global.json),
+        Command::User(asking) => user::run(asking.command, &asking.broker, cli.global.json),
+        Command::Acl(asking) => acl::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Quota(asking) => quota::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Security(command) => security::run(&command, cli.global.json),
+        Command::Health(args) => health::run(&args, cli.global.json),
+        Command::Migration(asking) => migration::run(&asking.command, &asking.broker, cli.global.json),
+        Command::Top(args) => top::run(&args, cli.global.json),
+        Command::Bench(args) => bench::run(args, cli.global.json),
+        Command::Backup(command) => backup::run(&command, cli.global.json),
+        Command::Inspect(args) => inspect::run(&args, cli.global.json),
+        Command::Config(args) => commands::config::run(&args, cli.global.json),
+        Command::Doctor(args) => doctor::run(&args, cli.global.json),
+        Command::Debug(DebugCommand::Bundle(args)) => debug::run(&args, cli.global.json),
+        Command::Version => version::run(cli.global.json),
+        Command::Completions(args) => completions::run(&args, Cli::command(), cli.global.json),
+        Command::Man(args) => man::run(&args, Cli::command(), cli.global.json),
+    }
+}
