@@ -48,7 +48,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
 use crate::requests::wire_protocol::WireProtocol;
-use crate::shard::memory::BodyGrant;
+use crate::shard::connection_memory::BodyGrant;
 use crate::shard::meter::Meter;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
@@ -432,7 +432,7 @@ pub(crate) async fn read_request<H>(
     Ok(Some((request, body.freeze())))
 }
 
-/// Reads the body of a frame into memory that is granted as the body arrives (`memory.rs`), so that a header alone
+/// Reads the body of a frame into memory that is granted as the body arrives (`connection_memory.rs`), so that a header alone
 /// costs nothing. If much memory is free, a client that has just sent a large frame gets all memory for the next one at
 /// once. No byte of that frame is copied a second time.
 pub(crate) async fn read_body(

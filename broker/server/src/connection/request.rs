@@ -10,7 +10,7 @@ use ouzel_runtime::{Account, Instant};
 
 use crate::memory::fair_semaphore::FairPermit;
 use crate::requests::wire_protocol::RequestKind;
-use crate::shard::memory::BodyGrant;
+use crate::shard::connection_memory::BodyGrant;
 use crate::shard::state::{RequestInFlight, ShardState};
 use crate::shard::work_memory::WorkGrant;
 

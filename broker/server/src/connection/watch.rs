@@ -19,7 +19,7 @@ use ouzel_runtime::{Instant, PeerProgress};
 use crate::config::setup::ClientLimits;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
-use crate::shard::memory::Shortage;
+use crate::shard::connection_memory::Shortage;
 
 /// The bytes that a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

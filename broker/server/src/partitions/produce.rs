@@ -39,7 +39,7 @@ use crate::partitions::produce_queues::{
 };
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendOutcome, AppendRequest, CheckedBatch, NO_STAMP, PartitionRef};
-use crate::shard::memory::BodyGrant;
+use crate::shard::connection_memory::BodyGrant;
 use crate::shard::queues::ProducePart;
 use crate::shard::state::ShardState;
 

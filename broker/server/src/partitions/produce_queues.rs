@@ -24,7 +24,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck, produced};
 use crate::requests::paced::pace_partitions;
 use crate::requests::partition_requests::{AppendOutcome, PartitionRef, TransactionProtocol};
-use crate::shard::memory::BodyGrant;
+use crate::shard::connection_memory::BodyGrant;
 use crate::shard::state::ShardState;
 
 /// Returns whether a connection that keeps `count` lists for its next requests may keep one more, with `bytes` of

@@ -45,7 +45,7 @@ use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
-use crate::shard::memory::{ConnectionMemory, Shortage};
+use crate::shard::connection_memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
 use crate::shard::participants::Participants;
 use crate::shard::probes::Probes;
