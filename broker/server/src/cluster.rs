@@ -52,7 +52,7 @@ pub(crate) fn start(
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
     history_file: Option<HistoryFile>,
 ) {
-    member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
+    member.state.store.reserve_for_drains(member.state.memory.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
         member.spawn(bootstrap::offer_settings(Rc::clone(member)));
@@ -102,7 +102,7 @@ async fn tick(member: Rc<ShardPeers>) {
         let is_informed = state.topics.leaders().is_informed;
         let differing = comparisons::marks::differing_sets(state);
         state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));
-        let used_bytes = state.replica_pools.used_bytes();
+        let used_bytes = state.memory.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
             state.memory_changed();
         }
@@ -177,7 +177,7 @@ fn start_replica(
     machine: Rc<dyn Machine>,
 ) {
     let state = &member.state;
-    let pools = &state.replica_pools;
+    let pools = &state.memory.replica_pools;
     let pending_bytes_max = pools.pending_bytes_max();
     let config =
         ReplicaConfig { set: id, id: member.id, pending_bytes_max, window_bytes_max: pools.window_bytes_max() };

@@ -322,7 +322,8 @@ impl Connection {
         taken: usize,
         body_bytes: usize,
     ) -> Result<BodyGrant, ConnectionError> {
-        let ShardState { memory, shard, .. } = &*self.state;
+        let shard = &self.state.shard;
+        let memory = &self.state.memory.connections;
         if let Some(permit) = memory.try_reserve_body(taken + frames.here(), body_bytes) {
             return Ok(permit);
         }
@@ -422,7 +423,7 @@ pub(crate) async fn read_request<H>(
     request.received = connection.state.shard.now();
     if !is_offered {
         let Some(left) = try_handle(request, &body)? else {
-            connection.state.spare_bodies.give_back(body);
+            connection.state.memory.spare_bodies.give_back(body);
             return Ok(None);
         };
         request = left;
@@ -445,10 +446,10 @@ pub(crate) async fn read_body(
     let of_connection_bytes = body_bytes.min(limits::CONNECTION_REQUEST_BYTES_MAX);
     watch.frame(state.shard.now(), frames.position(), body_bytes);
     if frames.is_steady()
-        && let Some(of_shard) = state.memory.whole_body(body_bytes)
+        && let Some(of_shard) = state.memory.connections.whole_body(body_bytes)
         && let Some(of_connection) = connection.body_bytes.try_acquire(of_connection_bytes)
     {
-        let body = frames.body(state.spare_bodies.take(body_bytes), body_bytes).await?;
+        let body = frames.body(state.memory.spare_bodies.take(body_bytes), body_bytes).await?;
         watch.receiving(ReceiveState::Nothing);
         return Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }));
     }
@@ -466,13 +467,13 @@ pub(crate) async fn read_body(
         }
     };
     let mut of_shard = connection.body_memory(frames, 0, body_bytes).await?;
-    let mut body = frames.body(state.spare_bodies.take(of_shard.count()), of_shard.count()).await?;
+    let mut body = frames.body(state.memory.spare_bodies.take(of_shard.count()), of_shard.count()).await?;
     while body.len() < body_bytes {
         let granted = connection.body_memory(frames, body.len(), body_bytes).await?;
-        let mut larger = state.spare_bodies.take(granted.count());
+        let mut larger = state.memory.spare_bodies.take(granted.count());
         larger.extend_from_slice(&body);
         counting::copied(body.len());
-        state.spare_bodies.give_back(body);
+        state.memory.spare_bodies.give_back(body);
         of_shard = granted;
         body = frames.body(larger, of_shard.count()).await?;
     }

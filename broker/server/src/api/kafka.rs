@@ -92,7 +92,7 @@ pub(crate) async fn read_requests(
                 ConnectionError::TooLarge { got: bytes, max }
             });
         }
-        if bytes <= state.budget.frame_bytes_max {
+        if bytes <= state.memory.budget.frame_bytes_max {
             produce_quota::pay(connection, frames, bytes).await?;
         }
 
@@ -100,7 +100,7 @@ pub(crate) async fn read_requests(
         connection.count_received(FRAME_LENGTH_BYTES + bytes, started);
         let incoming =
             ReceivedRequest { header: None, received: started, resources: RequestResources::new(slot, state, started) };
-        if bytes > state.budget.frame_bytes_max {
+        if bytes > state.memory.budget.frame_bytes_max {
             // On the heap, because each connection would otherwise have memory for this rare case.
             Box::pin(refuse_oversized(connection, frames, bytes, incoming.resources)).await?;
             continue;

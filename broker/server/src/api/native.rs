@@ -75,7 +75,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     // wait to be sent.
     let state = &connection.state;
     let _one_of_few = state.describing.acquire(1).await;
-    state.memory.responses_allowed().await;
+    state.memory.connections.responses_allowed().await;
 
     match request.header.api {
         Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
@@ -145,7 +145,7 @@ async fn admit_task(connection: &NativeConnection) -> Option<Permit> {
     let state = &connection.state;
     while connection.request_in_flight_count() > limits::TASK_FREE_COUNT {
         let deadline = state.shard.now() + limits::WORK_CHECK_PAUSE;
-        if let Ok(permit) = timeout_at(&state.shard, deadline, state.work.tasks.acquire(1)).await {
+        if let Ok(permit) = timeout_at(&state.shard, deadline, state.memory.work.tasks.acquire(1)).await {
             return Some(permit);
         }
     }
@@ -160,7 +160,7 @@ async fn next_request(
 ) -> Result<Option<Request>, ConnectionError> {
     let handler = |request: ReceivedRequest<FrameHeader>, body: &[u8]| try_handle(connection, request, body);
     while let Some((request, body_bytes)) = read_header(connection, frames, FRAME_BYTES_MAX).await? {
-        if request.header.frame_bytes() > connection.state.budget.frame_bytes_max {
+        if request.header.frame_bytes() > connection.state.memory.budget.frame_bytes_max {
             // On the heap, because each connection would otherwise have memory for this rare case.
             Box::pin(refuse_oversized(connection, frames, request)).await?;
         } else if let Some((request, body)) = read_request(connection, frames, request, body_bytes, handler).await? {
@@ -182,7 +182,8 @@ async fn refuse_oversized(
     frames.pass(header.body_bytes(), |_| {}).await?;
     connection.watch().receiving(ReceiveState::Nothing);
 
-    let reason = ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.budget.frame_bytes_max };
+    let reason =
+        ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.memory.budget.frame_bytes_max };
     connection.refuse(&header, ErrorCode::MessageTooLarge, &format!("{reason}; send smaller requests"), resources);
     Ok(())
 }
@@ -234,7 +235,8 @@ async fn read_header(
     }
 
     connection.begin_body(frames.position(), header.body_bytes());
-    let is_charged = header.api == Api::Produce && header.frame_bytes() <= connection.state.budget.frame_bytes_max;
+    let is_charged =
+        header.api == Api::Produce && header.frame_bytes() <= connection.state.memory.budget.frame_bytes_max;
     if is_charged && !connection.try_pay_for_produce(header.frame_bytes()) {
         Box::pin(connection.pay_for_produce(header.frame_bytes())).await?;
     }

@@ -33,7 +33,7 @@ pub(super) fn flaw(image: &MetadataImage, node: NodeId, limits: BatchLimits) -> 
 pub(super) async fn report(member: Rc<ShardPeers>) {
     let state = &member.state;
     let node = state.node;
-    let limits = state.size_limits.batch_limits();
+    let limits = state.memory.size_limits.batch_limits();
     state.topics.until(|| state.topics.leaders().is_started).await;
     if let Some(flaw) = flaw(&state.topics.image(), node, limits) {
         tracing::warn!("the cluster will refuse large batches: {flaw}");

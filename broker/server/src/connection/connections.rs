@@ -143,7 +143,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
     let limits = state.limits;
     state.shard.spawn(follow_codecs(Rc::clone(state)));
     while !state.stopping.is_set() {
-        let shortage = state.shortage();
+        let shortage = state.memory.shortage();
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
         let due = state.shard.now() + Duration::from_millis(pause.max(1));
         let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
@@ -152,8 +152,8 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
             Box::pin(state.access_changed.notified()),
         ];
         if !shortage.is_any() {
-            waking.push(Box::pin(state.memory.short.notified()));
-            waking.push(Box::pin(state.work.changed.notified()));
+            waking.push(Box::pin(state.memory.connections.short.notified()));
+            waking.push(Box::pin(state.memory.work.changed.notified()));
         }
         select_all(waking).await;
         state.codecs().trim();
@@ -194,7 +194,7 @@ async fn look(connections: &Connections) {
             slice_ends = state.shard.now() + limits::LOOKING_SLICE;
         }
         let account = connection.gate.account();
-        let shortage = *shortages.entry(account).or_insert_with(|| state.shortage_of(Some(account)));
+        let shortage = *shortages.entry(account).or_insert_with(|| state.memory.shortage_of(Some(account)));
         let progress = || connection.peer_progress();
         let is_asking = connection.is_asking();
         let is_slow = || connection.watch().judge(now, is_asking, &state.limits, shortage, progress);

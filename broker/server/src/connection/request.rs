@@ -88,14 +88,14 @@ struct ResponseBytes {
 impl ResponseBytes {
     fn of(state: &Rc<ShardState>, bytes: usize) -> Self {
         let account = Account::current();
-        state.memory.response_changed(account, 0, bytes);
+        state.memory.connections.response_changed(account, 0, bytes);
         Self { state: Rc::clone(state), account, bytes }
     }
 }
 
 impl Drop for ResponseBytes {
     fn drop(&mut self) {
-        self.state.memory.response_changed(self.account, self.bytes, 0);
+        self.state.memory.connections.response_changed(self.account, self.bytes, 0);
     }
 }
 

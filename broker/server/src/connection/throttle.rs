@@ -174,7 +174,7 @@ impl Connection {
                 break;
             }
             self.wait_in_queue(&sharer, 0, deadline).await?;
-            is_over = state.shard.now() >= deadline || state.work.is_short(Some(Account::current()));
+            is_over = state.shard.now() >= deadline || state.memory.work.is_short(Some(Account::current()));
         }
         Ok(None)
     }

@@ -175,7 +175,7 @@ impl SimulatedShard {
 
     /// Returns the most work memory that requests had at once since the last call, in bytes.
     pub fn take_work_bytes_max(&self) -> usize {
-        self.0.work.used_bytes_max.take()
+        self.0.memory.work.used_bytes_max.take()
     }
 
     /// Returns the sets that this shard leads.

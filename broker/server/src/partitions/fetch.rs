@@ -73,7 +73,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
         let quota_bytes = connection.fetch_bytes_max();
         let bytes_min = bytes_min.min(quota_bytes);
-        let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min)).min(quota_bytes);
+        let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair().max(bytes_min)).min(quota_bytes);
 
         let among_few = disk_turn(connection).await?;
         let (mut outcomes, permits, is_small) =
@@ -133,7 +133,7 @@ pub(crate) fn withhold_denied<Read: AsRef<ReadRequest>>(
 /// Returns the record bytes that one response may hold: the client's limit, but at most a quarter of this shard's
 /// memory for records, so that one fetch does not hold up all others.
 pub(crate) fn bytes_most(state: &ShardState, requested_bytes: u32) -> usize {
-    let mine = (state.budget.record_bytes / 4).min(limits::CONNECTION_RESPONSE_BYTES_MAX).min(FETCH_BYTES_MAX);
+    let mine = (state.memory.budget.record_bytes / 4).min(limits::CONNECTION_RESPONSE_BYTES_MAX).min(FETCH_BYTES_MAX);
     (requested_bytes as usize).min(mine)
 }
 
@@ -141,7 +141,7 @@ pub(crate) fn bytes_most(state: &ShardState, requested_bytes: u32) -> usize {
 /// limits, so there must be memory for it.
 pub(crate) fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) -> usize {
     let largest = routes.iter().flatten().map(|route| route.topic.config.rules().message_bytes_max as usize).max();
-    largest.unwrap_or(0).min(state.budget.record_bytes)
+    largest.unwrap_or(0).min(state.memory.budget.record_bytes)
 }
 
 /// Reads as [`read`] does, with memory from the budgets of the connection and of the shard. If the shard's budget is
@@ -155,7 +155,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     at_least_one: bool,
 ) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit), bool), ConnectionError> {
     let state = &connection.state;
-    let memory = &connection.state.memory;
+    let memory = &connection.state.memory.connections;
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
     let of_connection = reserve_response(connection, bytes).await?;
 
@@ -193,7 +193,7 @@ pub(crate) async fn reserve_records(
     bytes: usize,
 ) -> Result<(Permit, FairPermit), ConnectionError> {
     let of_connection = reserve_response(connection, bytes).await?;
-    match connection.state.memory.try_reserve_records(bytes) {
+    match connection.state.memory.connections.try_reserve_records(bytes) {
         Some(of_shard) => Ok((of_connection, of_shard)),
         None => Ok((of_connection, wait_for_records(connection, bytes).await?)),
     }
@@ -208,7 +208,7 @@ async fn wait_for_records(connection: &Connection, bytes: usize) -> Result<FairP
     let in_line = async {
         let _turn = connection.response_turn.acquire(1).await;
         let is_new_reader = connection.peer_progress().acked < limits::READER_BYTES_MIN;
-        connection.state.memory.records(bytes, is_new_reader).await
+        connection.state.memory.connections.records(bytes, is_new_reader).await
     };
     connection.unless_closed(in_line).await
 }
@@ -315,7 +315,7 @@ async fn park<Read: AsRef<ReadRequest>>(
         Box::pin(state.shard.sleep_until(deadline)),
     ];
     if requests.len() * limits::FETCH_PARTITION_BYTES > limits::WORK_FREE_BYTES {
-        waiting.push(Box::pin(state.work.until_short()));
+        waiting.push(Box::pin(state.memory.work.until_short()));
     }
 
     for (shard, indices) in by_shard(routes) {

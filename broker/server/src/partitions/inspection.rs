@@ -25,7 +25,7 @@ pub(super) async fn inspect(
     rules: RecordRules,
     invalid_count_max: usize,
 ) -> Result<InspectedBatch, BatchError> {
-    let held_bytes_max = state.work.unpacked_bytes_max();
+    let held_bytes_max = state.memory.work.unpacked_bytes_max();
     let job = |mut workspace: Workspace| {
         let batch = batch.clone();
         async move {

@@ -116,11 +116,11 @@ pub(crate) fn gather<'s>(
     }
     let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
     let bytes_min = fetch_limits.bytes_min.min(bytes_most);
-    let bytes_max = bytes_most.min(state.memory.record_bytes_fair().max(bytes_min));
+    let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair().max(bytes_min));
 
-    let memory = bytes_max.max(largest.min(state.budget.record_bytes));
+    let memory = bytes_max.max(largest.min(state.memory.budget.record_bytes));
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
-    let of_shard = state.memory.try_reserve_records(memory)?;
+    let of_shard = state.memory.connections.try_reserve_records(memory)?;
 
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;

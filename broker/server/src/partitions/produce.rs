@@ -394,7 +394,7 @@ impl RequestChecks {
     ) -> Result<(Inspection, usize), ErrorCode> {
         let rules = record_rules(topic, state.shard.wall_ms());
         // The response may be ten times as long as the records, and has no grant for them.
-        let room = if state.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
+        let room = if state.memory.shortage().responses { 1 } else { INVALID_RECORD_COUNT_MAX };
         let room = room.saturating_sub(self.invalid_count);
 
         match inspect(state, (header, batch), rules, room).await {
@@ -448,7 +448,7 @@ async fn check_whole(
     let is_unpacked_whole = recompression.is_some()
         || rules.compaction.is_some()
         || (header.magic == Magic::Native && header.codec() != Ok(Codec::None));
-    if is_unpacked_whole && unpacked_bytes > state.work.unpacked_bytes_max() {
+    if is_unpacked_whole && unpacked_bytes > state.memory.work.unpacked_bytes_max() {
         return Err(ErrorCode::MessageTooLarge);
     }
 
@@ -461,9 +461,9 @@ async fn check_whole(
 
         // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
         // both can fit at once.
-        let can_fit = state.budget.can_hold_both(batch.len(), made.len());
+        let can_fit = state.memory.budget.can_hold_both(batch.len(), made.len());
         let error = if can_fit { ErrorCode::Overloaded } else { ErrorCode::MessageTooLarge };
-        checks.compressed.push(state.memory.try_reserve_batch(made.len()).ok_or(error)?);
+        checks.compressed.push(state.memory.connections.try_reserve_batch(made.len()).ok_or(error)?);
 
         batch = made;
         header = read_whole(state, &batch, parse).await?;

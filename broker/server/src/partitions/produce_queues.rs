@@ -76,7 +76,7 @@ impl PartitionAppend {
     /// Returns the reason why the batch was refused, with the topic's limit if that is the reason.
     pub(crate) fn refusal(&self, state: &ShardState) -> String {
         let image = state.topics.image();
-        let sizes = state.size_limits;
+        let sizes = state.memory.size_limits;
         let error = self.outcome().error;
         let bytes = self.bytes;
         let topic = image.topic(self.at.topic_id).filter(|_| error != ErrorCode::TopicAuthorizationFailed);
@@ -105,7 +105,7 @@ impl PartitionAppend {
                 "the batch of {bytes} bytes is too large for topic {name} after decompression or recompression: this \
                  broker allows up to {} bytes decompressed (derived from memory.bytes.max) and up to {} stored; send \
                  smaller batches",
-                state.work.unpacked_bytes_max().min(DECOMPRESSED_BYTES_MAX),
+                state.memory.work.unpacked_bytes_max().min(DECOMPRESSED_BYTES_MAX),
                 limit.min(state.batch_bytes_max())
             ),
             ErrorCode::InvalidTopic => format!("topic {name} is internal, and only the broker writes to it"),

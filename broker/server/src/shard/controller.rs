@@ -64,7 +64,7 @@ impl PendingChanges {
         commands: Vec<Command>,
         term_max: u64,
     ) -> Vec<Result<Record, MetadataError>> {
-        let topic_bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let topic_bytes_max = state.memory.node_state.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
         let mut decided = Vec::with_capacity(commands.len());
         for command in commands {
@@ -82,7 +82,7 @@ impl PendingChanges {
         }
 
         for _ in decided.iter().filter(|decided| matches!(decided, Err(MetadataError::MemoryFull { .. }))) {
-            state.state_memory.refused(StateKind::Topics, state.shard.now());
+            state.memory.node_state.refused(StateKind::Topics, state.shard.now());
         }
         decided
     }

@@ -25,7 +25,7 @@ impl LargeReadPermit {
     /// Waits for the memory of a read from offset `from`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn take(state: &ShardState, id: PartitionId, from: Offset) -> Option<Self> {
         let bytes = state.store.first_batch_bytes(id, from).await;
-        if bytes <= state.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
+        if bytes <= state.memory.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
             return Some(Self(None));
         }
         Self::of(state, bytes).await
@@ -33,7 +33,7 @@ impl LargeReadPermit {
 
     /// Waits for a loan of `bytes`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn of(state: &ShardState, bytes: usize) -> Option<Self> {
-        let loan = state.memory.borrow_for_read(bytes);
+        let loan = state.memory.connections.borrow_for_read(bytes);
         timeout_at(&state.shard, state.shard.now() + LARGE_READ_WAIT_MAX, loan).await.ok().map(|loan| Self(Some(loan)))
     }
 

@@ -20,24 +20,20 @@ use ouzel_protocol::{
 };
 use ouzel_remote::ChunkError;
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
-use ouzel_runtime::{Account, Instant, Shard};
-use ouzel_storage::{CodecRunner, LogOffsets, MemoryScale, StorageError, Store};
+use ouzel_runtime::{Instant, Shard};
+use ouzel_storage::{CodecRunner, LogOffsets, StorageError, Store};
 
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorBudget;
 use crate::config::setup::{ClientLimits, ShardSetup};
 use crate::limits;
 use crate::log_limit::ConnectionLines;
-use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::fair_semaphore::FairSemaphore;
-use crate::memory::size_limits::SizeLimits;
-use crate::memory::state_memory::StateMemory;
 use crate::net::addresses::Addresses;
 use crate::net::connection_table::{ConnectionId, ConnectionTable};
 use crate::net::join_list::JoinList;
 use crate::partitions::tiered::reads::RemoteReads;
 use crate::replication::local::LocalReplica;
-use crate::replication::pool::ReplicaPools;
 use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::{Security, SecurityMode};
@@ -45,7 +41,7 @@ use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
-use crate::shard::connection_memory::{ConnectionMemory, Shortage};
+use crate::shard::memory::ShardMemory;
 use crate::shard::metrics::Metrics;
 use crate::shard::participants::Participants;
 use crate::shard::probes::Probes;
@@ -53,11 +49,9 @@ use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::refusals::Refusals;
 use crate::shard::share_partitions::SharePartitions;
-use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::traffic::TrafficCounters;
 use crate::shard::uploads::Uploads;
-use crate::shard::work_memory::WorkMemory;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {
@@ -77,8 +71,6 @@ pub(crate) struct ShardState {
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
     pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
-    /// The memory of their entries.
-    pub(crate) replica_pools: Rc<ReplicaPools>,
     /// The partitions that move to this shard.
     pub(crate) arrivals: RefCell<BTreeMap<PartitionId, MoveProgress>>,
     /// The obstacles of the last round of repairs.
@@ -101,9 +93,6 @@ pub(crate) struct ShardState {
     pub(crate) security: Arc<Security>,
     /// Signals that `topics` has other users, ACLs or quotas.
     pub(crate) access_changed: Notify,
-    /// The division of `memory`.
-    pub(crate) budget: ConnectionBudget,
-    pub(crate) size_limits: SizeLimits,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) refusals: RefCell<Refusals>,
     /// The partitions of this shard in transactions.
@@ -127,18 +116,10 @@ pub(crate) struct ShardState {
     pub(crate) declared_topics: Arc<[DeclaredTopic]>,
     /// Set on shard 0 when the declared topics exist, or the node stops.
     pub(crate) declared_topics_done: Event,
-    /// The memory of all connections.
-    pub(crate) memory: ConnectionMemory,
-    /// The memory that requests take while they are handled.
-    pub(crate) work: WorkMemory,
-    /// The memory of groups, members and topics, for the whole node.
-    pub(crate) state_memory: Arc<StateMemory>,
-    /// Largest memory of the log's chunks.
-    cache_bytes_max: usize,
-    memory_scale: Cell<MemoryScale>,
+    /// The memory of requests, responses and replicas, and its limits.
+    pub(crate) memory: ShardMemory,
     /// Bytes in the logs of one kind of coordinators after which a snapshot is due.
     pub(crate) coordinator_tail_bytes: u64,
-    pub(crate) spare_bodies: SpareBodies,
     pub(crate) comparisons: Comparisons,
     pub(crate) remote_reads: RemoteReads,
     pub(crate) backups: Backups,
@@ -175,11 +156,11 @@ impl ShardState {
             shard: shard.clone(),
             index,
             node,
+            memory: ShardMemory::new(shard, setup, &store),
             store,
             bucket: setup.remote.bucket.as_ref().map(|source| ShardBucket::new(shard, source, bucket_ledger, &image)),
             applies_retention: setup.remote.bucket.is_none() || !setup.remote.is_read_only,
             replicas: RefCell::default(),
-            replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),
             repair_waits: RefCell::default(),
             estimate: RefCell::default(),
@@ -195,8 +176,6 @@ impl ShardState {
             declared_topics: Arc::clone(&setup.declared_topics),
             declared_topics_done: Event::new(),
             access_changed: Notify::new(),
-            budget,
-            size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(shard, setup.node, setup.index),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
@@ -207,13 +186,7 @@ impl ShardState {
             connection_table: Arc::clone(&setup.connections),
             evict_connection: OnceCell::new(),
             descriptors: Cell::new(DescriptorBudget::UNLIMITED),
-            memory: ConnectionMemory::new(budget, setup.pools.clone()),
-            work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
-            state_memory: Arc::clone(&setup.state_memory),
-            cache_bytes_max: setup.store.cache_bytes_max,
-            memory_scale: Cell::new(MemoryScale::FULL),
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
-            spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
             remote_reads: RemoteReads::new(shard, &budget),
             backups: Backups::new(),
@@ -296,7 +269,7 @@ impl ShardState {
 
     /// Returns the size of the largest batch of the cluster, or of this node if it is in none.
     pub(crate) fn batch_bytes_max(&self) -> usize {
-        self.topics.largest_batch().map_or(self.size_limits.batch_bytes_max, |largest| largest.bytes)
+        self.topics.largest_batch().map_or(self.memory.size_limits.batch_bytes_max, |largest| largest.bytes)
     }
 
     /// Returns the voters of the metadata, if this shard has a replica of it.
@@ -343,45 +316,10 @@ impl ShardState {
         RequestInFlight::new(self, is_counted)
     }
 
-    /// Gives the log's chunks the memory that connections, replicas and the node's state leave. Each shard gives up an
-    /// equal part for the state and for codecs. Call it when the memory of connections or replicas has changed.
+    /// Resizes the log's cache to the memory that is left. Call it when connections or replicas have taken or released
+    /// memory.
     pub(crate) fn memory_changed(&self) {
-        let state_bytes = self.state_memory.used_bytes() / self.links.len();
-        let scale = MemoryScale::beside_state(state_bytes / self.budget.part_bytes);
-        self.memory.follow_state(state_bytes);
-        if self.memory_scale.get() != scale {
-            self.scale_limits(scale);
-        }
-
-        let used = self.work.used_bytes()
-            + self.replica_pools.used_bytes()
-            + self.remote_reads.used_bytes()
-            + self.uploads.memory_bytes.get();
-        let left = self.memory.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
-        let codec_bytes = self.store.codecs().memory().used_bytes() / self.links.len();
-        self.store.set_memory_budget(left.saturating_sub(state_bytes + codec_bytes));
-    }
-
-    fn scale_limits(&self, scale: MemoryScale) {
-        self.work.set_scale(scale);
-        self.replica_pools.scale.set(scale);
-        self.store.set_memory_scale(scale);
-
-        let was_tight = self.memory_scale.replace(scale) != MemoryScale::FULL;
-        let is_tight = scale != MemoryScale::FULL;
-        if self.index == ShardIndex(0) && is_tight != was_tight {
-            ouzel_runtime::set_memory_tight(is_tight);
-            let state_bytes = self.state_memory.used_bytes();
-            if is_tight {
-                tracing::info!(
-                    state_bytes,
-                    "long-lived state such as groups and topics is reducing the memory for requests and caches: raise \
-                     memory.bytes.max"
-                );
-            } else {
-                tracing::info!(state_bytes, "request and cache memory limits are back to normal");
-            }
-        }
+        self.memory.rebalance(self.remote_reads.used_bytes());
     }
 
     /// Follows a new image: tells the store its feature level, and counts the memory of its topics for the node.
@@ -396,26 +334,8 @@ impl ShardState {
             self.store.allow_sparse_entries();
         }
         if self.index == ShardIndex(0) {
-            self.state_memory.follow(&self.topics.image(), self.node);
+            self.memory.node_state.follow(&self.topics.image(), self.node);
         }
-    }
-
-    /// Returns the bytes that requests, fetch sessions and responses hold now, with a shard's part of the codecs.
-    pub(crate) fn connection_bytes(&self) -> usize {
-        let of_codecs = self.store.codecs().memory().used_bytes() / self.links.len();
-        self.memory.used_bytes() + self.work.used_bytes() + of_codecs
-    }
-
-    /// Returns the kinds of memory that are short.
-    pub(crate) fn shortage(&self) -> Shortage {
-        self.shortage_of(None)
-    }
-
-    /// Returns the kinds of memory that requests wait for, and that an account holds, or any account. Unsent responses
-    /// hold work memory.
-    pub(crate) fn shortage_of(&self, account: Option<Account>) -> Shortage {
-        let shortage = self.memory.shortage(account, self.store.evicted_bytes());
-        Shortage { responses: shortage.responses || self.work.is_short(account), ..shortage }
     }
 
     /// Waits for `pause`, or until the broker stops. Returns whether the broker stops.

@@ -75,8 +75,8 @@ pub(crate) async fn read(
         ReadStart::At(spec) => found(spec).await?,
         ReadStart::Last(count) => Offset(end.0.saturating_sub(count)).max(log_start),
     };
-    let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.budget.record_bytes);
-    let mut permit = state.memory.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
+    let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.memory.budget.record_bytes);
+    let mut permit = state.memory.connections.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
     let (records, aborted) = if (log_start..end).contains(&from) {
         batches(state, partition, from..end, isolation).await?
     } else if (end..=high_watermark).contains(&from) {

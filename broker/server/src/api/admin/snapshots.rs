@@ -256,13 +256,13 @@ pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
     let state = &*here.state;
     let deadline = state.shard.now() + Duration::from_millis(2 * limits::ADMIN_RESPONSE_MS_MAX);
     let described = timeout_at(&state.shard, deadline, async {
-        let _memory = match state.memory.try_reserve_body(PROBE_BYTES, PROBE_BYTES) {
+        let _memory = match state.memory.connections.try_reserve_body(PROBE_BYTES, PROBE_BYTES) {
             Some(permit) => permit,
-            None => state.memory.body(PROBE_BYTES, PROBE_BYTES).await,
+            None => state.memory.connections.body(PROBE_BYTES, PROBE_BYTES).await,
         };
-        drop(state.work.grant(limits::WORK_FREE_BYTES + PROBE_BYTES, Growth::Growing).await);
+        drop(state.memory.work.grant(limits::WORK_FREE_BYTES + PROBE_BYTES, Growth::Growing).await);
         let _one_of_few = state.describing.acquire(1).await;
-        state.memory.responses_allowed().await;
+        state.memory.connections.responses_allowed().await;
         state.link(state.index).requests.call(state.topics.version(), async |here| status::describe(&here)).await
     });
     described.await.ok()?.ok()
@@ -284,12 +284,12 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         set_aside_bytes: state.topics.set_aside.bytes(),
         compared_bytes: state.comparisons.read_bytes.get(),
         differing_partitions: state.comparisons.differing(&state.store).len(),
-        connection_bytes: state.connection_bytes() as u64,
+        connection_bytes: state.memory.connection_bytes() as u64,
         transactions: here.transactions.stats(),
         bucket: bucket::snapshot(state),
         last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
         tables: tables::of_shard(state),
-        state_memory: StateKind::ALL.map(|kind| state.state_memory.usage(kind)),
+        state_memory: StateKind::ALL.map(|kind| state.memory.node_state.usage(kind)),
     })
 }
 

@@ -123,7 +123,7 @@ pub(super) async fn delete(
 
     // The grant of a change cannot grow.
     permit.resources.work = WorkGrant::default();
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => permit.resources.work = work,
         Err(error) => return refuse(connection, request, permit, error).await,
     }

@@ -180,7 +180,7 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
         kafka_listeners(state).map(|(name, listener)| format!("{name}:{}", protocol_of(state, listener))).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
-    let request_bytes = state.budget.frame_bytes_max;
+    let request_bytes = state.memory.budget.frame_bytes_max;
     let mut entries = vec![
         setting("connections.max.idle.ms", LONG, idle_ms, idle_ms == ClientLimits::default().idle_ms),
         fixed("advertised.listeners", LIST, advertised, false, "Advertised address of each listener."),

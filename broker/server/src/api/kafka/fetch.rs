@@ -71,14 +71,15 @@ impl SessionSlot {
         drop(had);
 
         // After an authentication, the session is charged to another principal, which may have no memory for it.
-        kept.take_if(|_| had_bytes > state.memory.session_bytes_free());
+        kept.take_if(|_| had_bytes > state.memory.connections.session_bytes_free());
         let id = session_id(state);
-        let taken = FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.session_bytes_free());
+        let taken =
+            FetchSession::take_up(&mut kept, fetch, topics_by, id, state.memory.connections.session_bytes_free());
 
         let session = taken.as_ref().ok().and_then(Option::as_ref).or(kept.as_ref());
         let bytes = session.map_or(0, FetchSession::bytes);
         if bytes > 0 {
-            self.memory.replace(Some(state.memory.session(bytes)));
+            self.memory.replace(Some(state.memory.connections.session(bytes)));
         }
         if bytes != had_bytes {
             state.memory_changed();
@@ -90,10 +91,12 @@ impl SessionSlot {
     /// Replaces the session by a new one. Other sessions may take the free memory meanwhile.
     async fn open(&self, state: &ShardState, fetch: &FetchRequest<'_>, topics_by: TopicNaming) -> Option<FetchSession> {
         drop((self.kept.take(), self.memory.take()));
-        let session = FetchSession::open(fetch, topics_by, session_id(state), state.memory.session_bytes_free()).await;
-        let session = session.filter(|session| session.bytes() <= state.memory.session_bytes_free());
+        let session =
+            FetchSession::open(fetch, topics_by, session_id(state), state.memory.connections.session_bytes_free())
+                .await;
+        let session = session.filter(|session| session.bytes() <= state.memory.connections.session_bytes_free());
 
-        self.memory.replace(session.as_ref().map(|session| state.memory.session(session.bytes())));
+        self.memory.replace(session.as_ref().map(|session| state.memory.connections.session(session.bytes())));
         state.memory_changed();
         session
     }
@@ -153,7 +156,7 @@ pub(crate) fn try_handle(
     frame: &[u8],
 ) -> Result<Option<ReceivedRequest<Option<Header>>>, ConnectionError> {
     let (fetch, weight): (FetchRequest<'_>, _) = header.weighed(frame)?;
-    let Some(work) = connection.state.work.try_grant(cost::of_weight(header.api, weight)) else {
+    let Some(work) = connection.state.memory.work.try_grant(cost::of_weight(header.api, weight)) else {
         return Ok(Some(request));
     };
     request.resources.work = work;
@@ -201,7 +204,7 @@ async fn handle(
 
     let (fetch, weight): (FetchRequest<'_>, _) = request.weighed(&request.frame)?;
     request.pace().await;
-    match connection.state.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
+    match connection.state.memory.work.grant(cost::of_weight(request.api, weight), Growth::Fixed).await {
         Ok(work) => permit.resources.work = work,
         Err(error) => return Box::pin(refuse(connection, &request, permit, error)).await,
     }
@@ -456,7 +459,7 @@ async fn handle_within(
 ) -> Result<(), ConnectionError> {
     let state = &connection.state;
     permit.resources.work = WorkGrant::default();
-    let granted = state.work.grant(session_work_bytes(state, &session), Growth::Fixed).await;
+    let granted = state.memory.work.grant(session_work_bytes(state, &session), Growth::Fixed).await;
     permit.resources.work = granted.expect("a session needs no more than one request may have");
 
     if !session.is_found_at(state.topics.version()) {
@@ -491,7 +494,7 @@ fn respond_gathered(
 ) -> Result<Option<(FetchSession, ResponsePermit)>, ConnectionError> {
     let state = &connection.state;
     permit.resources.work = WorkGrant::default();
-    let work = state.work.try_grant(session_work_bytes(state, &session));
+    let work = state.memory.work.try_grant(session_work_bytes(state, &session));
     let Some(work) = work.filter(|_| session.is_found_at(state.topics.version())) else {
         return Ok(Some((session, permit)));
     };
@@ -518,7 +521,7 @@ fn respond_gathered(
 
 /// Returns the work memory of a fetch within a session. It reads all partitions, however few its request names.
 fn session_work_bytes(state: &ShardState, session: &FetchSession) -> usize {
-    (session.partitions().len() * limits::FETCH_PARTITION_BYTES).min(state.work.request_bytes_max())
+    (session.partitions().len() * limits::FETCH_PARTITION_BYTES).min(state.memory.work.request_bytes_max())
 }
 
 /// Sends the results that are news for the client, and puts the session back.

@@ -230,5 +230,5 @@ async fn read_group<R: Send + 'static>(
             }
         }
     };
-    connection.state.work.fit(&mut permit.resources.work, ask).await
+    connection.state.memory.work.fit(&mut permit.resources.work, ask).await
 }

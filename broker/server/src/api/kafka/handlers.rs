@@ -66,7 +66,7 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut perm
     }
     let _one_of_few = wait_until_allowed(connection, request, class).await?;
     let bytes = cost::of_request(request.api, request.version, &request.body()).await?;
-    match state.work.grant(bytes, growth(request.api, class)).await {
+    match state.memory.work.grant(bytes, growth(request.api, class)).await {
         // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
         // them.
         Ok(_) if class == Class::Rebalance => {}
@@ -194,7 +194,7 @@ async fn wait_until_allowed(
         _ => None,
     };
     if class != Class::Member {
-        state.memory.responses_allowed().await;
+        state.memory.connections.responses_allowed().await;
     }
     Ok(one_of_few)
 }

@@ -28,14 +28,14 @@ pub(super) async fn read_without_batches(
 ) -> Result<(Bytes, BodyPermits), ConnectionError> {
     let state = &connection.state;
     // The beginning of the frame earns its memory as every body does. The copy then has that memory.
-    let copy_bytes_max = state.budget.outline_bytes_max();
+    let copy_bytes_max = state.memory.budget.outline_bytes_max();
     let (head, permits) = read_body(connection, frames, copy_bytes_max).await?;
     connection.watch().frame(state.shard.now(), frames.position(), frame_bytes - head.len());
     let mut outline = StrippedFrame {
         frames,
         head: head.freeze(),
         frame_bytes,
-        frame_bytes_max: state.budget.frame_bytes_max,
+        frame_bytes_max: state.memory.budget.frame_bytes_max,
         left_bytes: frame_bytes,
         is_flexible: false,
         copy: Vec::new(),

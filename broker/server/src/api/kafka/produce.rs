@@ -158,7 +158,7 @@ pub(crate) fn try_dispatch(
     }
 
     let state = &connection.state;
-    let Some(work) = state.work.try_grant(bytes) else { return Ok(Some(request)) };
+    let Some(work) = state.memory.work.try_grant(bytes) else { return Ok(Some(request)) };
     request.resources.work = work;
 
     let mut topics = connection.take_topics();
@@ -200,7 +200,7 @@ pub(crate) async fn dispatch(
     if must_wait_for_fetches(connection, request.header, bytes) {
         connection.response_order.turn_of(request.slot).await;
     }
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) => {
             return Box::pin(refuse(connection, &request, ResponsePermit::new(request.header, resources), error)).await;

@@ -111,7 +111,7 @@ pub(super) async fn change_all<T>(
 
     let made: Vec<Result<(), ApiError>> = if validate_only {
         let image = state.topics.image();
-        let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let bytes_max = state.memory.node_state.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
         let holder = requester.holder.clone();
         let check_all = async move {

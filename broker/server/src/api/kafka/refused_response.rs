@@ -46,7 +46,7 @@ pub(super) async fn refuse_with(
         + text_bytes as usize;
     permit.resources.work = WorkGrant::default();
     // The response is copied when its buffer is cut to its length.
-    permit.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
+    permit.resources.work = connection.state.memory.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
     let owned = (request.clone(), message.to_owned());
     let encode = async move { Refused { request: &owned.0, error, message: &owned.1, bytes }.response() };
     let writer = offload_if(bytes > UNPACED_BYTES_MAX, &connection.state.shard, encode).await?.ok_or_else(closed)?;

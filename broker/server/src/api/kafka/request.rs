@@ -155,7 +155,7 @@ impl ResponsePermit {
     /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before
     /// that part is made.
     pub(super) async fn claim(&mut self, connection: &KafkaConnection, bytes: usize) -> Result<(), OverBudget> {
-        connection.state.work.claim(&mut self.resources.work, bytes).await
+        connection.state.memory.work.claim(&mut self.resources.work, bytes).await
     }
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the

@@ -95,10 +95,10 @@ impl OpenSession {
         let bytes = self.name_bytes + (self.session.len() + 1) * SHARE_PARTITION_BYTES;
         self.memory = match self.memory.take() {
             Some(charge) => charge.try_set(bytes).then_some(charge),
-            None => EntryCharge::admit(&state.state_memory, StateKind::Members, &self.worker.holder, bytes),
+            None => EntryCharge::admit(&state.memory.node_state, StateKind::Members, &self.worker.holder, bytes),
         };
         if self.memory.is_none() {
-            state.state_memory.refused(StateKind::Members, state.shard.now());
+            state.memory.node_state.refused(StateKind::Members, state.shard.now());
         }
         self.memory.is_some()
     }

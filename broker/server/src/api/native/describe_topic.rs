@@ -31,7 +31,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
     let denial = connection.gate.authorizer().check(Operation::Describe, Resource::topic(&name)).err();
     let topic = state.topics.image().topic_named(&name).filter(|_| denial.is_none()).cloned();
     let bytes = topic.as_ref().map_or(0, |topic| topic.partitions.len() * limits::STATUS_PARTITION_BYTES);
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => request.resources.work = work,
         Err(error) => {
             connection.refuse_over_budget(&request.header, error, request.resources);

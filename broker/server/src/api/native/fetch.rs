@@ -29,7 +29,7 @@ pub(crate) fn try_handle(
     body: &[u8],
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let fetch = FetchView::parse(body)?;
-    let Some(work) = connection.state.work.try_grant(work_bytes(&fetch)) else { return Ok(Some(request)) };
+    let Some(work) = connection.state.memory.work.try_grant(work_bytes(&fetch)) else { return Ok(Some(request)) };
 
     let reads = fetch.partitions().map(|partition_request| read_request(&partition_request));
     let fetch_limits = fetch_limits(
@@ -67,7 +67,7 @@ pub(crate) fn try_handle(
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, received, mut resources, .. } = request;
     let fetch = FetchView::parse(&body)?;
-    match connection.state.work.grant(work_bytes(&fetch), Growth::Fixed).await {
+    match connection.state.memory.work.grant(work_bytes(&fetch), Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) => {
             connection.refuse_over_budget(&header, error, resources);

@@ -24,9 +24,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
         let _one_of_few = state.surveying.acquire(1).await;
         survey(state, is_thorough).await
     };
-    state.memory.responses_allowed().await;
+    state.memory.connections.responses_allowed().await;
     let bytes = state.topics.image().topics().map(|topic| TOPIC_BYTES + topic.name.len() * TEXT_COPY_COUNT).sum();
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => {
             request.resources.work = work;
             let frame = response_frame(Api::Health, request.header.correlation, |out| reports.judge().encode(out));

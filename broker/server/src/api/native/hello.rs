@@ -49,7 +49,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         node: state.node,
         shard: state.index,
         shards: u16::try_from(state.links.len()).unwrap_or(u16::MAX),
-        frame_bytes_max: u32::try_from(state.budget.frame_bytes_max).unwrap_or(u32::MAX),
+        frame_bytes_max: u32::try_from(state.memory.budget.frame_bytes_max).unwrap_or(u32::MAX),
         broker: concat!("ouzel ", env!("CARGO_PKG_VERSION")).to_owned(),
     };
     let frame = response_frame(Api::Hello, request.header.correlation, |out| response.encode(out));

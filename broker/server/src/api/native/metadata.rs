@@ -33,7 +33,7 @@ const PARTITION_BYTES: usize = 64;
 
 pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) -> Result<(), ConnectionError> {
     let Request { header, body, mut resources, .. } = request;
-    let work = &connection.state.work;
+    let work = &connection.state.memory.work;
     let shard = &connection.state.shard;
     let is_large = body.len() > UNPACED_BYTES_MAX;
     let bytes = name_count(&body)? * TOPIC_BYTES + body.len() * TEXT_COPY_COUNT;
@@ -77,7 +77,7 @@ async fn described(
     let image = state.topics.image();
     let names: Vec<&str> = match &body.topics {
         None => {
-            state.work.claim(grant, image.topics().count() * TOPIC_BYTES).await?;
+            state.memory.work.claim(grant, image.topics().count() * TOPIC_BYTES).await?;
             image
                 .topics()
                 .map(|topic| topic.name.as_str())
@@ -94,7 +94,7 @@ async fn described(
         |topic: &Arc<Topic>| topic.name.len() * TEXT_COPY_COUNT + topic.partitions.len() * PARTITION_BYTES;
     let mut topics = Vec::with_capacity(names.len());
     for name in names {
-        state.work.claim(grant, image.topic_named(name).map_or(0, topic_bytes)).await?;
+        state.memory.work.claim(grant, image.topic_named(name).map_or(0, topic_bytes)).await?;
         topics.push(named(connection, &image, name));
         pace().await;
     }

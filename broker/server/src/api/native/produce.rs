@@ -79,7 +79,7 @@ pub(crate) fn try_dispatch(
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
     connection.check_awaited(view.acks != 0, view.timeout_ms)?;
-    let Some(work) = connection.state.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
+    let Some(work) = connection.state.memory.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
     incoming.resources.work = work;
 
     let mut targets = Targets::new(&connection.scratch.targets);
@@ -108,7 +108,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
 
     let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
     let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
-    match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
+    match connection.state.memory.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) if view.acks == 0 => return Err(ConnectionError::OverBudget(error.to_string())),
         Err(error) => {

@@ -35,7 +35,7 @@ const METADATA_WAIT: Duration = Duration::from_secs(1);
 const READ_COUNT_MAX: usize = 32;
 
 pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
-    state.replica_pools.window_bytes_max().max(COPY_BYTES_MIN)
+    state.memory.replica_pools.window_bytes_max().max(COPY_BYTES_MIN)
 }
 
 /// Handles the request of a node for records. Any replica can, because its partitions have only committed records.

@@ -99,7 +99,7 @@ impl OpenPack<'_> {
 
     fn count(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.counted_bytes, bytes);
-        self.state.uploads.memory_bytes.update(|all| all - before + bytes);
+        self.state.memory.upload_bytes.update(|all| all - before + bytes);
         self.state.memory_changed();
     }
 }

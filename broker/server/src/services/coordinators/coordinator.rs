@@ -175,7 +175,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 machine.follow(&self.host.shared, self.state().topics.image());
                 let serving = LoadedCoordinator {
                     machine,
-                    charge: Charge::new(&self.state().state_memory),
+                    charge: Charge::new(&self.state().memory.node_state),
                     waiting: BTreeMap::new(),
                     next_waiter: 0,
                     queue: VecDeque::new(),
@@ -236,7 +236,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 Phase::Loading => return Err(CoordinatorError::Loading),
                 Phase::Gone => return Err(CoordinatorError::Failed),
             };
-            let memory = &self.state().state_memory;
+            let memory = &self.state().memory.node_state;
             serving.machine.limit_growth(memory);
             let result = work(serving);
             if let Some(kind) = serving.machine.charge(&mut serving.charge) {

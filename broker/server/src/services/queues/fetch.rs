@@ -52,7 +52,7 @@ pub(crate) async fn collect(
             return Ok(Fetched::default());
         }
 
-        let bytes = demand.bytes.min(state.memory.record_bytes_fair()).min(quota_bytes);
+        let bytes = demand.bytes.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
         let (fetched, waits) = acquire(connection, worker, partitions, Demand { bytes, ..demand }).await?;
         if !fetched.results.is_empty() || waits.is_empty() || state.shard.now() >= deadline {
             return Ok(Fetched { turn, ..fetched });

@@ -43,7 +43,7 @@ pub(super) fn attach(
 ) -> Result<Option<(Rc<LedShare>, Receipt)>, ErrorCode> {
     let partition = state.topics.owned(at)?;
     let begin = || {
-        let charge = EntryCharge::admit(&state.state_memory, StateKind::Members, &worker.holder, LedShare::BYTES)?;
+        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, &worker.holder, LedShare::BYTES)?;
         let share = Rc::new(LedShare::new(&worker.group, at, partition, charge));
         state.share_partitions.insert(&share);
         state.shard.spawn_for(Account::current(), keep(Rc::clone(state), Rc::clone(&share)));
@@ -54,7 +54,7 @@ pub(super) fn attach(
     let attached = present.or_else(begin).and_then(|share| share.add_session(worker.owner).map(|check| (share, check)));
     match &attached {
         Some((share, _)) => share.produce_quota.borrow_mut().clone_from(&worker.produce_quota),
-        None => state.state_memory.refused(StateKind::Members, state.shard.now()),
+        None => state.memory.node_state.refused(StateKind::Members, state.shard.now()),
     }
     Ok(attached)
 }

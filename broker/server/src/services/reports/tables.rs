@@ -41,7 +41,7 @@ fn connections(state: &ShardState) -> TableUsage {
 }
 
 fn state_memory(state: &ShardState, kind: StateKind) -> TableUsage {
-    let usage = state.state_memory.usage(kind);
+    let usage = state.memory.node_state.usage(kind);
     let quarters = if kind == StateKind::Topics { 4 } else { NEWCOMER_QUARTERS };
     TableUsage {
         table: kind.into(),
@@ -50,7 +50,7 @@ fn state_memory(state: &ShardState, kind: StateKind) -> TableUsage {
         refusals: Some(usage.refusals),
         holders: match kind {
             StateKind::Topics => state.topics.image().memory_holdings(state.node).shown(),
-            _ => state.state_memory.holders(kind),
+            _ => state.memory.node_state.holders(kind),
         },
     }
 }

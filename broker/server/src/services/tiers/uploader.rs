@@ -70,7 +70,7 @@ struct Round<'a> {
 
 /// Uploads until the broker stops.
 pub(crate) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>) {
-    let memory_bytes = MEMORY_PART_COUNT * state.budget.part_bytes;
+    let memory_bytes = MEMORY_PART_COUNT * state.memory.budget.part_bytes;
     let mut pause = Duration::ZERO;
     while !state.stops_within(pause).await {
         let due_bytes = state.topics.setting(ClusterKey::ChunkBytes) as usize;
@@ -181,7 +181,7 @@ fn interval(state: &ShardState) -> Duration {
 impl Round<'_> {
     async fn take_turn(&self, id: PartitionId) {
         let state = self.state;
-        let memory_bytes = &state.uploads.memory_bytes;
+        let memory_bytes = &state.memory.upload_bytes;
         for _ in 0..TURN_CHUNK_COUNT {
             pace().await;
             if self.is_bucket_down.get() || !self.bucket.may_write() || state.stopping.is_set() {

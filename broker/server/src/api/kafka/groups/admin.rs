@@ -139,7 +139,7 @@ pub(in crate::api::kafka) async fn list(
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let code = connection.list_code(connection.groups.has_leaderless_partition().await);
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
-    let (mut listed, failed) = match connection.state.work.fit(&mut permit.resources.work, ask).await {
+    let (mut listed, failed) = match connection.state.memory.work.fit(&mut permit.resources.work, ask).await {
         Ok(found) => found,
         Err(error) => return refuse(connection, request, permit, error).await,
     };
