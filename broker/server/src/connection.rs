@@ -13,6 +13,7 @@ mod backlog;
 pub(crate) mod connections;
 pub(crate) mod frame_reader;
 pub(crate) mod gate;
+pub(crate) mod handler_permits;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
@@ -37,6 +38,7 @@ use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, 
 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
+use crate::connection::handler_permits::HandlerPermits;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::throttle::Throttle;
@@ -57,6 +59,8 @@ use crate::shard::work_memory::{OverBudget, WorkGrant};
 pub(crate) struct Connection {
     /// The shard that serves the connection.
     pub(crate) state: Rc<ShardState>,
+    /// The permits that this connection shares with the others on its shard.
+    pub(crate) permits: Rc<HandlerPermits>,
     /// Address of the client.
     pub(crate) peer: SocketAddr,
     /// The listener that accepted the connection, as an index of the node's listeners.
@@ -99,6 +103,7 @@ impl Connection {
     /// Creates the state of a connection. `came_by` is the index of its listener.
     pub(crate) fn new(
         state: &Rc<ShardState>,
+        permits: Rc<HandlerPermits>,
         transport: &Transport,
         gate: Rc<Gate>,
         came_by: usize,
@@ -106,6 +111,7 @@ impl Connection {
     ) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
+            permits,
             peer: unmapped(transport.socket.peer()),
             came_by,
             protocol,
@@ -133,7 +139,8 @@ impl Connection {
 
     /// Returns the state for a native client on the same socket. Call it before the first request is read.
     pub(crate) fn to_native(&self) -> Rc<Self> {
-        Self::new(&self.state, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
+        let permits = Rc::clone(&self.permits);
+        Self::new(&self.state, permits, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
     }
 
     /// Counts the bytes of a request.

@@ -117,6 +117,8 @@ pub(crate) const UNAUTHENTICATED_COUNT_MAX: usize = 512;
 pub(crate) const UNAUTHENTICATED_DESCRIPTOR_COUNT: usize = 64;
 /// Evicted connections that may exceed the descriptors for clients until they are closed. The process has spare ones.
 pub(crate) const EVICTED_CONNECTION_COUNT_MAX: usize = 4;
+/// Evicted connections in the queue of the shard that has to close them. Further evictions wait for room.
+pub(crate) const EVICTION_QUEUE_COUNT_MAX: usize = 256;
 /// Least time before the response to a failed authentication. `security/authentication_throttle.rs` lengthens it.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// Longest time between that response and the end of the connection.

@@ -74,7 +74,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
     let state = &connection.state;
-    let _one_of_few = state.describing.acquire(1).await;
+    let _one_of_few = connection.permits.describing.acquire(1).await;
     state.memory.connections.responses_allowed().await;
 
     match request.header.api {
@@ -92,7 +92,7 @@ pub(crate) async fn read_requests(
     frames: &mut FrameReader,
 ) -> Result<(), ConnectionError> {
     let shard = &connection.state.shard;
-    let deadline = shard.now() + Duration::from_millis(connection.state.limits.hello_ms);
+    let deadline = shard.now() + Duration::from_millis(connection.state.connection_limits.settings.hello_ms);
     let greeted = timeout_at(shard, deadline, read_hello(connection, frames)).await;
     let Some(request) = greeted.map_err(|_| ConnectionError::Slow("the client did not send a hello"))?? else {
         return Ok(());

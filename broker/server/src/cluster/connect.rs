@@ -52,7 +52,8 @@ pub(super) async fn accept(member: Rc<ShardPeers>, listener: Listener) {
             shard.sleep(PAUSE_MAX).await;
             continue;
         };
-        let handshake_permit = unauthenticated.enter(&socket, member.state.descriptors.get().greetings);
+        let handshake_permit =
+            unauthenticated.enter(&socket, member.state.connection_limits.descriptors.get().greetings);
         let member = Rc::clone(&member);
         shard.spawn(async move {
             if let Err(error) = greet(&member, socket, handshake_permit).await {

@@ -4,9 +4,7 @@
 
 use std::cell::Cell;
 use std::net::IpAddr;
-use std::rc::Rc;
 
-use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::holders::Holder;
 use ouzel_runtime::Socket;
 
@@ -24,7 +22,7 @@ pub(crate) struct Admission {
 impl Admission {
     /// Takes the connection out of the unauthenticated ones, and charges it to a holder. Closes it if that holder has
     /// too many.
-    pub(super) fn complete(&self, state: &Rc<ShardState>, holder: &Holder) {
+    pub(super) fn complete(&self, state: &ShardState, holder: &Holder) {
         self.handshake_permit.take();
         if !admit(state, self.id, holder) {
             self.socket.shutdown();
@@ -34,9 +32,10 @@ impl Admission {
 }
 
 /// Charges a connection to a holder. Returns false if the caller has to close it.
-pub(super) fn admit(state: &Rc<ShardState>, id: ConnectionId, holder: &Holder) -> bool {
-    let node_max = state.connection_count_max();
-    let admitted = state.connection_table().admit(id, holder, node_max, state.limits.count_per_source_max);
+pub(super) fn admit(state: &ShardState, id: ConnectionId, holder: &Holder) -> bool {
+    let limits = &state.connection_limits;
+    let node_max = limits.count_max();
+    let admitted = limits.table().admit(id, holder, node_max, limits.settings.count_per_source_max);
     match admitted {
         Ok(None) => {}
         Ok(Some(evicted)) => {
@@ -52,8 +51,8 @@ pub(super) fn admit(state: &Rc<ShardState>, id: ConnectionId, holder: &Holder) -
 pub(super) fn note_refusal(state: &ShardState, source: IpAddr, holder: &Holder, limit: TooManyConnections) {
     state.metrics.connection_refused();
     if state.lines.refused.admits(state.shard.now()) {
-        let of_node = state.connection_table().holdings().total();
-        let descriptors = state.descriptors.get().client_connections;
+        let of_node = state.connection_limits.table().holdings().total();
+        let descriptors = state.connection_limits.client_descriptors();
         tracing::warn!(
             shard = state.index.0, %source, %holder, node_connections = of_node, fd_budget = descriptors,
             "a connection was refused: too many connections; {limit}"
@@ -61,16 +60,11 @@ pub(super) fn note_refusal(state: &ShardState, source: IpAddr, holder: &Holder, 
     }
 }
 
-/// Closes a connection of any shard soon.
-fn evict(state: &Rc<ShardState>, id: ConnectionId) {
-    let here = Rc::clone(state);
+/// Asks the shard that serves a connection to close it.
+fn evict(state: &ShardState, id: ConnectionId) {
+    let queue = state.connection_limits.table().eviction_queue(id);
     drop(state.shard.spawn(async move {
-        let close = async move |there: Rc<ShardState>| {
-            if let Some(evict) = there.evict_connection.get() {
-                evict(id);
-            }
-        };
         // A shard that has ended has no connections.
-        let _ = here.link(id.shard).requests.call(MetadataVersion(0), close).await;
+        let _ = queue.send_wait(id).await;
     }));
 }

@@ -5,16 +5,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{select, select_all};
 use ouzel_protocol::holders::Holder;
-use ouzel_runtime::Socket;
 use ouzel_runtime::sync::Notify;
+use ouzel_runtime::{Socket, pace};
 
 use crate::connection::Connection;
 use crate::connection::admission::{self, Admission};
+use crate::connection::handler_permits::HandlerPermits;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::net::connection_table::{ConnectionId, TooManyConnections};
@@ -29,36 +30,41 @@ pub(crate) struct Connections {
     /// The connections. `None` until a connection is served.
     open: RefCell<BTreeMap<ConnectionId, Option<Rc<Connection>>>>,
     changed: Notify,
+    access_changed: Notify,
     unauthenticated: Rc<UnauthenticatedConnections>,
+    pub(crate) permits: Rc<HandlerPermits>,
 }
 
 impl Connections {
     /// Creates an empty list.
     pub(crate) fn new(state: &Rc<ShardState>) -> Rc<Self> {
-        Rc::new_cyclic(|own: &Weak<Self>| {
-            let own = Weak::clone(own);
-            let evict = move |id| own.upgrade().into_iter().for_each(|connections| connections.evict(id));
-            assert!(state.evict_connection.set(Box::new(evict)).is_ok(), "a shard has one list of connections");
-            Self {
-                state: Rc::clone(state),
-                open: RefCell::default(),
-                changed: Notify::new(),
-                unauthenticated: Rc::default(),
-            }
+        Rc::new(Self {
+            state: Rc::clone(state),
+            open: RefCell::default(),
+            changed: Notify::new(),
+            access_changed: Notify::new(),
+            unauthenticated: Rc::default(),
+            permits: Rc::new(HandlerPermits::new()),
         })
+    }
+
+    /// Makes the shard check all logins now, because users, ACLs or quotas have changed.
+    pub(crate) fn on_access_changed(&self) {
+        self.access_changed.notify_one();
     }
 
     /// Counts a connection until the guard is dropped. Returns `None` if there are too many.
     pub(crate) fn open(self: &Rc<Self>, source: IpAddr, protocol: WireProtocol) -> Option<ConnectionGuard> {
         let state = &self.state;
-        let open_max = state.descriptors.get().client_connections.saturating_add(limits::EVICTED_CONNECTION_COUNT_MAX);
-        let opened = state.connection_table().open(state.index, source, open_max);
+        let open_max =
+            state.connection_limits.client_descriptors().saturating_add(limits::EVICTED_CONNECTION_COUNT_MAX);
+        let opened = state.connection_limits.table().open(state.index, source, open_max);
         let Some(id) = opened else {
             admission::note_refusal(state, source, &Holder::address(source), TooManyConnections::OfNode);
             return None;
         };
         if state.security.mode() == SecurityMode::Open && !admission::admit(state, id, &Holder::address(source)) {
-            state.connection_table().close(id);
+            state.connection_limits.table().close(id);
             return None;
         }
 
@@ -105,9 +111,9 @@ impl ConnectionGuard {
             return None;
         }
 
-        let admitted = state.connection_table().holdings().total() as usize;
-        let free = state.descriptors.get().client_connections.saturating_sub(admitted);
-        unauthenticated.limit_source(self.id.source, state.limits.count_per_source_max);
+        let admitted = state.connection_limits.table().holdings().total() as usize;
+        let free = state.connection_limits.client_descriptors().saturating_sub(admitted);
+        unauthenticated.limit_source(self.id.source, state.connection_limits.settings.count_per_source_max);
         let handshake_permit =
             unauthenticated.enter(socket, (free / 2 / state.links.len()).min(limits::UNAUTHENTICATED_COUNT_MAX));
         Some(Admission { id: self.id, socket: socket.clone(), handshake_permit: Cell::new(Some(handshake_permit)) })
@@ -131,16 +137,31 @@ impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         let connection = self.connections.open.borrow_mut().remove(&self.id);
         drop(connection);
-        self.connections.state.connection_table().close(self.id);
+        self.connections.state.connection_limits.table().close(self.id);
         self.connections.state.metrics.connection_closed(self.protocol);
         self.connections.changed.notify_all();
+    }
+}
+
+/// Opens this shard's queue for evictions, and returns the task that closes the connections in it. Any shard may evict
+/// a connection, so call this before the node accepts clients.
+pub(crate) fn serve_evictions(connections: Rc<Connections>) -> impl Future<Output = ()> {
+    let state = &connections.state;
+    let (queue, mut inbox) = state.shard.mailbox(limits::EVICTION_QUEUE_COUNT_MAX);
+    state.connection_limits.table().set_eviction_queue(state.index, queue);
+
+    async move {
+        while let Some(id) = inbox.recv().await {
+            connections.evict(id);
+            pace().await;
+        }
     }
 }
 
 /// Checks all connections periodically until the broker stops.
 pub(crate) async fn watchman(connections: Rc<Connections>) {
     let state = &connections.state;
-    let limits = state.limits;
+    let limits = state.connection_limits.settings;
     state.shard.spawn(follow_codecs(Rc::clone(state)));
     while !state.stopping.is_set() {
         let shortage = state.memory.shortage();
@@ -149,7 +170,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
         let mut waking: Vec<Pin<Box<dyn Future<Output = ()> + '_>>> = vec![
             Box::pin(state.shard.sleep_until(due)),
             Box::pin(state.stopping.wait()),
-            Box::pin(state.access_changed.notified()),
+            Box::pin(connections.access_changed.notified()),
         ];
         if !shortage.is_any() {
             waking.push(Box::pin(state.memory.connections.short.notified()));
@@ -181,6 +202,7 @@ async fn look(connections: &Connections) {
     let mut shortages = BTreeMap::new();
     let now = state.shard.now();
     let all = connections.all();
+    let limits = &state.connection_limits.settings;
     let pause = limits::looking_pause(all.len());
     let mut slice_ends = now + limits::LOOKING_SLICE;
     let mut has_closed = false;
@@ -197,7 +219,7 @@ async fn look(connections: &Connections) {
         let shortage = *shortages.entry(account).or_insert_with(|| state.memory.shortage_of(Some(account)));
         let progress = || connection.peer_progress();
         let is_asking = connection.is_asking();
-        let is_slow = || connection.watch().judge(now, is_asking, &state.limits, shortage, progress);
+        let is_slow = || connection.watch().judge(now, is_asking, limits, shortage, progress);
         if let Some(error) = connection.gate.judge(now, is_asking || connection.is_handling.get()).or_else(is_slow) {
             connection.fail(&error);
             has_closed = true;

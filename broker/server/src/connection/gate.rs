@@ -98,7 +98,7 @@ impl Gate {
             is_tls_optional: false,
             shown_ca: None,
             admission,
-            login_deadline: accepted + Duration::from_millis(state.limits.hello_ms),
+            login_deadline: accepted + Duration::from_millis(state.connection_limits.settings.hello_ms),
             unauthenticated_count: Cell::new(0),
             account: Cell::new(Account::of(source_of(peer.ip()))),
             expires: Cell::new(None),

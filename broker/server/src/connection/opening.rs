@@ -75,7 +75,7 @@ pub(crate) async fn open(
     let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
     } else {
-        let deadline = accepted + Duration::from_millis(state.limits.hello_ms);
+        let deadline = accepted + Duration::from_millis(state.connection_limits.settings.hello_ms);
         let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, socket)));
         let Either::Left((negotiated, _)) = select(negotiation, pin!(state.stopping.wait())).await else { return None };
         negotiated

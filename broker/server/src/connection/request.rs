@@ -11,14 +11,14 @@ use ouzel_runtime::{Account, Instant};
 use crate::memory::fair_semaphore::FairPermit;
 use crate::requests::wire_protocol::RequestKind;
 use crate::shard::connection_memory::BodyGrant;
-use crate::shard::state::{RequestInFlight, ShardState};
+use crate::shard::state::ShardState;
 use crate::shard::work_memory::WorkGrant;
 
 /// The resources of a request until its response is sent. Dropping this releases all of them.
 pub(crate) struct RequestResources {
-    /// The slot among the connection's requests in flight. `in_flight` is that among the shard's.
+    /// The request's slot on its connection.
     pub(crate) _slot: Permit,
-    pub(crate) in_flight: RequestInFlight,
+    in_flight: RequestInFlight,
     /// Permits for the bytes of the body, from the connection and from the shard. Released early if the body is.
     pub(crate) body: Option<BodyPermits>,
     /// Permits for the records of the response, from the connection and from the shard.
@@ -39,7 +39,7 @@ impl RequestResources {
     pub(crate) fn new(slot: Permit, state: &Rc<ShardState>, started: Instant) -> Self {
         Self {
             _slot: slot,
-            in_flight: state.request_taken(),
+            in_flight: RequestInFlight::new(state),
             body: None,
             records: None,
             work: WorkGrant::default(),
@@ -52,9 +52,9 @@ impl RequestResources {
 
     /// Sets the API of the request. Counts the request the first time.
     pub(crate) fn asks(&mut self, kind: RequestKind) {
-        self.in_flight.state().shard.name_turn(kind.name());
+        self.in_flight.state.shard.name_turn(kind.name());
         if self.kind.replace(kind).is_none() {
-            self.in_flight.state().metrics.taken(kind);
+            self.in_flight.state.metrics.taken(kind);
         }
     }
 
@@ -67,7 +67,32 @@ impl RequestResources {
     /// Measures the request. Call it when the kernel has accepted the response at `now`.
     pub(crate) fn responded(&self, now: Instant) {
         if let Some(kind) = self.kind {
-            self.in_flight.state().metrics.responded(kind, self.started, self.committed, now);
+            self.in_flight.state.metrics.responded(kind, self.started, self.committed, now);
+        }
+    }
+}
+
+/// Counts one request among the shard's requests in flight until it is dropped.
+struct RequestInFlight {
+    state: Rc<ShardState>,
+    is_counted: bool,
+}
+
+impl RequestInFlight {
+    /// Counts a request, unless the broker is already stopping: a client that keeps retrying must not delay the stop.
+    fn new(state: &Rc<ShardState>) -> Self {
+        let is_counted = !state.stopping.is_set();
+        if is_counted {
+            state.requests_in_flight.begin();
+        }
+        Self { state: Rc::clone(state), is_counted }
+    }
+}
+
+impl Drop for RequestInFlight {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.state.requests_in_flight.end();
         }
     }
 }

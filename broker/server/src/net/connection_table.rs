@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::holders::{Holder, Holdings};
+use ouzel_runtime::Mailbox;
 
 /// The id of a connection. A newer connection has a greater one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +26,7 @@ pub(crate) enum TooManyConnections {
     OfSource,
 }
 
-/// See the module.
+/// The client connections of all shards.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionTable {
     /// Each connection with a descriptor. It has no holder before its admission, and after its eviction.
@@ -34,12 +35,23 @@ pub(crate) struct ConnectionTable {
     of_node: Holdings,
     of_sources: BTreeMap<(ShardIndex, IpAddr), Holdings>,
     next_number: u64,
+    /// The queue through which each shard learns which of its connections to close.
+    eviction_queues: BTreeMap<ShardIndex, Mailbox<ConnectionId>>,
 }
 
 impl ConnectionTable {
     /// Returns the admitted connections.
     pub(crate) fn holdings(&self) -> &Holdings {
         &self.of_node
+    }
+
+    pub(crate) fn set_eviction_queue(&mut self, shard: ShardIndex, queue: Mailbox<ConnectionId>) {
+        self.eviction_queues.insert(shard, queue);
+    }
+
+    /// Returns the eviction queue of the shard that serves a connection.
+    pub(crate) fn eviction_queue(&self, id: ConnectionId) -> Mailbox<ConnectionId> {
+        self.eviction_queues.get(&id.shard).expect("a shard opens its queue before it accepts connections").clone()
     }
 
     /// Adds a connection without a holder, unless `open_max` are open.

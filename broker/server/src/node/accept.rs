@@ -79,13 +79,14 @@ async fn accept(
                     let state = Rc::clone(&state);
                     let coordinators = Rc::clone(&coordinators);
                     let scratch = Rc::clone(&scratch);
+                    let permits = Rc::clone(&connections.permits);
                     drop(state.shard.clone().spawn(async move {
                         let Some(Opening { transport, first, gate }) =
                             opening::open(&state, socket, handshake_permit, came_by, protocol).await
                         else {
                             return;
                         };
-                        let connection = Connection::new(&state, &transport, Rc::new(gate), came_by, protocol);
+                        let connection = Connection::new(&state, permits, &transport, Rc::new(gate), came_by, protocol);
                         serve(open, connection, coordinators, scratch, FrameReader::new(transport, first)).await;
                     }));
                 }

@@ -371,6 +371,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
         self.spawn_vital(&state, "queue of long polls", calls::serve(Rc::clone(&state), parked));
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
+        self.spawn_vital(&state, "evictions", connections::serve_evictions(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
@@ -394,7 +395,8 @@ impl Lifecycle {
             _queries: Queries::start(groups, &connections),
         };
         self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), inboxes.admin));
-        self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&coordinators), publish));
+        let publishing = serve_publish_queue(Rc::clone(&coordinators), Rc::clone(&connections), publish);
+        self.spawn_vital(&state, "publish queue", publishing);
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
@@ -478,8 +480,8 @@ impl Lifecycle {
         coordinators.groups.stop();
         coordinators.transactions.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
-        if timeout_at(&self.shard, deadline, state.until_no_requests()).await.is_err() {
-            let left = state.request_in_flight_count();
+        if timeout_at(&self.shard, deadline, state.requests_in_flight.until_none()).await.is_err() {
+            let left = state.requests_in_flight.count();
             tracing::warn!(shard = state.index.0, requests = left, "requests still in flight were abandoned");
         }
     }
@@ -530,7 +532,11 @@ async fn send_batches(state: Rc<ShardState>, link: usize) {
 }
 
 /// Applies new versions of the metadata, one after another.
-async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inbox<MetadataUpdate>) {
+async fn serve_publish_queue(
+    coordinators: Rc<ShardCoordinators>,
+    connections: Rc<Connections>,
+    mut inbox: Inbox<MetadataUpdate>,
+) {
     let state = Rc::clone(coordinators.state());
     while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
@@ -542,7 +548,7 @@ async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inb
         }
         let shortfalls = state.topics.act_on(image, &changed, (&state.shard, &state.store)).await;
         if changes_access {
-            state.access_changed.notify_one();
+            connections.on_access_changed();
         }
         state.follow_image();
         coordinators.groups.metadata_changed(&gone);

@@ -16,9 +16,9 @@ const LOOK: Duration = Duration::from_millis(500);
 pub(crate) async fn follow_limit(state: Rc<ShardState>, needs: DescriptorNeeds) {
     loop {
         if let Some(limit) = open_files_max() {
-            state.descriptors.set(needs.divide(limit, link_count_max(&state)));
+            state.connection_limits.descriptors.set(needs.divide(limit, link_count_max(&state)));
         }
-        state.store.limit_segment_descriptors(state.descriptors.get().segments);
+        state.store.limit_segment_descriptors(state.connection_limits.descriptors.get().segments);
         if state.stops_within(LOOK).await {
             return;
         }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -19,28 +19,27 @@ use ouzel_protocol::{
     ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
 };
 use ouzel_remote::ChunkError;
-use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
+use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::{CodecRunner, LogOffsets, StorageError, Store};
 
 use crate::config::declared_topics::DeclaredTopic;
-use crate::config::descriptors::DescriptorBudget;
-use crate::config::setup::{ClientLimits, ShardSetup};
+use crate::config::setup::ShardSetup;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
 use crate::memory::fair_semaphore::FairSemaphore;
 use crate::net::addresses::Addresses;
-use crate::net::connection_table::{ConnectionId, ConnectionTable};
 use crate::net::join_list::JoinList;
 use crate::partitions::tiered::reads::RemoteReads;
 use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::requests::query_service::QueryService;
-use crate::security::node_security::{Security, SecurityMode};
+use crate::security::node_security::Security;
 use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
+use crate::shard::connection_limits::ConnectionLimits;
 use crate::shard::memory::ShardMemory;
 use crate::shard::metrics::Metrics;
 use crate::shard::participants::Participants;
@@ -48,6 +47,7 @@ use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::refusals::Refusals;
+use crate::shard::requests_in_flight::RequestsInFlight;
 use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::traffic::TrafficCounters;
@@ -91,8 +91,6 @@ pub(crate) struct ShardState {
     pub(crate) addresses: Arc<Addresses>,
     /// The keys of this node, and its checks of authentications and permissions.
     pub(crate) security: Arc<Security>,
-    /// Signals that `topics` has other users, ACLs or quotas.
-    pub(crate) access_changed: Notify,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) refusals: RefCell<Refusals>,
     /// The partitions of this shard in transactions.
@@ -104,13 +102,7 @@ pub(crate) struct ShardState {
     /// The handler of queries for the admin server, which needs the coordinators too.
     pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
-    pub(crate) limits: ClientLimits,
-    /// The client connections of all shards.
-    connection_table: Arc<Mutex<ConnectionTable>>,
-    /// Closes a connection of this shard. Their list is created after this state.
-    pub(crate) evict_connection: OnceCell<Box<dyn Fn(ConnectionId)>>,
-    /// The present division of the limit of open files.
-    pub(crate) descriptors: Cell<DescriptorBudget>,
+    pub(crate) connection_limits: ConnectionLimits,
     /// The number of nodes that `--join` promises, this one included.
     pub(crate) nodes_due: usize,
     pub(crate) declared_topics: Arc<[DeclaredTopic]>,
@@ -127,12 +119,6 @@ pub(crate) struct ShardState {
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
     /// shards.
     pub(crate) disk_readers: FairSemaphore,
-    /// Limits the requests for descriptions that are handled at once.
-    pub(crate) describing: FairSemaphore,
-    /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
-    pub(crate) changing: FairSemaphore,
-    /// Limits the requests for the health of the cluster, which may wait for other nodes too.
-    pub(crate) surveying: Semaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     /// Time at which this state was created.
@@ -140,8 +126,7 @@ pub(crate) struct ShardState {
     /// Counters since `serving_since`.
     pub(crate) metrics: Metrics,
     pub(crate) probes: Rc<Probes>,
-    requests_in_flight: Cell<usize>,
-    idle: Notify,
+    pub(crate) requests_in_flight: RequestsInFlight,
     /// Limits the log lines about single connections.
     pub(crate) lines: ConnectionLines,
 }
@@ -175,32 +160,24 @@ impl ShardState {
             security: Arc::clone(&setup.security),
             declared_topics: Arc::clone(&setup.declared_topics),
             declared_topics_done: Event::new(),
-            access_changed: Notify::new(),
             producer_ids: ProducerIds::new(shard, setup.node, setup.index),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
-            limits: setup.limits,
-            connection_table: Arc::clone(&setup.connections),
-            evict_connection: OnceCell::new(),
-            descriptors: Cell::new(DescriptorBudget::UNLIMITED),
+            connection_limits: ConnectionLimits::new(setup),
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
             comparisons: Comparisons::default(),
             remote_reads: RemoteReads::new(shard, &budget),
             backups: Backups::new(),
             uploads: Uploads::default(),
             disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
-            describing: FairSemaphore::new(limits::DESCRIBING_COUNT_MAX, limits::DESCRIBING_COUNT_MAX / 2),
-            changing: FairSemaphore::new(limits::CHANGING_COUNT_MAX, limits::CHANGING_COUNT_MAX / 2),
-            surveying: Semaphore::new(limits::SURVEYING_COUNT_MAX),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),
             probes: Probes::new(shard),
-            requests_in_flight: Cell::new(0),
-            idle: Notify::new(),
+            requests_in_flight: RequestsInFlight::new(),
             lines: ConnectionLines::default(),
         })
     }
@@ -208,22 +185,6 @@ impl ShardState {
     /// Returns whether this shard still has to create the declared topics.
     pub(crate) fn owes_declared_topics(&self) -> bool {
         self.index == ShardIndex(0) && !self.declared_topics.is_empty() && !self.declared_topics_done.is_set()
-    }
-
-    /// Locks the table of the node's client connections.
-    pub(crate) fn connection_table(&self) -> MutexGuard<'_, ConnectionTable> {
-        self.connection_table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the limit for the admitted connections of the node. With a token, some descriptors are kept for
-    /// authentication.
-    pub(crate) fn connection_count_max(&self) -> usize {
-        let descriptors = self.descriptors.get().client_connections;
-        let kept = match self.security.mode() {
-            SecurityMode::Open => 0,
-            _ => (descriptors / 8).min(limits::UNAUTHENTICATED_DESCRIPTOR_COUNT * self.links.len()),
-        };
-        self.limits.count_max.min(descriptors - kept)
     }
 
     /// Returns the link to a shard, which may be this one.
@@ -306,16 +267,6 @@ impl ShardState {
         self.link(ShardIndex(0))
     }
 
-    /// Counts a request until the guard is dropped. Requests that arrive after the broker began to stop are not
-    /// counted: a client that retries again and again must not hold up the stop.
-    pub(crate) fn request_taken(self: &Rc<Self>) -> RequestInFlight {
-        let is_counted = !self.stopping.is_set();
-        if is_counted {
-            self.requests_in_flight.set(self.requests_in_flight.get() + 1);
-        }
-        RequestInFlight::new(self, is_counted)
-    }
-
     /// Resizes the log's cache to the memory that is left. Call it when connections or replicas have taken or released
     /// memory.
     pub(crate) fn memory_changed(&self) {
@@ -351,18 +302,6 @@ impl ShardState {
         self.shard.spawn(async move { drop(sender.send(work.await)) });
         receiver.await.map_err(|_| ErrorCode::ShuttingDown)
     }
-
-    /// Returns the number of requests without a response yet, over all connections.
-    pub(crate) fn request_in_flight_count(&self) -> usize {
-        self.requests_in_flight.get()
-    }
-
-    /// Waits until every counted request has its response.
-    pub(crate) async fn until_no_requests(&self) {
-        while self.requests_in_flight.get() > 0 {
-            self.idle.notified().await;
-        }
-    }
 }
 
 impl Callee for ShardState {
@@ -372,34 +311,6 @@ impl Callee for ShardState {
 
     async fn reached(&self, version: MetadataVersion) {
         self.topics.reached(version).await;
-    }
-}
-
-/// Counts one request as in flight until it is dropped.
-pub(crate) struct RequestInFlight {
-    state: Rc<ShardState>,
-    is_counted: bool,
-}
-
-impl RequestInFlight {
-    fn new(state: &Rc<ShardState>, is_counted: bool) -> Self {
-        Self { state: Rc::clone(state), is_counted }
-    }
-
-    pub(crate) fn state(&self) -> &ShardState {
-        &self.state
-    }
-}
-
-impl Drop for RequestInFlight {
-    fn drop(&mut self) {
-        if !self.is_counted {
-            return;
-        }
-        self.state.requests_in_flight.set(self.state.requests_in_flight.get() - 1);
-        if self.state.requests_in_flight.get() == 0 {
-            self.state.idle.notify_all();
-        }
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn describe(state: &ShardState) -> ShardStatus {
         (counters::PARTITIONS, stats.partitions),
         (counters::CONNECTIONS, state.metrics.open_connection_count()),
         (counters::CONNECTION_BYTES, state.memory.connection_bytes() as u64),
-        (counters::REQUESTS_IN_FLIGHT, state.request_in_flight_count() as u64),
+        (counters::REQUESTS_IN_FLIGHT, state.requests_in_flight.count() as u64),
     ];
     let mut counters = state.metrics.request_counts();
     counters.extend(named.map(|(name, value)| (name.to_owned(), value)));

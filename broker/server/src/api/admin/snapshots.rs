@@ -261,7 +261,7 @@ pub(crate) async fn probe(here: Rc<ShardParts>) -> Option<ShardStatus> {
             None => state.memory.connections.body(PROBE_BYTES, PROBE_BYTES).await,
         };
         drop(state.memory.work.grant(limits::WORK_FREE_BYTES + PROBE_BYTES, Growth::Growing).await);
-        let _one_of_few = state.describing.acquire(1).await;
+        let _one_of_few = here.connections.permits.describing.acquire(1).await;
         state.memory.connections.responses_allowed().await;
         state.link(state.index).requests.call(state.topics.version(), async |here| status::describe(&here)).await
     });
@@ -280,7 +280,7 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         store: state.store.measures(),
         requests: state.metrics.snapshot(),
         stalls: state.shard.stalls(),
-        requests_in_flight: state.request_in_flight_count() as u64,
+        requests_in_flight: state.requests_in_flight.count() as u64,
         set_aside_bytes: state.topics.set_aside.bytes(),
         compared_bytes: state.comparisons.read_bytes.get(),
         differing_partitions: state.comparisons.differing(&state.store).len(),

@@ -175,7 +175,7 @@ fn setting(name: &'static str, kind: i8, value: impl ToString, is_default: bool)
 
 /// Returns every setting of this broker, for a client at `peer`.
 pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<ConfigEntry> {
-    let idle_ms = state.limits.idle_ms;
+    let idle_ms = state.connection_limits.settings.idle_ms;
     let protocols: Vec<_> =
         kafka_listeners(state).map(|(name, listener)| format!("{name}:{}", protocol_of(state, listener))).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));

@@ -189,8 +189,8 @@ async fn wait_until_allowed(
         state.bucket.is_some() && matches!(request.api, ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch);
     let one_of_few = match class {
         Class::Description if may_use_bucket => Some(state.remote_reads.lookup_requests.acquire(1).await),
-        Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
-        Class::Description | Class::Change => Some(state.changing.acquire(1).await),
+        Class::Description if !creates_topics => Some(connection.permits.describing.acquire(1).await),
+        Class::Description | Class::Change => Some(connection.permits.changing.acquire(1).await),
         _ => None,
     };
     if class != Class::Member {

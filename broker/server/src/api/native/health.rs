@@ -21,7 +21,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
     // This shard may not know the newest topic yet.
     refresh(state).await;
     let reports = {
-        let _one_of_few = state.surveying.acquire(1).await;
+        let _one_of_few = connection.permits.surveying.acquire(1).await;
         survey(state, is_thorough).await
     };
     state.memory.connections.responses_allowed().await;

@@ -30,11 +30,11 @@ fn producers(state: &ShardState) -> TableUsage {
 }
 
 fn connections(state: &ShardState) -> TableUsage {
-    let table = state.connection_table();
+    let table = state.connection_limits.table();
     TableUsage {
         table: Table::Connections,
         used: table.holdings().total(),
-        limit: state.connection_count_max() as u64,
+        limit: state.connection_limits.count_max() as u64,
         refusals: Some(state.metrics.refused_connection_count()),
         holders: table.holdings().shown(),
     }
