@@ -130,7 +130,7 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
 async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Machine>>) {
     let state = &member.state;
     let mut stored = state.store.stored_sets();
-    let puller = Puller::new(state);
+    let puller = Puller::new(state, &member.throttled_until_ns);
     comparisons::marks::load(state).await;
     loop {
         let image = state.topics.image();

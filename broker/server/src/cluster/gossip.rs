@@ -23,7 +23,7 @@ pub(super) fn news(state: &ShardState) -> Gossip {
     let leaders = state.topics.leaders();
     let own = leaders.statuses.values().filter(|status| status.leader.is_none_or(|node| node == state.node));
     let linked = leaders.linked.iter().copied().collect();
-    Gossip { version: state.published.get(), sets: own.cloned().collect(), linked }
+    Gossip { version: state.topics.published.get(), sets: own.cloned().collect(), linked }
 }
 
 pub(super) fn hear(member: &ShardPeers, from: NodeId, news: Gossip) {
@@ -39,11 +39,11 @@ pub(super) async fn watch_metadata(member: Rc<ShardPeers>) {
     let state = &member.state;
     let mut uninformed_looks = 0;
     loop {
-        let version = state.published.get();
+        let version = state.topics.published.get();
         state.shard.sleep(LOOK_PAUSE).await;
         let is_ahead = |node| member.versions.borrow().get(&node) > Some(&version);
         let is_current = state.topics.leaders().leader(SetId::METADATA).is_some_and(|leader| !is_ahead(leader));
-        uninformed_looks = if is_current || state.published.get() > version { 0 } else { uninformed_looks + 1 };
+        uninformed_looks = if is_current || state.topics.published.get() > version { 0 } else { uninformed_looks + 1 };
         let is_informed = uninformed_looks < UNINFORMED_LOOKS_MAX;
         if is_informed != state.topics.leaders().is_informed {
             state.topics.hear(|leaders| leaders.is_informed = is_informed);
@@ -84,7 +84,7 @@ pub(super) async fn spread(member: Rc<ShardPeers>) {
         }
         state
             .topics
-            .until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders) || state.published.get() != own.version)
+            .until(|| !Arc::ptr_eq(&state.topics.leaders(), &leaders) || state.topics.published.get() != own.version)
             .await;
     }
 }

@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::mpsc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, mpsc};
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId, ShardIndex};
@@ -39,6 +40,8 @@ pub(crate) struct ShardPeers {
     pub(crate) changes: Rc<Changes>,
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
     pub(crate) appended_at_copy: Cell<u64>,
+    /// As [`ShardSetup::throttled_until_ns`].
+    pub(crate) throttled_until_ns: Arc<AtomicU64>,
     pub(crate) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The peers to which a task keeps the link connected.
     pub(crate) dialed: RefCell<BTreeSet<Peer>>,
@@ -79,6 +82,7 @@ impl ShardPeers {
             last_step_made: Event::new(),
             changes: Rc::default(),
             appended_at_copy: Cell::new(0),
+            throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             links: RefCell::default(),
             dialed: RefCell::default(),
             levels: RefCell::default(),

@@ -50,7 +50,7 @@ impl Metadata {
     ) -> Result<(), ApplyError> {
         let mut controller = self.controller.take().expect("one change at a time");
         let outcome = work(&mut controller).await;
-        self.state.published.set(controller.image().version());
+        self.state.topics.published.set(controller.image().version());
         self.state.topics.changed.notify_all();
         self.controller.set(Some(controller));
         outcome

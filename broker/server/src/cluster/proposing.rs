@@ -87,7 +87,7 @@ async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Result<Outc
     let (version, outcomes) = read_outcomes(&response, commands.len())
         .inspect_err(|error| tracing::error!(%error, "cannot decode the metadata leader's response"))
         .map_err(|_| unknown())?;
-    state.topics.until(|| state.published.get() >= version).await;
+    state.topics.until(|| state.topics.published.get() >= version).await;
     if commands.iter().any(Command::adds_partitions) {
         let has_leaders =
             || state.topics.image().sets().all(|(id, _)| state.topics.leaders().statuses.contains_key(&id));

@@ -14,13 +14,13 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Topics that are proposed at once, and can share a commit.
 const AT_ONCE_COUNT_MAX: usize = 16;
 
-/// Creates the topics as soon as the cluster can, and then sets `declared_topics_done`. A refused topic keeps the
+/// Creates the topics as soon as the cluster can, and then marks them as done. A refused topic keeps the
 /// node from being ready. It gets another try when the number of nodes changes, because it may have lacked nodes.
 pub(super) async fn create_all(state: Rc<ShardState>) {
     state.topics.until(|| state.topics.leaders().is_started).await;
     let node_count = || state.topics.image().members().len();
     let exists = |topic: &DeclaredTopic| state.topics.image().topic_named(&topic.name).is_some();
-    let mut missing: Vec<&DeclaredTopic> = state.declared_topics.iter().collect();
+    let mut missing: Vec<&DeclaredTopic> = state.declared_topics.list.iter().collect();
     while !missing.is_empty() && !state.stopping.is_set() {
         let tried_with = node_count();
         let mut refused = Vec::new();
@@ -32,7 +32,7 @@ pub(super) async fn create_all(state: Rc<ShardState>) {
         state.topics.until(|| refused.iter().all(|topic| exists(topic)) || node_count() != tried_with).await;
         missing = refused;
     }
-    state.declared_topics_done.set();
+    state.declared_topics.done.set();
 }
 
 /// Returns whether the topic exists.

@@ -338,13 +338,22 @@ impl Lifecycle {
         (self.watch)(Rc::downgrade(&state));
         let (of_groups, of_transactions) = self.coordinator_configs;
         let batch_bytes_max = self.setup.store.batch_bytes_max();
+        let tail_bytes_max = self.setup.coordinator_tail_bytes;
         let coordinators = Rc::new(ShardCoordinators {
-            groups: Groups::new(&state, SharedByGroups::new(of_groups), |_, _| {}, batch_bytes_max, group_links),
+            groups: Groups::new(
+                &state,
+                SharedByGroups::new(of_groups),
+                |_, _| {},
+                batch_bytes_max,
+                tail_bytes_max,
+                group_links,
+            ),
             transactions: Transactions::new(
                 &state,
-                SharedByTransactions::new(of_transactions),
+                SharedByTransactions::new(&state, of_transactions),
                 transactions::act,
                 batch_bytes_max,
+                tail_bytes_max,
                 transaction_links,
             ),
         });
@@ -457,12 +466,12 @@ impl Lifecycle {
         if self.failed.is_set() && self.setup.history.lock().is_refuted() {
             return Err(StartError::Join(history::OLD_IMAGE.to_owned()));
         }
-        if state.owes_declared_topics() {
+        if state.declared_topics.are_pending() {
             self.tasks.push(self.shard.spawn(declared::create_all(Rc::clone(state))));
             // A node of a cluster may wait for others much longer. It is not ready meanwhile.
             if self.member.is_none() {
                 let deadline = self.shard.now() + limits::DECLARED_TOPICS_WAIT;
-                let _ = timeout_at(&self.shard, deadline, state.declared_topics_done.wait()).await;
+                let _ = timeout_at(&self.shard, deadline, state.declared_topics.done.wait()).await;
             }
         }
         self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));

@@ -72,12 +72,14 @@ pub(crate) struct Coordinators<M: StateMachine> {
 
 impl<M: StateMachine> Coordinators<M> {
     /// Creates a shard's coordinators, without loading any. `links` are the mailboxes of each shard's coordinators, by
-    /// index. The shard's log accepts batches of up to `log_batch_bytes_max`.
+    /// index. The shard's log accepts batches of up to `log_batch_bytes_max`. A snapshot is due once the coordinators
+    /// have written `tail_bytes_max` since their last ones.
     pub(crate) fn new(
         state: &Rc<ShardState>,
         shared: M::Shared,
         act: StartWork<M>,
         log_batch_bytes_max: usize,
+        tail_bytes_max: u64,
         links: Vec<Mailbox<Call<Self>>>,
     ) -> Rc<Self> {
         let link = |mailbox| CallLink::new(mailbox, limits::COORDINATOR_CREDIT_COUNT);
@@ -91,7 +93,7 @@ impl<M: StateMachine> Coordinators<M> {
             wakes_at: Cell::new(MonotonicMs::NEVER),
             due_earlier: Notify::new(),
             loading: Semaphore::new(limits::COORDINATOR_LOAD_COUNT_MAX),
-            snapshots: snapshot::Snapshots::default(),
+            snapshots: snapshot::Snapshots::new(tail_bytes_max),
         })
     }
 

@@ -5,6 +5,7 @@
 pub(crate) mod group_log;
 mod machine;
 mod markers;
+mod producer_ids;
 mod service;
 
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
@@ -115,7 +116,7 @@ async fn handle(
     loop {
         match coordinator.ask(|ids, now, waiter| ids.used_by(&holder).handle(now, waiter, id, request.clone())).await? {
             Response::NeedsProducerId => {
-                let allocated = state.producer_ids.take();
+                let allocated = coordinator.host.shared.producer_ids.take();
                 request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
             }
             // A producer gives up at such a refusal, and a successor may know better (rule G22).

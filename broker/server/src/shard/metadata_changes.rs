@@ -128,7 +128,7 @@ pub(crate) async fn create_with_defaults(
     let topic_id = TopicId(state.shard.random().max(1));
     let command = if is_internal(name) {
         Command::create_internal_topic(name, topic_id)
-    } else if let Some(declared) = state.declared_topics.iter().find(|declared| declared.name == name) {
+    } else if let Some(declared) = state.declared_topics.find(name) {
         declared.command(topic_id)
     } else {
         Command::CreateTopic {

@@ -1,13 +1,12 @@
 //! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
 //! and the memory of connections. One thread, no locks. Lives on every shard.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -23,7 +22,6 @@ use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::{CodecRunner, LogOffsets, StorageError, Store};
 
-use crate::config::declared_topics::DeclaredTopic;
 use crate::config::setup::ShardSetup;
 use crate::limits;
 use crate::log_limit::ConnectionLines;
@@ -40,11 +38,11 @@ use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
 use crate::shard::connection_limits::ConnectionLimits;
+use crate::shard::declared_topics::DeclaredTopics;
 use crate::shard::memory::ShardMemory;
 use crate::shard::metrics::Metrics;
 use crate::shard::participants::Participants;
 use crate::shard::probes::Probes;
-use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::refusals::Refusals;
 use crate::shard::requests_in_flight::RequestsInFlight;
@@ -81,17 +79,12 @@ pub(crate) struct ShardState {
     pub(crate) traffic: TrafficCounters,
     /// The traffic of the whole node, once it has measured a window. Only shard 0 keeps it.
     pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
-    /// As [`ShardSetup::throttled_until_ns`].
-    pub(crate) throttled_until_ns: Arc<AtomicU64>,
-    /// The version of the metadata that all shards have applied. Only shard 0 of a cluster keeps it.
-    pub(crate) published: Cell<MetadataVersion>,
     /// The links to all shards of this node, by index.
     pub(crate) links: Rc<[ShardLink]>,
     /// The listeners of this node.
     pub(crate) addresses: Arc<Addresses>,
     /// The keys of this node, and its checks of authentications and permissions.
     pub(crate) security: Arc<Security>,
-    pub(crate) producer_ids: ProducerIds,
     pub(crate) refusals: RefCell<Refusals>,
     /// The partitions of this shard in transactions.
     pub(crate) participants: Participants,
@@ -105,13 +98,9 @@ pub(crate) struct ShardState {
     pub(crate) connection_limits: ConnectionLimits,
     /// The number of nodes that `--join` promises, this one included.
     pub(crate) nodes_due: usize,
-    pub(crate) declared_topics: Arc<[DeclaredTopic]>,
-    /// Set on shard 0 when the declared topics exist, or the node stops.
-    pub(crate) declared_topics_done: Event,
+    pub(crate) declared_topics: DeclaredTopics,
     /// The memory of requests, responses and replicas, and its limits.
     pub(crate) memory: ShardMemory,
-    /// Bytes in the logs of one kind of coordinators after which a snapshot is due.
-    pub(crate) coordinator_tail_bytes: u64,
     pub(crate) comparisons: Comparisons,
     pub(crate) remote_reads: RemoteReads,
     pub(crate) backups: Backups,
@@ -151,23 +140,18 @@ impl ShardState {
             estimate: RefCell::default(),
             traffic: TrafficCounters::default(),
             traffic_report: RefCell::default(),
-            throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
-            published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
             security: Arc::clone(&setup.security),
-            declared_topics: Arc::clone(&setup.declared_topics),
-            declared_topics_done: Event::new(),
-            producer_ids: ProducerIds::new(shard, setup.node, setup.index),
+            declared_topics: DeclaredTopics::new(setup),
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
-            coordinator_tail_bytes: setup.coordinator_tail_bytes,
             comparisons: Comparisons::default(),
             remote_reads: RemoteReads::new(shard, &budget),
             backups: Backups::new(),
@@ -180,11 +164,6 @@ impl ShardState {
             requests_in_flight: RequestsInFlight::new(),
             lines: ConnectionLines::default(),
         })
-    }
-
-    /// Returns whether this shard still has to create the declared topics.
-    pub(crate) fn owes_declared_topics(&self) -> bool {
-        self.index == ShardIndex(0) && !self.declared_topics.is_empty() && !self.declared_topics_done.is_set()
     }
 
     /// Returns the link to a shard, which may be this one.

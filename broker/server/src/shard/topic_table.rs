@@ -4,7 +4,7 @@
 //! Owns the published image of this shard. Never changes metadata and never decides placement. Lives on every shard.
 //! The controller on shard 0 sends it one version after another through the publish queue.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -34,6 +34,8 @@ pub(crate) struct TopicTable {
     node: NodeId,
     shard: ShardIndex,
     image: RefCell<Arc<MetadataImage>>,
+    /// The version that all shards of this node have applied. Only shard 0 of a cluster keeps it up to date.
+    pub(crate) published: Cell<MetadataVersion>,
     shards: u16,
     /// This start of the node.
     pub(crate) incarnation: Incarnation,
@@ -68,6 +70,7 @@ impl TopicTable {
             shard,
             shards,
             incarnation,
+            published: Cell::new(image.version()),
             image: RefCell::new(image),
             leaders,
             unfrozen: RefCell::default(),

@@ -7,7 +7,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -38,6 +39,8 @@ const RESPONSE_COUNT_MAX: usize = 2;
 pub(crate) struct Puller {
     state: Rc<ShardState>,
     turns: RefCell<BTreeMap<NodeId, Rc<Semaphore>>>,
+    /// The time until which the rate limit is used up. All pullers of the node share it.
+    throttled_until_ns: Arc<AtomicU64>,
 }
 
 /// The conditions of a copy.
@@ -62,8 +65,14 @@ struct Pull<'a> {
 }
 
 impl Puller {
-    pub(crate) fn new(state: &Rc<ShardState>) -> Rc<Self> {
-        Rc::new(Self { state: Rc::clone(state), turns: RefCell::default() })
+    pub(crate) fn new(state: &Rc<ShardState>, throttled_until_ns: &Arc<AtomicU64>) -> Rc<Self> {
+        let throttled_until_ns = Arc::clone(throttled_until_ns);
+        Rc::new(Self { state: Rc::clone(state), turns: RefCell::default(), throttled_until_ns })
+    }
+
+    /// Ends the pause that earlier copies have earned, on all shards.
+    pub(crate) fn reset_throttle(&self) {
+        self.throttled_until_ns.store(0, Ordering::Relaxed);
     }
 
     /// Copies records until each partition has the end and the log start of its extent. Skips deleted partitions. Asks
@@ -134,7 +143,7 @@ impl Puller {
         let new_turns = || Rc::new(Semaphore::new(RESPONSE_COUNT_MAX));
         let turns = Rc::clone(self.turns.borrow_mut().entry(source.node).or_insert_with(new_turns));
         let shard = &self.state.shard;
-        let throttled_until = || Instant::from_nanos(self.state.throttled_until_ns.load(Ordering::Relaxed));
+        let throttled_until = || Instant::from_nanos(self.throttled_until_ns.load(Ordering::Relaxed));
         // Short pauses notice a changed rate.
         while (pull.terms.rate)().is_some() && shard.now() < throttled_until() {
             shard.sleep_until(throttled_until().min(shard.now() + THROTTLE_LOOK)).await;
@@ -155,8 +164,8 @@ impl Puller {
         // The rate may have changed meanwhile.
         if let Some(rate) = rate.and((pull.terms.rate)()) {
             let share = Duration::from_secs_f64(response.len() as f64 / rate.max(1) as f64);
-            self.state.throttled_until_ns.fetch_max(begun.as_nanos(), Ordering::Relaxed);
-            self.state.throttled_until_ns.fetch_add(share.as_nanos() as u64, Ordering::Relaxed);
+            self.throttled_until_ns.fetch_max(begun.as_nanos(), Ordering::Relaxed);
+            self.throttled_until_ns.fetch_add(share.as_nanos() as u64, Ordering::Relaxed);
         }
         pull.shortest = pull.shortest.min(took);
         let fitting = fitting_bytes(response.len(), took, pull.shortest);

@@ -44,13 +44,20 @@ pub(super) struct StoredSizes {
 }
 
 /// The progress of snapshots on one shard.
-#[derive(Default)]
 pub(super) struct Snapshots {
+    /// The log bytes of all coordinators together at which a snapshot is due.
+    tail_bytes_max: u64,
     pub(super) is_under_way: Cell<bool>,
     /// After a failure: the log bytes that a start would have to read before the next attempt.
     retry_at: Cell<u64>,
     /// Whether a warning about the full disk was already logged.
     is_full: Cell<bool>,
+}
+
+impl Snapshots {
+    pub(super) fn new(tail_bytes_max: u64) -> Self {
+        Self { tail_bytes_max, is_under_way: Cell::new(false), retry_at: Cell::new(0), is_full: Cell::new(false) }
+    }
 }
 
 /// Counts log bytes that a start would have to read, after an append or a load. Starts to take snapshots if one is due.
@@ -74,7 +81,7 @@ fn due<M: StateMachine>(host: &Coordinators<M>) -> Option<Rc<Coordinator<M>>> {
     let coordinators = host.coordinators.borrow();
     let serving = || coordinators.values().filter(|one| one.is_serving());
     let snapshots: u64 = serving().map(|one| one.stored.snapshot_bytes.get()).sum();
-    let allowed = host.state.coordinator_tail_bytes.max(snapshots / 2).max(host.snapshots.retry_at.get());
+    let allowed = host.snapshots.tail_bytes_max.max(snapshots / 2).max(host.snapshots.retry_at.get());
     let is_due = tail_bytes(host) >= allowed;
     serving().max_by_key(|one| one.stored.tail_bytes.get()).filter(|_| is_due).cloned()
 }
@@ -101,7 +108,7 @@ async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
                 snapshots.is_full.set(false);
             }
             Err(error) => {
-                snapshots.retry_at.set(tail_bytes(host) + state.coordinator_tail_bytes);
+                snapshots.retry_at.set(tail_bytes(host) + snapshots.tail_bytes_max);
                 let is_known = error.is_full() && snapshots.is_full.replace(true);
                 // A coordinator that has gone to another leader needs no snapshot here.
                 if !is_known && !matches!(error, SnapshotError::Gone) && !state.stopping.is_set() {

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -41,7 +40,7 @@ const OBSTACLE_TIME: Duration = Duration::from_secs(2);
 /// Starts a batch for the partitions that each new image moves here. Runs until the stop.
 pub(crate) async fn follow(member: Rc<ShardPeers>) {
     let state = &member.state;
-    let puller = Puller::new(state);
+    let puller = Puller::new(state, &member.throttled_until_ns);
     let mut batches = FuturesUnordered::new();
     loop {
         let image = state.topics.image();
@@ -65,7 +64,7 @@ pub(crate) async fn follow(member: Rc<ShardPeers>) {
         }
         // The pause that a low rate has earned may last for days.
         if !rates(&image).eq(rates(&state.topics.image())) {
-            state.throttled_until_ns.store(0, Ordering::Relaxed);
+            puller.reset_throttle();
         }
     }
 }

@@ -298,7 +298,7 @@ impl ClusterView {
     fn of(member: &ShardPeers, lifted: MetadataVersion) -> Self {
         let state = &member.state;
         let mut published = member.versions.borrow().clone();
-        published.insert(state.node, state.published.get());
+        published.insert(state.node, state.topics.published.get());
         Self {
             image: state.topics.image(),
             leaders: state.topics.leaders(),

@@ -71,7 +71,7 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     if let Some(due) = forming::nodes_due(state) {
         return Some(format!("only {} of {due} nodes have joined", image.members().len()));
     }
-    if state.owes_declared_topics() {
+    if state.declared_topics.are_pending() {
         return Some("the declared topics have not been created yet".to_owned());
     }
     let is_in_sync = |id| leaders.leader(id).is_some() && leaders.statuses[&id].in_sync.contains(&state.node);

@@ -16,17 +16,22 @@ use ouzel_transactions::{
 use crate::config::cluster_values;
 use crate::memory::state_memory::{Charge, StateMemory};
 use crate::services::coordinators::{EffectsOf, StateMachine};
+use crate::services::transactions::producer_ids::ProducerIds;
+use crate::shard::state::ShardState;
 
 /// The part that all coordinators of transactions on a shard have in common.
 pub(crate) struct SharedByTransactions {
     /// The settings of this node. Those of the cluster replace some of them.
     node_config: TransactionConfig,
     pub(super) counts: Rc<TransactionCounts>,
+    /// The source of ids for idempotent and transactional producers.
+    pub(crate) producer_ids: ProducerIds,
 }
 
 impl SharedByTransactions {
-    pub(crate) fn new(node_config: TransactionConfig) -> Self {
-        Self { node_config, counts: Rc::default() }
+    pub(crate) fn new(state: &ShardState, node_config: TransactionConfig) -> Self {
+        let producer_ids = ProducerIds::new(&state.shard, state.node, state.index);
+        Self { node_config, counts: Rc::default(), producer_ids }
     }
 }
 
