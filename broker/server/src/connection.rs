@@ -1,10 +1,10 @@
-//! One connection of either protocol: reads request bodies, bounds the requests in flight, sends responses as they
-//! become ready.
+//! The parts of a client connection that both protocols share: reading request bodies, limiting the requests in flight,
+//! and sending responses. The request loops themselves are in `api/native.rs` and `api/kafka.rs`. A connection stays on
+//! the shard that accepted it.
 //!
-//! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while too many requests are in flight, while
-//! their bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the
-//! bytes are read. An error ends only this connection, with at most one log line. Lives on the shard that accepted the
-//! connection.
+//! Memory is reserved before a body is read, which gives us backpressure: a connection stops reading while it has too
+//! many requests or bytes in flight, or while the shard has no memory for the next body. An error closes only that
+//! connection, and is logged at most once.
 
 pub(crate) mod admission;
 pub(crate) mod advertised_host;
@@ -440,9 +440,9 @@ pub(crate) async fn read_request<H>(
     Ok(Some((request, body.freeze())))
 }
 
-/// Reads the body of a frame into memory that is granted as the body arrives (`connection_memory.rs`), so that a header alone
-/// costs nothing. If much memory is free, a client that has just sent a large frame gets all memory for the next one at
-/// once. No byte of that frame is copied a second time.
+/// Reads the body of a frame into memory that is granted as the body arrives (`shard/connection_memory.rs`), so that a
+/// header alone costs nothing. If plenty of memory is free, a client that has just sent a large frame gets all the
+/// memory for its next one up front, which saves copying that frame as it grows.
 pub(crate) async fn read_body(
     connection: &Connection,
     frames: &mut FrameReader,

@@ -1,5 +1,5 @@
-//! Every limit of the broker, and the relations between them. Owns constants only. `memory/connection_budget.rs`
-//! computes the sizes that follow from the configuration.
+//! The broker's fixed limits, and the relations that must hold between them. Sizes that depend on the configuration are
+//! computed in `memory/connection_budget.rs`.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
-//! Limits repeated log lines: the first few within an interval are written, the others are counted, and one line
-//! reports their number. Owns the counts. The callers write the lines. For every event that a client can cause again
-//! and again. Lives on every shard.
+//! Rate-limits log lines about events that a client can trigger over and over. The first few lines in each interval are
+//! written, and the rest are only counted and summarized in a single line later.
 
 use std::cell::Cell;
 

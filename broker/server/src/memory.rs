@@ -1,4 +1,5 @@
-//! The division of a node's memory among its shards, connections, requests and principals.
+//! Decides how a node's memory is divided between its shards, connections, requests and principals. `shard/memory.rs`
+//! applies these budgets on each shard.
 
 pub(crate) mod connection_budget;
 pub(crate) mod fair_semaphore;

@@ -1,4 +1,4 @@
-//! Addresses, the transport, and the tables of open connections. Knows no frames.
+//! Networking below the level of frames: addresses, the plain or TLS transport, and the tables of open connections.
 
 pub(crate) mod addresses;
 pub(crate) mod connection_error;

@@ -1,4 +1,5 @@
-//! The vocabulary of requests that all layers share: APIs, error codes, and the data that shards exchange.
+//! The definitions about requests that all layers share: the APIs, their error codes, and the data that shards
+//! exchange.
 
 pub(crate) mod api_table;
 pub(crate) mod batch_walk;

@@ -1,6 +1,7 @@
-//! The security of a node, which its shards and its admin server share: keys and certificates, the checks of
-//! authentications and permissions, quotas, and the audit log. A node without a token has only the quotas.
-//! `ouzel_security` has the cryptography, and `ouzel_broker_core` the rules of ACLs. Any thread.
+//! A node's security: keys and certificates, authentication, authorization, quotas and the audit log. The shards and
+//! the admin server all share it. On a node without a token, only the quotas apply.
+//!
+//! The cryptography is in `ouzel_security`, and the rules for matching ACLs are in `ouzel_broker_core`.
 
 pub(crate) mod audit;
 pub(crate) mod authentication_thread;

@@ -1,4 +1,4 @@
-//! The resources that a node takes before its shards start, and the reasons why a start or a stop fails.
+//! The resources that a node acquires before its shards start, and the errors with which starting or stopping can fail.
 
 pub(crate) mod data_dir;
 pub(crate) mod error;

@@ -1,9 +1,10 @@
-//! Reads the requests of a connection of the Kafka protocol. Handles Produce and Fetch, and passes all others to
-//! `handlers.rs`. Owns the differences from the native protocol: both use the same partition owners and queues.
+//! The request loop of a Kafka connection. It handles Produce and Fetch itself and passes every other API to
+//! `handlers.rs`. Below this layer, Kafka and native clients share the same queues and partition owners.
 //!
-//! Only Produce overlaps Produce, and Fetch overlaps Fetch or Produce. Every other API waits until all earlier requests
-//! of its connection are finished (rule Q2). Only Produce may begin beside a ShareFetch. Responses leave in the order
-//! of the requests.
+//! Kafka clients expect their requests to take effect in order, so few requests may overlap: a Produce may overlap
+//! earlier Produce requests or a ShareFetch, and a Fetch may overlap earlier Fetch and Produce requests. Every other
+//! API waits until all earlier requests on its connection have finished (rule Q2). Responses are always sent in request
+//! order.
 
 mod acls;
 mod alter_configs;

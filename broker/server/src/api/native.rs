@@ -1,9 +1,8 @@
-//! The native protocol: reads requests and handles them, with one file for each API. Requests about topics, groups and
-//! offsets are Kafka's, and its handlers serve them. Runs on the connection's shard, and reaches other shards by calls
-//! only.
+//! The request loop of a native connection, with one submodule for each API. The native protocol has no requests of its
+//! own for managing topics, groups and offsets: it wraps Kafka's, which go to the Kafka handlers.
 //!
-//! Hello is the first request. After it, a frame is parsed as soon as the one before it is *dispatched*, without
-//! waiting until that one is *produced*.
+//! A connection must begin with a Hello. After that, requests are pipelined: the next frame is parsed as soon as the
+//! previous one has been *dispatched*, without waiting for it to be *produced*.
 
 pub(crate) mod connection;
 mod control;

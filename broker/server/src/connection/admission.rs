@@ -1,6 +1,8 @@
-//! Charges a connection to its holder, and closes the connection that `connection_table.rs` chooses. A node with a
-//! token does so after the authentication. Until then, only the limit of unauthenticated connections applies. Lives on
-//! its shard.
+//! Counts a new connection against its holder's limits, and evicts another connection if `net/connection_table.rs`
+//! decides to make room for it.
+//!
+//! On a node with a token, the holder is only known after authentication. Until then, the connection only counts
+//! against the limit for unauthenticated connections.
 
 use std::cell::Cell;
 use std::net::IpAddr;

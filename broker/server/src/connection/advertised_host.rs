@@ -1,5 +1,5 @@
-//! Finds the host that a client is told to connect to: the advertised one, or the one that the client has connected to.
-//! Owns no state.
+//! Chooses the host name to give a client for a listener: either the advertised host, or the address through which the
+//! client reached us.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

@@ -1,5 +1,5 @@
-//! The nodes that a client is told about, each with the address of the listener that the client has connected to here.
-//! Owns no state.
+//! Lists the nodes that a client is told about. For each node, the client gets the address of the same listener that it
+//! used to connect to this one.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Estimates how long a produce request has waited for its quota, also behind earlier requests in its socket. Pure.
+//! Estimates how long a produce request has been delayed by its quota, including the time it spent in the socket while
+//! earlier requests were throttled. This tells us whether the client may already have timed out and retried, in which
+//! case storing the request would create a duplicate.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -1,5 +1,5 @@
-//! The connections of one shard: refuses those beyond the limits, and closes those whose clients are too slow
-//! (`watch.rs`) or have no valid authentication (`gate.rs`). Lives on every shard.
+//! Tracks the open connections of one shard. It rejects new ones that exceed the limits, and periodically closes those
+//! whose clients are too slow (`watch.rs`) or are not validly authenticated (`gate.rs`).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

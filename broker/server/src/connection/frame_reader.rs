@@ -1,9 +1,8 @@
-//! Reads frames from a socket: the header first, and the body once there is memory for it.
+//! Reads frames from a socket in two steps, so that the caller can check the length in the header and reserve memory
+//! before the body is read. Bodies are not decoded here.
 //!
-//! Owns the received chunk that is partly read. Checks every length before memory is taken. Never decodes a body. Bytes
-//! that arrived with the header are copied out of the ring's buffer, so that the buffer is free again at once. The rest
-//! of a large body is received directly into the memory that was granted for it (rule T1). Lives on the connection's
-//! shard.
+//! Bytes that arrive along with the header are copied out of the ring's buffer, so that the buffer can be reused
+//! immediately. The rest of a large body is received directly into the memory reserved for it (rule T1).
 
 use std::io;
 

@@ -1,8 +1,8 @@
-//! The gate of one connection. Every request of both protocols passes it: the gate knows who the client is, whether its
-//! login still holds, what it may do, and which quotas it has. Lives on the connection's shard.
+//! The access checks of one connection, which every request of either protocol goes through. The gate knows who the
+//! client is, whether its login is still valid, what it may do, and which quotas apply to it.
 //!
-//! All of that follows the newest metadata of the shard, so a change applies to the next request, and to a request
-//! that waits (rule Q3).
+//! The answers always reflect the shard's latest metadata, so a change to users, ACLs or quotas applies to the next
+//! request, and also to requests that are already waiting (rule Q3).
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeMap;

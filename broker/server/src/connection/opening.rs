@@ -1,5 +1,5 @@
-//! The beginning of a client's connection on a node with a token: the handshake of TLS, and the authentication by a
-//! certificate.
+//! Sets up a client connection before its first request. On a node with a token, this performs the TLS handshake and
+//! logs the client in if it presented a certificate.
 
 use std::io;
 use std::pin::pin;

@@ -1,5 +1,6 @@
-//! A request from its arrival to its response: the frame, its times, and the resources that it holds while it is in
-//! flight. Owns the permits. Their limits belong to the connection and to the shard. Lives on the connection's shard.
+//! The resources that a request holds from its arrival until its response is sent, and the timestamps for its metrics.
+//! The resources are permits from the connection and from the shard, so dropping a request releases everything that it
+//! held.
 
 use std::rc::Rc;
 

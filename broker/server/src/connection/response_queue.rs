@@ -1,7 +1,8 @@
-//! The responses of one connection that are ready but not sent, in the order in which they became ready. They are
-//! gathered into messages, and one task sends a message after the other. Each response keeps the resources of its
-//! request (the slot among the requests in flight, the memory) until its message is sent. That bounds this queue.
-//! Messages are reused, so a steady connection allocates nothing here. Lives on the connection's shard.
+//! Queues the finished responses of one connection, and sends them from a single task in the order in which they were
+//! added. Responses are batched into messages, whose buffers are reused so that a steady connection allocates nothing.
+//!
+//! The queue needs no limit of its own, because each response keeps its request's slot and memory until it has been
+//! sent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

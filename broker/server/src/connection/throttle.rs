@@ -1,6 +1,7 @@
-//! The waits of a connection for its quotas, in both protocols (decision 68). A produce request waits and pays before
-//! its body is read. A fetch waits before it takes memory for records, and pays when it has read them. No other request
-//! waits for a quota. Runs on the connection's shard.
+//! Enforces a connection's produce and fetch quotas in both protocols (decision 68).
+//!
+//! A produce request waits for its quota and pays before its body is read. A fetch waits before it reserves memory for
+//! records, but pays afterwards, when its size is known. Other requests are never throttled.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

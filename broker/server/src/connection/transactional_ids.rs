@@ -1,5 +1,5 @@
-//! Checks that a client may write in the name of a transactional producer. A batch has only the producer's id, so the
-//! connection asks the coordinator once for the transactional id. Lives on the connection's shard.
+//! Checks that a client is allowed to write as a transactional producer. ACLs refer to the transactional id, but a
+//! batch only contains the producer id, so the connection asks the coordinator once and caches the answer.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

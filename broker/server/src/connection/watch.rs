@@ -1,15 +1,16 @@
-//! Finds clients that are too slow. Every connection notes which bytes of its client it waits for, and since when. One
-//! task for each shard (`connections.rs`) checks all connections periodically and closes those whose time is over. Owns
-//! the notes and the decision, which is a pure function. Never reads or sends. No request needs a timer. Lives on the
-//! connection's shard.
+//! Detects clients that are too slow. Instead of setting a timer for every request, each connection records what it is
+//! waiting for and since when. One task per shard (`connections.rs`) periodically passes these records to a pure
+//! function here, which decides whether to close the connection.
 //!
-//! While there is enough memory, a client has the time of [`ClientLimits::wait`]. While requests wait for memory, every
-//! client in the middle of a frame or of its responses must show progress: bytes that have arrived from it or that it
-//! has acknowledged, as the kernel counts them. Progress is measured from the first byte of a frame, whether the frame
-//! has its memory yet or not. So one check closes all clients that have stopped, however many they are. If a frame
-//! waits for memory, its client may be unable to send more, because the frame has arrived or the socket's buffer is
-//! full. Such a client is not closed. A principal that waits only for its own share of the memory puts only its own
-//! clients under this rule.
+//! Normally a client gets the time given by [`ClientLimits::wait`]. While other requests are waiting for memory, the
+//! rule is stricter: a client that is in the middle of sending a frame or receiving responses must keep making
+//! progress, as measured by the kernel's counts of received and acknowledged bytes. Progress is measured from the first
+//! byte of a frame, even if the frame has no memory yet, so that a single check closes all stalled clients however many
+//! there are.
+//!
+//! There are two exceptions. A client whose frame is waiting for memory is not closed if it has sent all it can,
+//! because the frame is complete or the socket buffer is full. And when a principal has only used up its own share of
+//! memory, the stricter rule applies only to its own clients.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The division of a shard's memory among its connections. Values only: `shard/memory.rs` grants the memory.
+//! Computes how much of a shard's memory its connections may use for request bodies, responses and fetch sessions.
+//! `shard/connection_memory.rs` enforces these sizes.
 
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;

@@ -1,9 +1,10 @@
-//! A semaphore that one principal cannot use up (decision 68). Permits are charged to the [`Account`] of the task that
-//! takes them. One account holds at most the *share*, and all together at most the share plus a *reserve*.
+//! A semaphore that no single principal can exhaust (decision 68). Permits are charged to the [`Account`] of the task
+//! that takes them. One account can hold at most the *share*, while all accounts together can hold the share plus a
+//! *reserve*.
 //!
-//! The requests of an account are served in order, and waiting accounts take turns. An account that waits for its own
-//! permits holds up nobody else. Any other request is not overtaken when its turn has come, so a large one cannot
-//! starve. Stays on its shard.
+//! Each account's requests are served in order, and waiting accounts take turns. An account that is only waiting
+//! because it has used up its own share does not block anyone else. Otherwise a request cannot be overtaken once it is
+//! next in line, so large requests do not starve.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

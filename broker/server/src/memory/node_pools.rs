@@ -1,5 +1,6 @@
-//! The memory that a node lends to its shards for single large requests and batches. So the largest of them follows
-//! from the memory of the node, and not from its number of shards. Ordinary requests never borrow.
+//! Node-wide pools from which a shard borrows memory for an unusually large request or batch. Because of them, the
+//! largest size that a node accepts depends on its total memory rather than on its number of shards. Ordinary requests
+//! never borrow.
 
 use ouzel_runtime::sync::RemoteSemaphore;
 

@@ -1,5 +1,5 @@
-//! The largest request and the largest batch of a node, and the words for the operator if they are too low. Values
-//! only.
+//! Computes the largest request and the largest batch that a node accepts, and tells the operator which settings to
+//! raise if they are unusually low.
 
 use ouzel_broker_core::BatchLimits;
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;

@@ -1,7 +1,9 @@
-//! The memory of the state that clients create and that stays: groups, members, topics and transactional ids. Owns
-//! the limits and the sums of the node, and reports refusals. The state machines estimate the bytes and decide. All
-//! shards share one value, because a large group lives on one shard and must fit however many shards there are
-//! (decision 24).
+//! Limits the memory of the long-lived state that clients create: groups, members, topics and transactional ids. The
+//! state machines estimate their own size and decide what to reject, while this module keeps the totals and limits, and
+//! reports the rejections.
+//!
+//! The limits apply to the whole node rather than to each shard, because a large group lives on a single shard and has
+//! to fit however many shards there are (decision 24).
 
 mod takeover;
 

@@ -1,5 +1,5 @@
-//! The sizes of a shard's work memory: the memory that requests take between their bodies and their encoded responses.
-//! Values only: `shard/work_memory.rs` grants the memory.
+//! Computes the size of a shard's work memory, which requests use between having their body read and having their
+//! response encoded. `shard/work_memory.rs` enforces these sizes.
 
 use ouzel_storage::MemoryScale;
 

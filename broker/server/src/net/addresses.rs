@@ -1,4 +1,5 @@
-//! The listeners of a node once they are bound: their addresses, and the sockets of each shard. Values only.
+//! Describes a node's listeners after they have been bound: their addresses, and the sockets that each shard accepts
+//! on.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Reasons why a connection ends. Data alone.
+//! The reasons why a client connection can end early.
 
 use std::io;
 

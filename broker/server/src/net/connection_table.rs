@@ -1,6 +1,8 @@
-//! The client connections of a node, by holder (decision 67). At the limit of the node or of an address, a connection
-//! replaces the newest one of the largest holder there, or is refused. Only decides: `connection/admission.rs` closes
-//! the connections. All shards share one table, and lock it when a connection opens, authenticates or ends.
+//! Counts a node's client connections by holder (decision 67). When the node or a source address is at its limit, a new
+//! connection either evicts the newest connection of the largest holder there, or is rejected. The table only makes the
+//! decision, and `connection/admission.rs` acts on it.
+//!
+//! All shards share one table, but they only lock it when a connection opens, authenticates or closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

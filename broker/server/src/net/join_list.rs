@@ -1,4 +1,5 @@
-//! The list of `--join`, as one node reads it. Values only.
+//! Interprets the `--join` list for one node: which entries are its peers, and whether it comes first and therefore
+//! bootstraps the cluster.
 
 use ouzel_broker_core::ListenerProtocol;
 

@@ -1,4 +1,5 @@
-//! Finds loopback addresses that cannot work in a cluster on several hosts. Owns the checks and their messages.
+//! Detects loopback addresses that cannot work in a cluster that spans several hosts, and explains to the operator how
+//! to fix them.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

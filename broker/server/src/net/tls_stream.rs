@@ -1,8 +1,9 @@
-//! TLS on a socket of the ring: the only file that moves bytes through rustls. Decrypts a record only when the reader
-//! asks for it, so a reader that waits for memory still stops its peer. Stays on its shard.
+//! Runs TLS over one of the ring's sockets. This is the only file that moves bytes through rustls. A record is only
+//! decrypted when the reader asks for it, so a reader that is waiting for memory still applies backpressure to its
+//! peer.
 //!
-//! An error of TLS is an [`io::Error`] with the error of rustls inside. An end without `close_notify` is a normal end,
-//! because every frame has a length.
+//! TLS errors are returned as an [`io::Error`] that wraps the rustls error. A stream that ends without `close_notify`
+//! is treated as a normal close, because every frame carries its length and truncation is detected anyway.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, BufRead, IoSlice, Write};

@@ -1,5 +1,5 @@
-//! The bytes of one connection, plain or in TLS. Clients and peers use the same calls for both, and plain connections
-//! pay one branch. The calls are those of [`Socket`], which documents them. Stays on its shard.
+//! A byte stream that is either plain or TLS, so that client and peer connections can use the same code for both. The
+//! methods mirror those of [`Socket`], where they are documented, and cost a plain connection only one extra branch.
 
 use std::io;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! The connections of one shard whose other end has proved nothing yet. Their number is limited. When the
-//! table is full, the address with the most connections loses its oldest one, so a stranger keeps nobody else out.
+//! Limits the connections on a shard that have not authenticated yet. When the table is full, the address with the most
+//! connections loses its oldest one, so that a flood from one address cannot lock others out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

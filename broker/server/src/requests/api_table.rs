@@ -1,5 +1,5 @@
-//! One row for each API of both protocols: the permission that it needs, and the way in which it is scheduled. An API
-//! without a row does not compile. The permissions are those of Kafka 4.4.
+//! Says for every API of both protocols which permission it requires and how it is scheduled. Adding an API without an
+//! entry here is a compile error. The permissions match those of Kafka 4.4.
 
 use ouzel_protocol::access::Operation::{self, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
 use ouzel_protocol::kafka::ApiKey;

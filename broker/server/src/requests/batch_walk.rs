@@ -1,4 +1,5 @@
-//! Reads the headers of batches in the pieces of memory that a read returns. Any core.
+//! Walks over the batches that a read returns. They are spread over several buffers, so a batch or its header may begin
+//! in one buffer and end in the next.
 
 use bytes::Bytes;
 use ouzel_protocol::BatchHeader;

@@ -1,5 +1,5 @@
-//! The log of administrative changes: one line for each, with the client that has asked for it. The node that handles
-//! the request writes the line, because only that node knows the client.
+//! Logs one line for every administrative change, naming the client that asked for it. The line is written by the node
+//! that handles the request, because no other node knows the client.
 
 use std::fmt::{Display, Write};
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Maps our errors to the error codes of both protocols, except the errors of groups. Owns no error and no code. Runs
-//! on any shard.
+//! Maps internal errors to the error codes of both protocols. The choice of code matters, because it decides whether a
+//! client retries or gives up. Group errors are mapped in `services/groups/errors.rs`.
 
 use ouzel_broker_core::MetadataError;
 use ouzel_groups::queue::{AcknowledgeError, SessionError};

@@ -1,5 +1,6 @@
-//! Loops whose length a client chooses. They let other tasks run when the turn is used up, so hold no borrow across
-//! them. A short loop never yields.
+//! Helpers for loops whose length is up to the client. They yield to other tasks when the current turn is used up, so
+//! that a huge request cannot stall the shard. Short loops never yield, but since any loop might, do not hold a borrow
+//! across one.
 
 use ouzel_runtime::{Shard, pace};
 

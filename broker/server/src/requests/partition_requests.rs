@@ -1,4 +1,4 @@
-//! Requests of shards to the owners of partitions, and their results. Holds no logic.
+//! The requests that a shard sends to the owner of a partition, such as appends and reads, and their results.
 
 use std::rc::Rc;
 

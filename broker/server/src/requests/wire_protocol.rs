@@ -1,4 +1,5 @@
-//! The two protocols that clients speak, and their requests by name. Data alone.
+//! Types that identify a client's protocol, the API of a request, and whether the request refers to topics by name or
+//! by id.
 
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::ApiKey;

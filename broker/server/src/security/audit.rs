@@ -1,8 +1,8 @@
-//! The audit log: lines of JSON, which go to the log with the target [`AUDIT_TARGET`]. `docs/guides/audit-log.md` has
-//! their fields.
+//! Writes the audit log, as JSON lines with the log target [`AUDIT_TARGET`]. `docs/guides/audit-log.md` describes the
+//! fields.
 //!
-//! Clients can cause authentications and denials at will, so [`AuditLog`] limits these lines. No limit is shared
-//! between principals or between kinds of events. All other lines are always written.
+//! Clients can trigger logins and denials at will, so [`AuditLog`] rate-limits those lines. Each principal and each
+//! kind of event has its own limit, so that a flood of one cannot hide another. All other lines are always written.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,5 +1,6 @@
-//! The thread for the slow steps of authentications: signatures of TLS, hashes of passwords, and checks of bearer
-//! tokens. It serves the addresses of clients in rotation, so a flood from one address delays mostly that address.
+//! Runs the slow steps of authentication on a separate thread, so that they do not stall a shard: TLS signatures,
+//! password hashes and bearer token checks. Client addresses are served round-robin, so a flood from one address mostly
+//! delays that address.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

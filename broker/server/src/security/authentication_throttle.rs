@@ -1,7 +1,7 @@
-//! Slows down the guessing of passwords (decision 70). Pure: the time is an argument.
+//! Slows down password guessing by delaying the result of each login after several failures (decision 70).
 //!
-//! After some failures, a client waits for each verdict. A right password waits as long as a wrong one, because a
-//! guesser would otherwise take a short silence for a refusal.
+//! A correct password is delayed just as long as a wrong one. Otherwise an attacker would not need to wait, and could
+//! treat any short silence as a rejection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

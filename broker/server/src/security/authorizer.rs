@@ -1,4 +1,5 @@
-//! The permissions of one client. Both protocols and the admin server ask here, and nowhere else.
+//! Decides what one client is allowed to do. All permission checks, in both protocols and in the admin server, go
+//! through this module.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

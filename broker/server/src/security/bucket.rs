@@ -1,6 +1,8 @@
-//! The account of one quota, which all of its connections on a node share (decision 68). It has the time until which
-//! their bytes are paid, and the queue of the connections that wait. No bytes pass while the account is in debt, so the
-//! number of connections and shards does not matter. The connection whose last turn is the oldest goes first.
+//! The account of one quota, shared by all connections on the node that the quota applies to (decision 68).
+//!
+//! The account stores the time until which past traffic has used up the quota. No bytes pass while it is in debt, so
+//! opening more connections or using more shards gains a client nothing. Waiting connections form a queue, in which the
+//! one that was served longest ago goes first.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

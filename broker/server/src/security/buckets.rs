@@ -1,5 +1,5 @@
-//! The table of a node's quota accounts. Clients choose their ids, so the table has a limit, and charges each account
-//! to the holder that has opened it. The ids that it refuses share one account of their holder.
+//! The table of a node's quota accounts. Clients choose their own ids, so the table has to be bounded, and each account
+//! is charged to the holder that opened it. Client ids that do not get an account of their own share one per holder.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

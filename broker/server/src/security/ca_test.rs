@@ -1,11 +1,12 @@
-//! The notes of a node on the clients that trust the CA of its token, while it still shows the CA of an old one.
+//! Finds out which clients already trust the CA of a new token, while the node is still presenting the old CA.
 //!
-//! TLS does not tell a server which CAs a client trusts. So during a test, the node shows the new CA. A host that
-//! refuses it gets the old one again.
+//! TLS does not tell a server which CAs a client trusts, so the only way to know is to try. During a test the node
+//! presents the new CA, and falls back to the old one for any host that rejects it.
 //!
-//! Node.js refuses without an alert, so *abandoned* connections, which end before their first request, count too. But
-//! when the test closes all connections of librdkafka, that client abandons their successors and bootstraps again. So
-//! each closed connection excuses an abandoned one, until its host has connected again.
+//! Node.js rejects a certificate without sending an alert, so *abandoned* connections, which close before their first
+//! request, also count as rejections. However, when the test closes all of librdkafka's connections, that client
+//! abandons their replacements and bootstraps again. Each connection that we close therefore excuses an abandoned one,
+//! until its host has reconnected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! The ways in which Kafka's settings make a node with a token less secure (decision 75). Data alone.
+//! The ways in which Kafka-style settings can relax security on a node with a token, such as listeners without TLS or
+//! passwords in the configuration (decision 75).
 
 use std::collections::{BTreeMap, BTreeSet};
 

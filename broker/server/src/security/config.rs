@@ -1,4 +1,4 @@
-//! The settings of security. Data alone.
+//! A node's security settings: where its token and certificates come from, and how clients can log in.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! The keys and certificates of a node, as one value that is replaced when a file changes. The calls block.
+//! Loads a node's keys and certificates into a single value, which is replaced as a whole when one of the files
+//! changes. These functions block, so do not call them on a shard.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,4 +1,5 @@
-//! The end of an authentication on any port: its line in the audit log, and the pause that slows down guessing.
+//! Records the outcome of a login on any port: writes it to the audit log, and works out the delay that slows down
+//! password guessing.
 
 use std::fmt::Display;
 use std::hash::BuildHasher;

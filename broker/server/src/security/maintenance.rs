@@ -1,5 +1,6 @@
-//! The start of a node's security, and the thread that keeps it current: loads files that have changed, renews the
-//! node's certificate, and fetches the keys of the identity provider. After a failure, the old keys stay in use.
+//! Sets up a node's security at startup, and keeps it up to date from a background thread. The thread reloads files
+//! that have changed, renews the node's certificate, and fetches the identity provider's keys. If any of that fails,
+//! the old keys stay in use.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,5 @@
-//! [`Security`]: the one value that all threads of a node share.
+//! [`Security`], through which all threads of a node reach its current keys, users and ACLs, and learn whether security
+//! is enforced.
 
 use std::collections::BTreeMap;
 use std::fmt;

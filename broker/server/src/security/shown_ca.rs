@@ -1,5 +1,6 @@
-//! The CA that one connection of a client has seen. The connection ends with that CA, so a client that lacks the next
-//! one fails while the operator is watching. Lives on the connection's shard.
+//! Remembers which CA was presented to one client connection. The connection is closed when the node stops using that
+//! CA, so that a client which does not trust the new one fails while the operator is still watching, rather than at
+//! some later reconnect.
 
 use std::cell::Cell;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The clients that a permissive node has let pass, although they would fail under enforcement.
+//! Lists the clients that a node in permissive mode has let through, but would reject once security is enforced.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,21 +1,19 @@
-//! The memory of one shard's connections, each part with its permits: request bodies, records in responses, other
-//! responses, fetch sessions. Owns the permits and reports a shortage. `memory/connection_budget.rs` has the sizes of
-//! the parts. A request that cannot have memory waits, in order. Nothing is allocated before its permit is taken. Lives
-//! on the connections' shard.
+//! Hands out the memory of a shard's connections, which is split into parts for request bodies, records in responses,
+//! other responses and fetch sessions. `memory/connection_budget.rs` computes their sizes. A request takes a permit
+//! before it allocates, and waits in line if there is none. Each part has a reserve that the principal who fills it
+//! cannot use (`memory/fair_semaphore.rs`).
 //!
-//! **Principals.** Each part has a reserve, which the principal that fills the part cannot use (`fair_semaphore.rs`).
+//! Announcing a large frame costs a client nothing, so memory for a body is granted as its bytes actually arrive: at
+//! most [`BODY_GROWTH`] times what has been received, in the steps of
+//! [`BODY_GRANTS_BYTES`](crate::limits::BODY_GRANTS_BYTES). Each step draws on a separate part, so even thousands of
+//! large frames that stall after their header leave enough for small requests and for records of a megabyte.
 //!
-//! **Request bodies.** A client can announce a large frame at no cost, so the announced size alone earns no memory. A
-//! body is granted up to [`BODY_GROWTH`] times as much memory as has arrived of it, and grows in steps of
-//! [`BODY_GRANTS_BYTES`](crate::limits::BODY_GRANTS_BYTES). Each size of a grant has its own part of the memory. So
-//! thousands of large frames that stop soon after their header leave enough memory for small requests and for records
-//! of a megabyte. A grant for a whole body may also use the parts for larger grants, down to half of each. A request
-//! that has arrived completely may use that half too.
+//! A grant that covers a whole body may also use the parts for larger steps, as long as half of each stays free, and a
+//! body that has fully arrived may use that half too. A body that exceeds the largest step takes the whole last part
+//! and borrows the rest from the node (`memory/node_pools.rs`).
 //!
-//! A body beyond the largest grant takes the whole last part, and borrows the rest from the node (`node_pools.rs`).
-//!
-//! There is no deadlock. A body that holds a step waits only for parts of larger grants, and for the pool last. The
-//! holder of a whole grant waits only for its client, whose progress `watch.rs` checks.
+//! This cannot deadlock, because a body that holds one step only waits for larger steps, and for the node's pool last.
+//! A body that has all its memory only waits for its client, which `connection/watch.rs` disconnects if it stalls.
 
 use std::cell::RefCell;
 

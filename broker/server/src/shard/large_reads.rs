@@ -1,8 +1,8 @@
-//! Memory for a first batch that is read from disk and exceeds the memory for records. The node lends it to all shards
-//! from one pool, until the batch is sent. Lives on the partition's owner.
+//! Borrows memory from a node-wide pool when the first batch of a disk read is too large for the shard's memory for
+//! records.
 //!
-//! A loan lasts until a client has taken its response, and that response may be behind one that waits for a loan. So
-//! the wait for a loan is limited.
+//! The loan lasts until the client has received the response, and that response may be queued after another one that is
+//! itself waiting for a loan. To avoid a deadlock, the wait for a loan has a timeout.
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};

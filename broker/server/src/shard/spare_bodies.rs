@@ -1,6 +1,6 @@
-//! Keeps the memory of finished request bodies for the next ones, so that a steady producer allocates none. Owns at
-//! most [`SPARE_BODY_BYTES_MAX`](limits::SPARE_BODY_BYTES_MAX). Grants no permits: `memory.rs` does. Lives on every
-//! shard, for its connections.
+//! Recycles the buffers of finished request bodies, so that a steady producer causes no allocations. A shard keeps at
+//! most [`SPARE_BODY_BYTES_MAX`](limits::SPARE_BODY_BYTES_MAX) of them. A request still needs its permit from
+//! `connection_memory.rs` before it takes a buffer.
 
 use std::cell::{Cell, RefCell};
 

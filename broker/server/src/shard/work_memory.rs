@@ -1,14 +1,15 @@
-//! The work memory of one shard: the memory that requests take while they are decoded, handled and encoded, on this
-//! shard or on others. Owns the permits. A request gets its grant before it allocates, and keeps a part of it until its
-//! response is sent. Lives on the connections' shard.
+//! Hands out a shard's work memory, which requests use while they are decoded, handled and encoded, even if some of
+//! that happens on another shard. A request gets its grant before it allocates, and keeps part of it until its response
+//! is sent.
 //!
-//! The first grant follows from the rows of the request. A response that is made from the state of the broker enlarges
-//! the grant while it is built. A request waits for memory that others hold, and is refused if it exceeds the
-//! present limit. One request of a node at a time may exceed the memory of its shard.
+//! The initial grant is estimated from the rows of the request, and a response that describes broker state enlarges it
+//! as it is built. A request waits if others hold the memory, and is rejected if it needs more than the current limit
+//! for one request. Only one request per node at a time may exceed the memory of its shard.
 //!
-//! There is no deadlock. Only the holder of the *turn* waits for the large part, and a request that waits for the turn
-//! holds nothing of that part. A grant that may grow keeps the turn from its first large permit to its response. No
-//! request waits for the small part while it holds a permit.
+//! The memory has a part for small grants and a part for large ones. To avoid deadlocks, only the request that holds
+//! the *turn* may wait for the large part, and a request that is waiting for the turn holds none of that part. A grant
+//! that may still grow keeps the turn from its first large permit until its response. No request waits for the small
+//! part while it holds a permit.
 
 use std::cell::Cell;
 use std::rc::Rc;

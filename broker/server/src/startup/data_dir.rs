@@ -1,6 +1,5 @@
-//! The data directory: creates it, locks it against a second broker, and names its parts. Owns the lock file. The
-//! kernel releases the lock when the process ends in any way, or the [`DataDir`] is dropped. Used on the thread that
-//! starts the broker.
+//! Creates the data directory, locks it against a second broker, and defines the paths inside it. The lock is released
+//! when the [`DataDir`] is dropped, or by the kernel however the process ends, so a crash never leaves a stale lock.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};

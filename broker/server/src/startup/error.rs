@@ -1,5 +1,6 @@
-//! Reasons why a broker did not start or did not stop cleanly. Each message is one line and says what to do. The error
-//! codes for clients are in `crate::requests::error_map` and `services/groups/errors.rs`.
+//! The errors for a broker that fails to start or to stop cleanly. Operators read them, so each message is a single
+//! line that says what to do. The error codes for clients are in `requests/error_map.rs` and
+//! `services/groups/errors.rs`.
 
 use std::io;
 use std::net::SocketAddr;

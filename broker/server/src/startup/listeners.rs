@@ -1,6 +1,6 @@
-//! Binds the addresses that the broker listens on. This is done early, on the thread that starts the broker, so that a
-//! port in use is reported before recovery. Every shard accepts on each public port (SO_REUSEPORT) and on a native port
-//! of its own.
+//! Binds the broker's listeners. This happens early in startup, so that a port conflict is reported before a possibly
+//! long recovery. All shards accept connections on each public port, using `SO_REUSEPORT`, and each shard also has a
+//! native port of its own.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};

@@ -1,6 +1,6 @@
-//! Finds the files in a data directory that other users have access to, and makes them private. ouzel creates none,
-//! but older versions did, and a copy can have any modes. The data directory itself and entries that are not ouzel's
-//! are the operator's: their modes stay. The calls block.
+//! Finds files in the data directory that other users can access, and makes them private. ouzel creates its files
+//! private, but a directory that was copied or written by an older version can have any permissions. The data directory
+//! itself, and entries that ouzel did not create, belong to the operator and are left alone. These functions block.
 
 use std::fs::{self, Metadata, Permissions};
 use std::io;

@@ -1,4 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. The dispatcher has checked the permission on the cluster.
+//! Handles DescribeAcls, CreateAcls and DeleteAcls. `handlers.rs` has already checked the client's permission on the
+//! cluster.
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::AccessChange;

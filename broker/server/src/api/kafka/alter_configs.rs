@@ -1,6 +1,8 @@
-//! AlterConfigs and IncrementalAlterConfigs: the settings of topics, groups and the cluster, as a whole or one by one.
-//! A resource is changed whole or not at all; all resources of a request are changed together. Other settings of a
-//! broker are read once, at its start.
+//! Handles AlterConfigs, which replaces all overrides of a topic, a group or the cluster, and IncrementalAlterConfigs,
+//! which changes individual settings.
+//!
+//! The change to each resource is atomic, and all resources of a request are proposed together. Settings that a broker
+//! only reads at startup cannot be changed this way.
 
 use std::collections::BTreeSet;
 

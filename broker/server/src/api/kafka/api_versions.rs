@@ -1,4 +1,4 @@
-//! ApiVersions: the APIs, versions and features that this broker offers.
+//! Handles ApiVersions, which tells a client the APIs, versions and features that this broker supports.
 
 use ouzel_protocol::kafka::{ApiVersionsRequest, ApiVersionsResponse, KafkaError, is_software_name};
 

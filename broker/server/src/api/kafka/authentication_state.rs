@@ -1,4 +1,5 @@
-//! The state of a connection's authentication between its requests. `sasl.rs` changes it.
+//! Remembers how far a connection's SASL exchange has got, since it spans several requests. `sasl.rs` drives the
+//! exchange.
 
 use std::cell::{Cell, RefCell};
 

@@ -1,4 +1,4 @@
-//! DescribeCluster and UnregisterBroker.
+//! Handles DescribeCluster, which lists the nodes, and UnregisterBroker, which starts the removal of one.
 
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Command, Decommission};

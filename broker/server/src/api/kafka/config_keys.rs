@@ -1,5 +1,6 @@
-//! Settings as Kafka's clients know them. Those of topics, groups and the cluster are in the metadata. Those that
-//! this broker read at its start are listed here. Owns no value. Lives on the connection's shard.
+//! Presents our settings in the form that Kafka clients expect, with Kafka's types, sources and synonyms. The settings
+//! of topics, groups and the cluster come from the metadata, while the read-only ones that this broker read at startup
+//! are listed here.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! ListConfigResources: the type and name of each resource that DescribeConfigs can describe.
+//! Handles ListConfigResources, which lists the type and name of every resource that DescribeConfigs can describe.
 
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::Operation;

@@ -1,6 +1,8 @@
-//! A connection of the Kafka protocol, with the state that its handlers need. Owns the order of its responses, its
-//! sessions, and its produce requests between dispatch and response. A native connection that sends Kafka's
-//! requests has one too, but uses only the share session.
+//! The per-connection state that the Kafka handlers need: the order of responses, the fetch and share sessions, and the
+//! produce requests in flight.
+//!
+//! A native connection gets one too when it first sends a Kafka request, although of these it only uses the share
+//! session.
 
 use std::cell::{OnceCell, RefCell};
 use std::ops::Deref;

@@ -1,9 +1,9 @@
-//! Conversion of native batches for Kafka's clients: the same records in Kafka's dialect, at the same offsets. Batches
-//! that already have this dialect are sent as they are, and only their headers are read. Owns nothing. Lives on the
-//! connection's shard.
+//! Converts native batches to Kafka's dialect for Kafka consumers, keeping the same records at the same offsets.
+//! Batches that are already in Kafka's dialect are sent unchanged, and only their headers are read.
 //!
-//! Placeholder batches are left out, so clients see gaps as after a compaction. Some clients cannot pass two batches
-//! without records. Only if there are no records at all, the last placeholder batch moves the client on.
+//! Placeholder batches are dropped, because some clients get stuck on two batches without records. The client just sees
+//! a gap in the offsets, as it would after compaction. If that leaves no records at all, the last placeholder is kept
+//! so that the client still advances.
 
 use bytes::Bytes;
 use ouzel_protocol::batch::{Magic, attributes, check_batch};

@@ -1,5 +1,6 @@
-//! The work memory that a request of Kafka's protocol needs for its own rows and strings. A handler claims
-//! more for the state that it describes. The fuzz target `request-memory` checks these figures against the allocator.
+//! Estimates the work memory that a Kafka request needs, from the number of its rows and the size of its strings. A
+//! handler that describes broker state claims more as it builds the response. The `request-memory` fuzz target checks
+//! these estimates against the allocator.
 
 use ouzel_protocol::kafka::{
     AlterShareGroupOffsetsRequest, ApiKey, DecodeError, Message, OffsetCommitRequest, OffsetDeleteRequest,

@@ -1,5 +1,5 @@
-//! CreatePartitions: adds partitions to existing topics. Each topic has its own outcome; all topics are changed
-//! together.
+//! Handles CreatePartitions, which adds partitions to existing topics. All topics of a request are proposed together,
+//! but each succeeds or fails on its own.
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;

@@ -1,4 +1,5 @@
-//! CreateTopics: each topic is checked on its own and has its own outcome; all are created together.
+//! Handles CreateTopics. All topics of a request are proposed together, but each is validated separately and succeeds
+//! or fails on its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

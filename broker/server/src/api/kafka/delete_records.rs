@@ -1,5 +1,5 @@
-//! DeleteRecords: raises the log start of partitions, at their owners. The response is sent when the new log start is
-//! durable.
+//! Handles DeleteRecords by asking the owner of each partition to advance its log start offset. The client gets its
+//! response once the new log start is durable.
 
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{

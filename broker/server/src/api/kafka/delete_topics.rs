@@ -1,5 +1,5 @@
-//! DeleteTopics: by name, and since version 6 also by id. If a request has the id of a topic, the topic is deleted by
-//! id. A newer topic with the same name is then not deleted.
+//! Handles DeleteTopics, by name or, from version 6, by id. Deleting by id never affects a newer topic that has reused
+//! the name.
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::access::Operation;

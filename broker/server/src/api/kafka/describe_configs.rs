@@ -1,4 +1,5 @@
-//! DescribeConfigs: the settings of topics, of groups and of this broker, with their sources and explanations.
+//! Handles DescribeConfigs, which returns the settings of topics, groups and this broker, along with their sources and
+//! documentation.
 
 use std::collections::BTreeSet;
 

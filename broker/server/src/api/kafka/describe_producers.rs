@@ -1,5 +1,6 @@
-//! DescribeProducers: the idempotent producers that partitions remember, from leaders or followers. Owns the
-//! limit of producers in one response.
+//! Handles DescribeProducers, which lists the idempotent producers that a partition remembers. Both leaders and
+//! followers answer it. A response holds a limited number of producers, so the client may have to ask again for the
+//! remaining partitions.
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::Operation;

@@ -1,7 +1,8 @@
-//! ElectLeaders. A set hands its leadership to the preferred node by itself, once that has been in sync for five
-//! seconds. So this handler only waits for that. No replica that lacks records ever leads.
+//! Handles ElectLeaders. A replica set already hands leadership to its preferred node once that node has been in sync
+//! for five seconds, so this handler only waits for that to happen. It never elects a replica that is missing records.
 //!
-//! The preferred node is the first replica that Metadata names. During a move, that is the first node of the target.
+//! The preferred node is the first replica in the Metadata response. While a partition is moving, that is the first
+//! node of the target assignment.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The Kafka features of this cluster, as ApiVersions lists them, and UpdateFeatures, which can change none of them.
+//! Lists the cluster's Kafka features for ApiVersions, and handles UpdateFeatures, which cannot change any of them.
 //!
-//! Clients change their behaviour by this list. For example, a producer begins transactions as in KIP-890 if
-//! `transaction.version` is 2. So the list has only features that this broker supports.
+//! Clients adapt their behaviour to this list, so it must only contain features that the broker really supports. For
+//! example, a producer switches to the transaction protocol of KIP-890 when `transaction.version` is 2.
 
 use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::kafka::{

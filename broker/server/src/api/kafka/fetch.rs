@@ -1,6 +1,7 @@
-//! Fetch: the same reads and long polls as in the native protocol, within a fetch session (`fetch_session.rs`) or
-//! without one. Records are sent as they are stored; only native batches are converted. Owns the place where a
-//! connection keeps its session, and the memory that the session takes from the shard. Lives on the connection's shard.
+//! Handles Fetch, with or without a fetch session (`fetch_session.rs`), using the same reads and long polls as the
+//! native protocol. Records are sent as they are stored, except that native batches are converted first.
+//!
+//! This module also stores a connection's session between requests, and charges its memory to the shard.
 
 use std::cell::RefCell;
 use std::pin::pin;

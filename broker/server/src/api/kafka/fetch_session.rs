@@ -1,17 +1,16 @@
-//! A fetch session (KIP-227): partitions that a client reads again and again but names only once. Owns which request
-//! may continue a session, which partitions are read and in which order, and which changes the client does not know
-//! yet. Never reads a partition, draws an id or grants memory: these values are arguments. Lives with its connection,
-//! on the connection's shard.
+//! Fetch sessions (KIP-227), which let a client name its partitions once instead of in every request. A session decides
+//! whether a request may continue it, in which order the partitions are read, and which results the client has not seen
+//! yet. It does no I/O: read results, new ids and memory limits are all passed in.
 //!
-//! A connection has at most one session, and no other connection can use it. In Kafka, any connection to the broker can
-//! use a session, but clients have one session and one connection for each broker. A client that names an unknown
-//! session gets an error and creates a new session, as after an eviction in Kafka. So shards share no map of sessions,
-//! and no session expires or is evicted. The next full fetch of the connection replaces the session, which also serves
-//! clients that create a session for each poll. The session ends with its connection. The fetches of a connection read
-//! one after the other, so only one request at a time uses the session.
+//! Unlike in Kafka, a session belongs to one connection, and a connection has at most one. That is enough, because
+//! clients use one session and one connection per broker, and a client that names an unknown session simply creates a
+//! new one, as it would after an eviction in Kafka. As a result, shards share no session cache and nothing has to
+//! expire or be evicted. A session lasts until its connection closes or the next full fetch replaces it, which also
+//! suits clients that create a session for every poll. The fetches of a connection run one after another, so only one
+//! request uses the session at a time.
 //!
-//! A session has either the names of its topics or their ids, as its first request had. A request of the other kind is
-//! refused, as in Kafka.
+//! A session refers to topics either by name or by id, depending on its first request. As in Kafka, a later request of
+//! the other kind is rejected.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,6 +1,8 @@
-//! Requests about groups in the Kafka protocol, with one file for each family of requests. Owns the path of a request
-//! to the coordinator of its group: the frame is sent to the coordinator's shard and handled there, and the encoded
-//! response is sent back. `ouzel_groups` decides the outcome.
+//! Routes Kafka's group requests to their coordinators. The whole frame is sent to the coordinator's shard and handled
+//! there, and the encoded response comes back.
+//!
+//! Each family of requests has its own submodule, which translates between the messages and `ouzel_groups`, where the
+//! decisions are made.
 
 pub(super) mod admin;
 mod commit_plan;

@@ -1,5 +1,6 @@
-//! Passes Kafka's requests about topics, settings, groups and offsets to their handlers: one file for each API or small
-//! family. Clients of both protocols send them. Runs on the connection's shard.
+//! Dispatches Kafka's requests about topics, settings, groups and offsets, whether they arrive on a Kafka or a native
+//! connection. It checks the client's permission and waits for memory and a permit before calling the handler. Each
+//! API, or small family of APIs, has its own file.
 
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::access::Resource;

@@ -1,5 +1,5 @@
-//! InitProducerId: an id for an idempotent producer. A producer that already has an id gets a new one, which has the
-//! effect of a higher epoch: its sequences begin again. `transactions.rs` handles a transactional producer.
+//! Handles InitProducerId for idempotent producers, and passes transactional ones on to `transactions.rs`. A producer
+//! that already has an id simply gets a new one, which restarts its sequence numbers just as an epoch bump would.
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 use ouzel_protocol::{ProducerEpoch, ProducerIdentity};

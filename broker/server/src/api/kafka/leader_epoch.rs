@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: the offset at which a leader epoch of a partition ends. With it, a client finds out whether
-//! records that it has read were truncated. The owner of each partition is asked.
+//! Handles OffsetForLeaderEpoch by asking the owner of each partition where a leader epoch ends. Clients use this to
+//! detect whether records that they have already read were truncated.
 
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{

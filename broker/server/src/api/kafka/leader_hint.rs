@@ -1,5 +1,5 @@
-//! The present leader of a partition in responses to Produce and Fetch (KIP-951). With it, a client retries at once and
-//! without a Metadata request. Owns the addresses for one response. Allocates only if a partition result gets a hint.
+//! Adds a partition's current leader to Produce and Fetch errors (KIP-951), so that the client can retry immediately
+//! without a Metadata request. Nothing is allocated unless a partition needs a hint.
 
 use ouzel_protocol::kafka::{Array, CurrentLeader, KafkaError, NodeEndpoint};
 

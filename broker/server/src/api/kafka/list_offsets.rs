@@ -1,5 +1,5 @@
-//! ListOffsets: the earliest offset, the latest one, an offset by time, that of the record with the highest
-//! timestamp, or a bound of the tier. The owner of each partition is asked.
+//! Handles ListOffsets by asking the owner of each partition. A client can look up the earliest or latest offset, the
+//! offset for a timestamp, the record with the highest timestamp, or a boundary of tiered storage.
 
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{

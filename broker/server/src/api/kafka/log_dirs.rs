@@ -1,5 +1,5 @@
-//! DescribeLogDirs: the data directory, and the bytes that each partition takes in it, as a leader or as a
-//! follower. Unknown topics and partitions are left out, as in Kafka.
+//! Handles DescribeLogDirs, which reports the data directory and the size of each replica in it, whether leader or
+//! follower. As in Kafka, unknown topics and partitions are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

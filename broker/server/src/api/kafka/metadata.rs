@@ -1,5 +1,5 @@
-//! Metadata: the brokers, and topics with their partitions. Creates a missing topic if the request and the
-//! configuration allow it.
+//! Handles Metadata, which lists the brokers, topics and partitions. It also auto-creates a missing topic if both the
+//! request and the configuration allow that.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Topics as Kafka's messages name them: by name in older versions, by id in newer ones. Owns the lookup. Lives on the
-//! connection's shard.
+//! Resolves the topics in Kafka requests, which older versions identify by name and newer ones by id, and converts
+//! partition indexes and leader epochs between Kafka's types and ours.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! Reads a produce request that exceeds the node's limit, so that each of its partitions can get `MESSAGE_TOO_LARGE`. A
-//! client whose connection is closed instead sends the request again for ever.
+//! Reads a produce request that exceeds the node's size limit, so that each of its partitions can be answered with
+//! `MESSAGE_TOO_LARGE`. If we just closed the connection, the client would resend the request forever.
 //!
-//! The request is copied without its batches, which are discarded as they arrive. This module only finds the lengths of
-//! the fields. The usual decoder checks the copy. Runs on the connection's shard.
+//! The batches are discarded as they arrive, and the rest of the request is copied. This module parses just enough to
+//! find the length of each field, and leaves it to the normal decoder to validate the copy.
 
 use bytes::{Buf, Bytes};
 use ouzel_protocol::kafka::ApiKey;

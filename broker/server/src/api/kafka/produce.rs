@@ -1,6 +1,9 @@
-//! Produce, in the Kafka protocol. `partitions/produce.rs` describes the two moments of a request, *dispatched* and
-//! *produced*. Owns the names of the topics between them. A batch is stored as it was sent, with two exceptions: the
-//! broker may set timestamps in its header, and compresses it again if the topic demands another codec.
+//! Handles Kafka's Produce. `partitions/produce.rs` does the work and explains the two moments of a request,
+//! *dispatched* and *produced*. This module parses the request, remembers its topic names in between, and builds the
+//! response.
+//!
+//! A batch is stored exactly as it was sent, except that the broker may set the timestamps in its header, and
+//! recompresses it if the topic requires a different codec.
 
 use std::ops::Range;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! Makes a produce request pay its quota before its body takes memory. The API and the client id are a part of that
-//! body, so this module looks at its first bytes. Runs on the connection's shard.
+//! Charges a produce request to its quota before any memory is reserved for its body. In Kafka's protocol, the API key
+//! and the client id are part of that body, so this module peeks at its first bytes.
 
 use ouzel_protocol::access::QuotaKey;
 use ouzel_protocol::kafka::ApiKey;

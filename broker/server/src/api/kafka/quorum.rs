@@ -1,5 +1,5 @@
-//! DescribeQuorum: the replica set of the metadata, under the name of Kafka's metadata log. Offsets are versions of the
-//! metadata, as far as this node has applied them. A single node is a quorum of one.
+//! Handles DescribeQuorum by presenting our metadata replica set as Kafka's metadata log. The offsets are metadata
+//! versions, as far as this node has applied them. A single node appears as a quorum of one.
 
 use std::rc::Rc;
 

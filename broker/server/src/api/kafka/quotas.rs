@@ -1,4 +1,5 @@
-//! DescribeClientQuotas and AlterClientQuotas. The dispatcher has checked the permission on the cluster.
+//! Handles DescribeClientQuotas and AlterClientQuotas. `handlers.rs` has already checked the client's permission on the
+//! cluster.
 
 use ouzel_broker_core::access::AccessChange;
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};

@@ -1,4 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments. A move of any cause counts as a reassignment.
+//! Handles AlterPartitionReassignments and ListPartitionReassignments. Every partition move is listed as a
+//! reassignment, including those that the cluster started by itself.
 
 use std::collections::BTreeMap;
 

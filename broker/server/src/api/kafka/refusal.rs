@@ -1,5 +1,5 @@
-//! The refusal of a part of an administrative request, for Kafka's clients: an error code and a message. Owns the
-//! message; `error_map` maps errors to codes. Lives on the connection's shard.
+//! The error code and message with which one part of an administrative request fails, and helpers for handlers that
+//! propose many changes together and report each outcome separately. The codes themselves come from `error_map`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

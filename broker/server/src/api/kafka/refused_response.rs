@@ -1,5 +1,5 @@
-//! The refusal of a whole request. Every API has one here. A response without an error code of its own has the code in
-//! each row. Lives on the connection's shard.
+//! Builds the response that rejects a whole request, for every Kafka API. Many responses have no top-level error code,
+//! so the code has to be repeated in each of their rows.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Replicas that a client places by hand. A single node accepts only itself. Owns the check.
+//! Validates the replica lists that a client assigns by hand. A single node only accepts a list that names itself.
 
 use ouzel_protocol::NodeId;
 use ouzel_protocol::kafka::{Array, KafkaError};

@@ -1,5 +1,5 @@
-//! A request of the Kafka protocol between its arrival and its response. Owns its frame, its permits and its slot in
-//! the order of responses. Lives on the connection's shard.
+//! A Kafka request while it is being handled. [`KafkaRequest`] holds the frame and decodes it, and [`ResponsePermit`]
+//! holds the request's memory and its place in the response order until the handler responds.
 
 use std::ops::Deref;
 

@@ -1,6 +1,6 @@
-//! The order of responses on a connection of the Kafka protocol: a response is sent after all earlier ones. Owns the
-//! slots in that order, and the responses that are ready too early. Each response keeps the permits of its request,
-//! which limit the number of responses. Lives on the connection's shard.
+//! Sends the responses of a Kafka connection in request order. Each request takes a slot when it is read, and a
+//! response that is ready early waits for those before it. A waiting response keeps the permits of its request, which
+//! limits how many can pile up.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
-//! A response that describes the state of the broker row by row. Each row is encoded at once, and claims its work
-//! memory. Owns the permit until the response is sent. Lives on the connection's shard.
+//! Builds a response that describes broker state one row at a time. Its size is not known in advance, so each row is
+//! encoded immediately and claims its own work memory. If the response grows too large, the request is rejected.
 
 use ouzel_protocol::kafka::{Array, Field, Message, RowWriter};
 use ouzel_runtime::pace;

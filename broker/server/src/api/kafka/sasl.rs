@@ -1,5 +1,5 @@
-//! SaslHandshake and SaslAuthenticate: the authentication of a client of either protocol, and its renewal (KIP-368).
-//! After a failure, the client gets one text for all causes, and the connection ends.
+//! Handles SaslHandshake and SaslAuthenticate for clients of both protocols, including re-authentication (KIP-368). If
+//! authentication fails, the client gets the same message whatever the cause, and the connection is closed.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! ShareFetch and ShareAcknowledge: continue the connection's share session, acknowledge, and then acquire. A request
-//! runs to its end even if its client leaves, so no lock follows the end of a session. Lives on the connection's shard.
+//! Handles ShareFetch and ShareAcknowledge. A request continues the connection's share session, applies its
+//! acknowledgements, and then acquires new records. It runs to completion even if the client disconnects, so that no
+//! record can be locked after its session has ended.
 
 mod rows;
 

@@ -1,5 +1,5 @@
-//! The place where a connection keeps its one share session. Owns the session's memory, lets one request at a time use
-//! it, and ends it with the connection. Lives on the connection's shard.
+//! Stores a connection's share session between requests and accounts for its memory. Only one request can use the
+//! session at a time, and its locks are released when the connection closes.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! DescribeTopicPartitions: topics by name, in pages with a limited number of partitions. A cursor says where the next
-//! page begins. Owns the cut between pages.
+//! Handles DescribeTopicPartitions, which returns topics in name order, one page at a time. A page holds a limited
+//! number of partitions and comes with a cursor to the next one.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,5 +1,6 @@
-//! The requests of transactional producers to their coordinator: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn
-//! and EndTxn. Owns the step between the messages and the coordinator, and the error codes of each version.
+//! Handles the requests that a transactional producer sends to its coordinator: InitProducerId, AddPartitionsToTxn,
+//! AddOffsetsToTxn and EndTxn. Each becomes an action for the coordinator, whose result is mapped to an error code that
+//! the request's version understands.
 
 pub(super) mod admin;
 

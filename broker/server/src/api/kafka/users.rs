@@ -1,5 +1,5 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials. The dispatcher has checked the permission on the
-//! cluster. No response has a salt or a key.
+//! Handles DescribeUserScramCredentials and AlterUserScramCredentials. `handlers.rs` has already checked the client's
+//! permission on the cluster. Responses never contain salts or keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! A connection of the native protocol, with the state that its handlers need. Owns its produce requests between
-//! dispatch and response.
+//! The per-connection state that the native handlers need, such as the produce requests in flight.
 
 use std::cell::{Cell, OnceCell};
 use std::ops::Deref;

@@ -1,5 +1,6 @@
-//! Control: handles one of Kafka's requests, about topics, groups or offsets, as on a Kafka connection. Only the frame
-//! is native, and responses leave as soon as they are ready.
+//! Handles Control, which wraps a Kafka request about topics, groups or offsets in a native frame. The request is
+//! handled as on a Kafka connection, except that its response is sent as soon as it is ready rather than in request
+//! order.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
-//! DescribeTopic: returns the settings of a topic and the status of this node's replicas. Clients ask the leader of
-//! each partition, because a follower may lag.
+//! Handles DescribeTopic, which returns a topic's settings and the status of its replicas on this node. Followers may
+//! lag, so clients ask the leader of each partition.
 
 use std::rc::Rc;
 

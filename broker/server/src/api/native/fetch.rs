@@ -1,5 +1,5 @@
-//! Fetch, in the native protocol. `partitions/fetch.rs` reads the records and parks long polls, and
-//! `partitions/local_fetch.rs` reads those that are in this shard's memory.
+//! Handles the native Fetch. Records that are already in this shard's memory are served by `partitions/local_fetch.rs`,
+//! and all other reads and long polls by `partitions/fetch.rs`.
 
 use std::rc::Rc;
 use std::time::Duration;

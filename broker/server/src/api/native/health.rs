@@ -1,4 +1,4 @@
-//! Health: returns the verdict on the cluster, with the state of each node and topic.
+//! Handles Health, which surveys the cluster and returns its overall health, with the state of each node and topic.
 
 use std::rc::Rc;
 

@@ -1,4 +1,5 @@
-//! Hello: the client gives its name, and both sides agree on a version.
+//! Handles Hello, the first request on a native connection, in which the client introduces itself and both sides agree
+//! on a protocol version.
 
 use std::rc::Rc;
 

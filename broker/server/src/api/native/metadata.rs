@@ -1,5 +1,5 @@
-//! Metadata: returns the nodes with the port of each shard, and the topics with the owner of each partition, so that a
-//! client can connect to the owner directly.
+//! Handles the native Metadata. Unlike Kafka's, it includes the port of every shard and the shard that owns each
+//! partition, so that a client can connect directly to the owner.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

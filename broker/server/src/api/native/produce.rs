@@ -1,10 +1,12 @@
-//! Produce, in the native protocol. `partitions/produce.rs` describes the two moments of a request, *dispatched* and
-//! *produced*.
+//! Handles the native Produce. `partitions/produce.rs` does the work and explains the two moments of a request,
+//! *dispatched* and *produced*.
 //!
-//! In a replicated partition, `acks` 1 and all both wait for a majority of the replicas. With all, the batch must also
-//! have as many copies as the topic's `min.insync.replicas`. With `acks` 0 there is no response, so an error ends the
-//! connection. `timeout_ms` has no effect: `replication/proposals.rs` sets the deadline of a replicated batch. Without
-//! replicas, this node's disk acknowledges the batch, or the log is poisoned and the request fails at once.
+//! In a replicated partition, both `acks=1` and `acks=all` wait for a majority of the replicas, and `acks=all` also
+//! requires `min.insync.replicas` copies. With `acks=0` there is no response, so the only way to report an error is to
+//! close the connection.
+//!
+//! `timeout_ms` does not limit the append. A replicated batch gets its deadline from `replication/proposals.rs`, and an
+//! unreplicated one either reaches this node's disk or fails immediately because the log is poisoned.
 
 use std::pin::pin;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Purge: finds the groups and transactional ids of one holder on this node, and deletes the idle ones.
+//! Handles Purge, which finds the groups and transactional ids that one holder has on this node and deletes the idle
+//! ones.
 
 use std::rc::Rc;
 

@@ -1,5 +1,5 @@
-//! The part of a node's memory that its coordinators may fill, so that all state still fits when any node fails
-//! (decision 52). Each partition of an internal topic gets the same part. Values only.
+//! Computes how much of its memory a node's coordinators may fill, leaving enough room to take over coordinators when
+//! any other node fails (decision 52). Every partition of an internal topic gets an equal part.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Tests of sequences of requests, and of random schedules against a plain list. A failure prints its seed.
+//! Tests fetch sessions with scripted sequences of requests, and with random ones that are compared against a plain
+//! list. A failing random test prints its seed.
 
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

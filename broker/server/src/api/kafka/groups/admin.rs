@@ -1,5 +1,5 @@
-//! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
-//! coordinator, a list by every shard.
+//! Handles the operator's requests about groups: DescribeGroups, ListGroups and DeleteGroups. Describing or deleting a
+//! group goes to its coordinator, while listing asks every shard.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The offsets of a commit, checked and cut into events that a coordinator handles in one turn each. A usual commit is
-//! one event. Lives on the coordinator's shard.
+//! Validates the offsets of a commit and splits them into events that are small enough for the coordinator to handle in
+//! one turn, so that a huge commit cannot stall the shard. A typical commit is a single event.
 
 use ouzel_broker_core::Topic;
 use ouzel_groups::{CommitPartition, CommitTopic, TopicOutcomes};

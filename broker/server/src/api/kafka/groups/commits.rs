@@ -1,5 +1,5 @@
-//! OffsetCommit and OffsetDelete: changes of the committed offsets of groups. Owns the step between the messages and a
-//! group's offsets; the metadata decides whether a topic exists.
+//! Handles OffsetCommit and OffsetDelete, which change a group's committed offsets. Topics are checked against the
+//! metadata here, before the offsets reach the group.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: groups whose broker assigns partitions (KIP-848). Owns the step
-//! between the messages and the events of such a group.
+//! Handles ConsumerGroupHeartbeat and ConsumerGroupDescribe, for groups in which the broker assigns the partitions
+//! (KIP-848).
 
 use std::sync::Arc;
 

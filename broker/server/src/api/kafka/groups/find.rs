@@ -1,5 +1,5 @@
-//! FindCoordinator: returns the leader of a key's partition of `__consumer_offsets` or `__transaction_state`. Creates
-//! that topic on first use, as Kafka does.
+//! Handles FindCoordinator. A key's coordinator is the leader of its partition of `__consumer_offsets` or
+//! `__transaction_state`. As in Kafka, these topics are created on first use.
 
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};

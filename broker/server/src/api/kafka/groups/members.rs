@@ -1,5 +1,5 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: the members of classic groups. Owns the step between the messages
-//! and the events of a group.
+//! Handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup, the membership protocol of classic groups, by translating
+//! each request into an event for the group.
 
 use std::sync::Arc;
 

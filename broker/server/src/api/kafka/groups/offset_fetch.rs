@@ -1,4 +1,5 @@
-//! OffsetFetch: the committed offsets of groups. Owns the step between the messages and a group's offsets.
+//! Handles OffsetFetch, which returns the committed offsets of one or more groups. A large request is split into pieces
+//! that the coordinator can read in one turn each.
 
 use std::sync::Arc;
 

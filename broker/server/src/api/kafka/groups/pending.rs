@@ -1,5 +1,6 @@
-//! TxnOffsetCommit: offsets that share the disposition of a transaction (KIP-447). The coordinator of the group is a
-//! participant, so the offsets need a verification as any batch does.
+//! Handles TxnOffsetCommit, whose offsets stay pending until their transaction commits or aborts (KIP-447). This makes
+//! the group's coordinator a participant in the transaction, so the offsets have to be verified like any other
+//! transactional batch.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! ShareGroupHeartbeat and ShareGroupDescribe: the members of share groups (KIP-932). Owns the step between the
-//! messages and the events of such a group.
+//! Handles ShareGroupHeartbeat and ShareGroupDescribe, the membership protocol of share groups (KIP-932).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets: the start offsets and the lag of share groups. The coordinator has the states, and the
-//! leaders have the ends of the logs. Runs on the connection's shard.
+//! Handles DescribeShareGroupOffsets, which returns the start offsets and the lag of share groups. The lag combines the
+//! group's state, from its coordinator, with the log ends, from the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

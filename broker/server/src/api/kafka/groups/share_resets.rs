@@ -1,5 +1,5 @@
-//! AlterShareGroupOffsets and DeleteShareGroupOffsets: an operator's changes of a share group without members (rule
-//! S7). Owns the step between the messages and the events. Each request is one event.
+//! Handles AlterShareGroupOffsets and DeleteShareGroupOffsets, with which an operator resets a share group that has no
+//! members (rule S7). Each request is applied as a single event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The partitions of one ShareFetch or ShareAcknowledge, from the request to the response. A response has a row for
-//! each partition that its request names, and for each other one with records or an error.
+//! Tracks the partitions of one ShareFetch or ShareAcknowledge from request to response. The response has a row for
+//! every partition that the request named, and for any other partition that has records or an error.
 
 use std::collections::BTreeMap;
 

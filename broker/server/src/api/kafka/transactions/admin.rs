@@ -1,4 +1,5 @@
-//! DescribeTransactions, ListTransactions and WriteTxnMarkers: the requests of operators about transactions.
+//! Handles the operator's requests about transactions: DescribeTransactions, ListTransactions, and WriteTxnMarkers,
+//! which aborts a transaction by hand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
