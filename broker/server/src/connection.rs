@@ -1,10 +1,10 @@
-//! One connection of either protocol: reads request bodies, bounds the requests in flight, sends responses as they
-//! become ready.
+//! The parts of a client connection that both protocols share: reading request bodies, limiting the requests in flight,
+//! and sending responses. The request loops themselves are in `api/native.rs` and `api/kafka.rs`. A connection stays on
+//! the shard that accepted it.
 //!
-//! The protocols read the frames (`native.rs`, `kafka.rs`). Reading stops while too many requests are in flight, while
-//! their bytes exceed a limit, and while the shard has no memory for the next body: the permit is taken before the
-//! bytes are read. An error ends only this connection, with at most one log line. Lives on the shard that accepted the
-//! connection.
+//! Memory is reserved before a body is read, which gives us backpressure: a connection stops reading while it has too
+//! many requests or bytes in flight, or while the shard has no memory for the next body. An error closes only that
+//! connection, and is logged at most once.
 
 pub(crate) mod admission;
 pub(crate) mod advertised_host;
@@ -13,6 +13,7 @@ mod backlog;
 pub(crate) mod connections;
 pub(crate) mod frame_reader;
 pub(crate) mod gate;
+pub(crate) mod handler_permits;
 pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
@@ -37,6 +38,7 @@ use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, 
 
 use crate::connection::frame_reader::FrameReader;
 use crate::connection::gate::Gate;
+use crate::connection::handler_permits::HandlerPermits;
 use crate::connection::request::{BodyPermits, ReceivedRequest, RequestResources};
 use crate::connection::response_queue::ResponseQueue;
 use crate::connection::throttle::Throttle;
@@ -48,7 +50,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
 use crate::requests::wire_protocol::WireProtocol;
-use crate::shard::memory::BodyGrant;
+use crate::shard::connection_memory::BodyGrant;
 use crate::shard::meter::Meter;
 use crate::shard::state::ShardState;
 use crate::shard::work_memory::{OverBudget, WorkGrant};
@@ -57,6 +59,8 @@ use crate::shard::work_memory::{OverBudget, WorkGrant};
 pub(crate) struct Connection {
     /// The shard that serves the connection.
     pub(crate) state: Rc<ShardState>,
+    /// The permits that this connection shares with the others on its shard.
+    pub(crate) permits: Rc<HandlerPermits>,
     /// Address of the client.
     pub(crate) peer: SocketAddr,
     /// The listener that accepted the connection, as an index of the node's listeners.
@@ -99,6 +103,7 @@ impl Connection {
     /// Creates the state of a connection. `came_by` is the index of its listener.
     pub(crate) fn new(
         state: &Rc<ShardState>,
+        permits: Rc<HandlerPermits>,
         transport: &Transport,
         gate: Rc<Gate>,
         came_by: usize,
@@ -106,6 +111,7 @@ impl Connection {
     ) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
+            permits,
             peer: unmapped(transport.socket.peer()),
             came_by,
             protocol,
@@ -133,7 +139,8 @@ impl Connection {
 
     /// Returns the state for a native client on the same socket. Call it before the first request is read.
     pub(crate) fn to_native(&self) -> Rc<Self> {
-        Self::new(&self.state, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
+        let permits = Rc::clone(&self.permits);
+        Self::new(&self.state, permits, &self.transport, Rc::clone(&self.gate), self.came_by, WireProtocol::Native)
     }
 
     /// Counts the bytes of a request.
@@ -322,7 +329,8 @@ impl Connection {
         taken: usize,
         body_bytes: usize,
     ) -> Result<BodyGrant, ConnectionError> {
-        let ShardState { memory, shard, .. } = &*self.state;
+        let shard = &self.state.shard;
+        let memory = &self.state.memory.connections;
         if let Some(permit) = memory.try_reserve_body(taken + frames.here(), body_bytes) {
             return Ok(permit);
         }
@@ -422,7 +430,7 @@ pub(crate) async fn read_request<H>(
     request.received = connection.state.shard.now();
     if !is_offered {
         let Some(left) = try_handle(request, &body)? else {
-            connection.state.spare_bodies.give_back(body);
+            connection.state.memory.spare_bodies.give_back(body);
             return Ok(None);
         };
         request = left;
@@ -432,9 +440,9 @@ pub(crate) async fn read_request<H>(
     Ok(Some((request, body.freeze())))
 }
 
-/// Reads the body of a frame into memory that is granted as the body arrives (`memory.rs`), so that a header alone
-/// costs nothing. If much memory is free, a client that has just sent a large frame gets all memory for the next one at
-/// once. No byte of that frame is copied a second time.
+/// Reads the body of a frame into memory that is granted as the body arrives (`shard/connection_memory.rs`), so that a
+/// header alone costs nothing. If plenty of memory is free, a client that has just sent a large frame gets all the
+/// memory for its next one up front, which saves copying that frame as it grows.
 pub(crate) async fn read_body(
     connection: &Connection,
     frames: &mut FrameReader,
@@ -445,10 +453,10 @@ pub(crate) async fn read_body(
     let of_connection_bytes = body_bytes.min(limits::CONNECTION_REQUEST_BYTES_MAX);
     watch.frame(state.shard.now(), frames.position(), body_bytes);
     if frames.is_steady()
-        && let Some(of_shard) = state.memory.whole_body(body_bytes)
+        && let Some(of_shard) = state.memory.connections.whole_body(body_bytes)
         && let Some(of_connection) = connection.body_bytes.try_acquire(of_connection_bytes)
     {
-        let body = frames.body(state.spare_bodies.take(body_bytes), body_bytes).await?;
+        let body = frames.body(state.memory.spare_bodies.take(body_bytes), body_bytes).await?;
         watch.receiving(ReceiveState::Nothing);
         return Ok((body, BodyPermits { _of_connection: of_connection, _of_shard: of_shard }));
     }
@@ -466,13 +474,13 @@ pub(crate) async fn read_body(
         }
     };
     let mut of_shard = connection.body_memory(frames, 0, body_bytes).await?;
-    let mut body = frames.body(state.spare_bodies.take(of_shard.count()), of_shard.count()).await?;
+    let mut body = frames.body(state.memory.spare_bodies.take(of_shard.count()), of_shard.count()).await?;
     while body.len() < body_bytes {
         let granted = connection.body_memory(frames, body.len(), body_bytes).await?;
-        let mut larger = state.spare_bodies.take(granted.count());
+        let mut larger = state.memory.spare_bodies.take(granted.count());
         larger.extend_from_slice(&body);
         counting::copied(body.len());
-        state.spare_bodies.give_back(body);
+        state.memory.spare_bodies.give_back(body);
         of_shard = granted;
         body = frames.body(larger, of_shard.count()).await?;
     }

@@ -1,9 +1,8 @@
-//! The native protocol: reads requests and handles them, with one file for each API. Requests about topics, groups and
-//! offsets are Kafka's, and its handlers serve them. Runs on the connection's shard, and reaches other shards by calls
-//! only.
+//! The request loop of a native connection, with one submodule for each API. The native protocol has no requests of its
+//! own for managing topics, groups and offsets: it wraps Kafka's, which go to the Kafka handlers.
 //!
-//! Hello is the first request. After it, a frame is parsed as soon as the one before it is *dispatched*, without
-//! waiting until that one is *produced*.
+//! A connection must begin with a Hello. After that, requests are pipelined: the next frame is parsed as soon as the
+//! previous one has been *dispatched*, without waiting for it to be *produced*.
 
 pub(crate) mod connection;
 mod control;
@@ -74,8 +73,8 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     // The size of these responses is known only once they are made. So only a few are made at once, and none while many
     // wait to be sent.
     let state = &connection.state;
-    let _one_of_few = state.describing.acquire(1).await;
-    state.memory.responses_allowed().await;
+    let _one_of_few = connection.permits.describing.acquire(1).await;
+    state.memory.connections.responses_allowed().await;
 
     match request.header.api {
         Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
@@ -92,7 +91,7 @@ pub(crate) async fn read_requests(
     frames: &mut FrameReader,
 ) -> Result<(), ConnectionError> {
     let shard = &connection.state.shard;
-    let deadline = shard.now() + Duration::from_millis(connection.state.limits.hello_ms);
+    let deadline = shard.now() + Duration::from_millis(connection.state.connection_limits.settings.hello_ms);
     let greeted = timeout_at(shard, deadline, read_hello(connection, frames)).await;
     let Some(request) = greeted.map_err(|_| ConnectionError::Slow("the client did not send a hello"))?? else {
         return Ok(());
@@ -145,7 +144,7 @@ async fn admit_task(connection: &NativeConnection) -> Option<Permit> {
     let state = &connection.state;
     while connection.request_in_flight_count() > limits::TASK_FREE_COUNT {
         let deadline = state.shard.now() + limits::WORK_CHECK_PAUSE;
-        if let Ok(permit) = timeout_at(&state.shard, deadline, state.work.tasks.acquire(1)).await {
+        if let Ok(permit) = timeout_at(&state.shard, deadline, state.memory.work.tasks.acquire(1)).await {
             return Some(permit);
         }
     }
@@ -160,7 +159,7 @@ async fn next_request(
 ) -> Result<Option<Request>, ConnectionError> {
     let handler = |request: ReceivedRequest<FrameHeader>, body: &[u8]| try_handle(connection, request, body);
     while let Some((request, body_bytes)) = read_header(connection, frames, FRAME_BYTES_MAX).await? {
-        if request.header.frame_bytes() > connection.state.budget.frame_bytes_max {
+        if request.header.frame_bytes() > connection.state.memory.budget.frame_bytes_max {
             // On the heap, because each connection would otherwise have memory for this rare case.
             Box::pin(refuse_oversized(connection, frames, request)).await?;
         } else if let Some((request, body)) = read_request(connection, frames, request, body_bytes, handler).await? {
@@ -182,7 +181,8 @@ async fn refuse_oversized(
     frames.pass(header.body_bytes(), |_| {}).await?;
     connection.watch().receiving(ReceiveState::Nothing);
 
-    let reason = ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.budget.frame_bytes_max };
+    let reason =
+        ConnectionError::TooLarge { got: header.frame_bytes(), max: connection.state.memory.budget.frame_bytes_max };
     connection.refuse(&header, ErrorCode::MessageTooLarge, &format!("{reason}; send smaller requests"), resources);
     Ok(())
 }
@@ -234,7 +234,8 @@ async fn read_header(
     }
 
     connection.begin_body(frames.position(), header.body_bytes());
-    let is_charged = header.api == Api::Produce && header.frame_bytes() <= connection.state.budget.frame_bytes_max;
+    let is_charged =
+        header.api == Api::Produce && header.frame_bytes() <= connection.state.memory.budget.frame_bytes_max;
     if is_charged && !connection.try_pay_for_produce(header.frame_bytes()) {
         Box::pin(connection.pay_for_produce(header.frame_bytes())).await?;
     }

@@ -1,5 +1,5 @@
-//! The beginning of a client's connection on a node with a token: the handshake of TLS, and the authentication by a
-//! certificate.
+//! Sets up a client connection before its first request. On a node with a token, this performs the TLS handshake and
+//! logs the client in if it presented a certificate.
 
 use std::io;
 use std::pin::pin;
@@ -75,7 +75,7 @@ pub(crate) async fn open(
     let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
     } else {
-        let deadline = accepted + Duration::from_millis(state.limits.hello_ms);
+        let deadline = accepted + Duration::from_millis(state.connection_limits.settings.hello_ms);
         let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, socket)));
         let Either::Left((negotiated, _)) = select(negotiation, pin!(state.stopping.wait())).await else { return None };
         negotiated

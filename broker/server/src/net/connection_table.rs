@@ -1,12 +1,15 @@
-//! The client connections of a node, by holder (decision 67). At the limit of the node or of an address, a connection
-//! replaces the newest one of the largest holder there, or is refused. Only decides: `connection/admission.rs` closes
-//! the connections. All shards share one table, and lock it when a connection opens, authenticates or ends.
+//! Counts a node's client connections by holder (decision 67). When the node or a source address is at its limit, a new
+//! connection either evicts the newest connection of the largest holder there, or is rejected. The table only makes the
+//! decision, and `connection/admission.rs` acts on it.
+//!
+//! All shards share one table, but they only lock it when a connection opens, authenticates or closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::holders::{Holder, Holdings};
+use ouzel_runtime::Mailbox;
 
 /// The id of a connection. A newer connection has a greater one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +28,7 @@ pub(crate) enum TooManyConnections {
     OfSource,
 }
 
-/// See the module.
+/// The client connections of all shards.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionTable {
     /// Each connection with a descriptor. It has no holder before its admission, and after its eviction.
@@ -34,12 +37,23 @@ pub(crate) struct ConnectionTable {
     of_node: Holdings,
     of_sources: BTreeMap<(ShardIndex, IpAddr), Holdings>,
     next_number: u64,
+    /// The queue through which each shard learns which of its connections to close.
+    eviction_queues: BTreeMap<ShardIndex, Mailbox<ConnectionId>>,
 }
 
 impl ConnectionTable {
     /// Returns the admitted connections.
     pub(crate) fn holdings(&self) -> &Holdings {
         &self.of_node
+    }
+
+    pub(crate) fn set_eviction_queue(&mut self, shard: ShardIndex, queue: Mailbox<ConnectionId>) {
+        self.eviction_queues.insert(shard, queue);
+    }
+
+    /// Returns the eviction queue of the shard that serves a connection.
+    pub(crate) fn eviction_queue(&self, id: ConnectionId) -> Mailbox<ConnectionId> {
+        self.eviction_queues.get(&id.shard).expect("a shard opens its queue before it accepts connections").clone()
     }
 
     /// Adds a connection without a holder, unless `open_max` are open.

@@ -332,13 +332,15 @@ impl Lifecycle {
         let state = ShardState::new(&self.shard, &self.setup, store, node);
         (self.watch)(Rc::downgrade(&state));
         let batch_bytes_max = self.setup.store.batch_bytes_max();
+        let tail_bytes_max = self.setup.coordinator_tail_bytes;
         let coordinators = Rc::new(ShardCoordinators {
-            groups: Groups::new(&state, SharedByGroups::new(), |_, _| {}, batch_bytes_max, group_links),
+            groups: Groups::new(&state, SharedByGroups::new(), |_, _| {}, batch_bytes_max, tail_bytes_max, group_links),
             transactions: Transactions::new(
                 &state,
-                SharedByTransactions::new(self.setup.producer_epoch_max),
+                SharedByTransactions::new(&state, self.setup.producer_epoch_max),
                 transactions::act,
                 batch_bytes_max,
+                tail_bytes_max,
                 transaction_links,
             ),
         });
@@ -365,6 +367,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
         self.spawn_vital(&state, "queue of long polls", calls::serve(Rc::clone(&state), parked));
         self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
+        self.spawn_vital(&state, "evictions", connections::serve_evictions(Rc::clone(&connections)));
         self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
         self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
@@ -388,7 +391,8 @@ impl Lifecycle {
             _queries: Queries::start(groups, &connections),
         };
         self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), inboxes.admin));
-        self.spawn_vital(&state, "publish queue", serve_publish_queue(Rc::clone(&coordinators), publish));
+        let publishing = serve_publish_queue(Rc::clone(&coordinators), Rc::clone(&connections), publish);
+        self.spawn_vital(&state, "publish queue", publishing);
         self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
         let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
         if let Some(peer) = peer.or(self.peer.take()) {
@@ -449,12 +453,12 @@ impl Lifecycle {
         if self.failed.is_set() && self.setup.history.lock().is_refuted() {
             return Err(StartError::Join(history::OLD_IMAGE.to_owned()));
         }
-        if state.owes_declared_topics() {
+        if state.declared_topics.are_pending() {
             self.tasks.push(self.shard.spawn(declared::create_all(Rc::clone(state))));
             // A node of a cluster may wait for others much longer. It is not ready meanwhile.
             if self.member.is_none() {
                 let deadline = self.shard.now() + limits::DECLARED_TOPICS_WAIT;
-                let _ = timeout_at(&self.shard, deadline, state.declared_topics_done.wait()).await;
+                let _ = timeout_at(&self.shard, deadline, state.declared_topics.done.wait()).await;
             }
         }
         self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));
@@ -472,8 +476,8 @@ impl Lifecycle {
         coordinators.groups.stop();
         coordinators.transactions.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
-        if timeout_at(&self.shard, deadline, state.until_no_requests()).await.is_err() {
-            let left = state.request_in_flight_count();
+        if timeout_at(&self.shard, deadline, state.requests_in_flight.until_none()).await.is_err() {
+            let left = state.requests_in_flight.count();
             tracing::warn!(shard = state.index.0, requests = left, "requests still in flight were abandoned");
         }
     }
@@ -524,7 +528,11 @@ async fn send_batches(state: Rc<ShardState>, link: usize) {
 }
 
 /// Applies new versions of the metadata, one after another.
-async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inbox<MetadataUpdate>) {
+async fn serve_publish_queue(
+    coordinators: Rc<ShardCoordinators>,
+    connections: Rc<Connections>,
+    mut inbox: Inbox<MetadataUpdate>,
+) {
     let state = Rc::clone(coordinators.state());
     while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
@@ -536,7 +544,7 @@ async fn serve_publish_queue(coordinators: Rc<ShardCoordinators>, mut inbox: Inb
         }
         let shortfalls = state.topics.act_on(image, &changed, (&state.shard, &state.store)).await;
         if changes_access {
-            state.access_changed.notify_one();
+            connections.on_access_changed();
         }
         state.follow_image();
         coordinators.groups.metadata_changed(&gone);

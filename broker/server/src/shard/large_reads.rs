@@ -1,8 +1,8 @@
-//! Memory for a first batch that is read from disk and exceeds the memory for records. The node lends it to all shards
-//! from one pool, until the batch is sent. Lives on the partition's owner.
+//! Borrows memory from a node-wide pool when the first batch of a disk read is too large for the shard's memory for
+//! records.
 //!
-//! A loan lasts until a client has taken its response, and that response may be behind one that waits for a loan. So
-//! the wait for a loan is limited.
+//! The loan lasts until the client has received the response, and that response may be queued after another one that is
+//! itself waiting for a loan. To avoid a deadlock, the wait for a loan has a timeout.
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
@@ -25,7 +25,7 @@ impl LargeReadPermit {
     /// Waits for the memory of a read from offset `from`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn take(state: &ShardState, id: PartitionId, from: Offset) -> Option<Self> {
         let bytes = state.store.first_batch_bytes(id, from).await;
-        if bytes <= state.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
+        if bytes <= state.memory.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
             return Some(Self(None));
         }
         Self::of(state, bytes).await
@@ -33,7 +33,7 @@ impl LargeReadPermit {
 
     /// Waits for a loan of `bytes`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn of(state: &ShardState, bytes: usize) -> Option<Self> {
-        let loan = state.memory.borrow_for_read(bytes);
+        let loan = state.memory.connections.borrow_for_read(bytes);
         timeout_at(&state.shard, state.shard.now() + LARGE_READ_WAIT_MAX, loan).await.ok().map(|loan| Self(Some(loan)))
     }
 

@@ -1,4 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls. The dispatcher has checked the permission on the cluster.
+//! Handles DescribeAcls, CreateAcls and DeleteAcls. `handlers.rs` has already checked the client's permission on the
+//! cluster.
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::AccessChange;
@@ -123,7 +124,7 @@ pub(super) async fn delete(
 
     // The grant of a change cannot grow.
     permit.resources.work = WorkGrant::default();
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => permit.resources.work = work,
         Err(error) => return refuse(connection, request, permit, error).await,
     }

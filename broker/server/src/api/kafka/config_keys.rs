@@ -1,5 +1,6 @@
-//! Settings as Kafka's clients know them. Those of topics, groups and the cluster are in the metadata. Those that
-//! this broker read at its start are listed here. Owns no value. Lives on the connection's shard.
+//! Presents our settings in the form that Kafka clients expect, with Kafka's types, sources and synonyms. The settings
+//! of topics, groups and the cluster come from the metadata, while the read-only ones that this broker read at startup
+//! are listed here.
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
@@ -175,12 +176,12 @@ fn setting(name: &'static str, kind: i8, value: impl ToString, is_default: bool)
 
 /// Returns every setting of this broker, for a client at `peer`.
 pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<ConfigEntry> {
-    let idle_ms = state.limits.idle_ms;
+    let idle_ms = state.connection_limits.settings.idle_ms;
     let protocols: Vec<_> =
         kafka_listeners(state).map(|(name, listener)| format!("{name}:{}", protocol_of(state, listener))).collect();
     let advertised = listeners(state, |listener| address_of(listener, peer));
     let bound = listeners(state, |listener| listener.bound.to_string());
-    let request_bytes = state.budget.frame_bytes_max;
+    let request_bytes = state.memory.budget.frame_bytes_max;
     let mut entries = vec![
         setting("connections.max.idle.ms", LONG, idle_ms, idle_ms == ClientLimits::default().idle_ms),
         fixed("advertised.listeners", LIST, advertised, false, "Advertised address of each listener."),

@@ -1,5 +1,6 @@
-//! Passes Kafka's requests about topics, settings, groups and offsets to their handlers: one file for each API or small
-//! family. Clients of both protocols send them. Runs on the connection's shard.
+//! Dispatches Kafka's requests about topics, settings, groups and offsets, whether they arrive on a Kafka or a native
+//! connection. It checks the client's permission and waits for memory and a permit before calling the handler. Each
+//! API, or small family of APIs, has its own file.
 
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::access::Resource;
@@ -66,7 +67,7 @@ async fn dispatch(connection: &KafkaConnection, request: &KafkaRequest, mut perm
     }
     let _one_of_few = wait_until_allowed(connection, request, class).await?;
     let bytes = cost::of_request(request.api, request.version, &request.body()).await?;
-    match state.work.grant(bytes, growth(request.api, class)).await {
+    match state.memory.work.grant(bytes, growth(request.api, class)).await {
         // The other members need memory for their requests. The rows of this one exist only while the coordinator reads
         // them.
         Ok(_) if class == Class::Rebalance => {}
@@ -189,12 +190,12 @@ async fn wait_until_allowed(
         state.bucket.is_some() && matches!(request.api, ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch);
     let one_of_few = match class {
         Class::Description if may_use_bucket => Some(state.remote_reads.lookup_requests.acquire(1).await),
-        Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
-        Class::Description | Class::Change => Some(state.changing.acquire(1).await),
+        Class::Description if !creates_topics => Some(connection.permits.describing.acquire(1).await),
+        Class::Description | Class::Change => Some(connection.permits.changing.acquire(1).await),
         _ => None,
     };
     if class != Class::Member {
-        state.memory.responses_allowed().await;
+        state.memory.connections.responses_allowed().await;
     }
     Ok(one_of_few)
 }

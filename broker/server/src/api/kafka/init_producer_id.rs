@@ -1,5 +1,5 @@
-//! InitProducerId: an id for an idempotent producer. A producer that already has an id gets a new one, which has the
-//! effect of a higher epoch: its sequences begin again. `transactions.rs` handles a transactional producer.
+//! Handles InitProducerId for idempotent producers, and passes transactional ones on to `transactions.rs`. A producer
+//! that already has an id simply gets a new one, which restarts its sequence numbers just as an epoch bump would.
 
 use ouzel_protocol::kafka::{InitProducerIdRequest, InitProducerIdResponse, KafkaError};
 use ouzel_protocol::{ProducerEpoch, ProducerIdentity};
@@ -34,5 +34,5 @@ fn idempotent(connection: &KafkaConnection) -> Result<ProducerIdentity, KafkaErr
     if state.stopping.is_set() {
         return Err(KafkaError::COORDINATOR_NOT_AVAILABLE);
     }
-    Ok(ProducerIdentity { id: state.producer_ids.take(), epoch: ProducerEpoch(0) })
+    Ok(ProducerIdentity { id: connection.transactions.shared.producer_ids.take(), epoch: ProducerEpoch(0) })
 }

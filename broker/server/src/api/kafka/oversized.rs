@@ -1,8 +1,8 @@
-//! Reads a produce request that exceeds the node's limit, so that each of its partitions can get `MESSAGE_TOO_LARGE`. A
-//! client whose connection is closed instead sends the request again for ever.
+//! Reads a produce request that exceeds the node's size limit, so that each of its partitions can be answered with
+//! `MESSAGE_TOO_LARGE`. If we just closed the connection, the client would resend the request forever.
 //!
-//! The request is copied without its batches, which are discarded as they arrive. This module only finds the lengths of
-//! the fields. The usual decoder checks the copy. Runs on the connection's shard.
+//! The batches are discarded as they arrive, and the rest of the request is copied. This module parses just enough to
+//! find the length of each field, and leaves it to the normal decoder to validate the copy.
 
 use bytes::{Buf, Bytes};
 use ouzel_protocol::kafka::ApiKey;
@@ -28,14 +28,14 @@ pub(super) async fn read_without_batches(
 ) -> Result<(Bytes, BodyPermits), ConnectionError> {
     let state = &connection.state;
     // The beginning of the frame earns its memory as every body does. The copy then has that memory.
-    let copy_bytes_max = state.budget.outline_bytes_max();
+    let copy_bytes_max = state.memory.budget.outline_bytes_max();
     let (head, permits) = read_body(connection, frames, copy_bytes_max).await?;
     connection.watch().frame(state.shard.now(), frames.position(), frame_bytes - head.len());
     let mut outline = StrippedFrame {
         frames,
         head: head.freeze(),
         frame_bytes,
-        frame_bytes_max: state.budget.frame_bytes_max,
+        frame_bytes_max: state.memory.budget.frame_bytes_max,
         left_bytes: frame_bytes,
         is_flexible: false,
         copy: Vec::new(),

@@ -1,6 +1,9 @@
-//! Produce, in the Kafka protocol. `partitions/produce.rs` describes the two moments of a request, *dispatched* and
-//! *produced*. Owns the names of the topics between them. A batch is stored as it was sent, with two exceptions: the
-//! broker may set timestamps in its header, and compresses it again if the topic demands another codec.
+//! Handles Kafka's Produce. `partitions/produce.rs` does the work and explains the two moments of a request,
+//! *dispatched* and *produced*. This module parses the request, remembers its topic names in between, and builds the
+//! response.
+//!
+//! A batch is stored exactly as it was sent, except that the broker may set the timestamps in its header, and
+//! recompresses it if the topic requires a different codec.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -158,7 +161,7 @@ pub(crate) fn try_dispatch(
     }
 
     let state = &connection.state;
-    let Some(work) = state.work.try_grant(bytes) else { return Ok(Some(request)) };
+    let Some(work) = state.memory.work.try_grant(bytes) else { return Ok(Some(request)) };
     request.resources.work = work;
 
     let mut topics = connection.take_topics();
@@ -200,7 +203,7 @@ pub(crate) async fn dispatch(
     if must_wait_for_fetches(connection, request.header, bytes) {
         connection.response_order.turn_of(request.slot).await;
     }
-    match state.work.grant(bytes, Growth::Fixed).await {
+    match state.memory.work.grant(bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) => {
             return Box::pin(refuse(connection, &request, ResponsePermit::new(request.header, resources), error)).await;

@@ -1,5 +1,5 @@
-//! The refusal of a part of an administrative request, for Kafka's clients: an error code and a message. Owns the
-//! message; `error_map` maps errors to codes. Lives on the connection's shard.
+//! The error code and message with which one part of an administrative request fails, and helpers for handlers that
+//! propose many changes together and report each outcome separately. The codes themselves come from `error_map`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ pub(super) async fn change_all<T>(
 
     let made: Vec<Result<(), ApiError>> = if validate_only {
         let image = state.topics.image();
-        let bytes_max = state.state_memory.usage(StateKind::Topics).bytes_max;
+        let bytes_max = state.memory.node_state.usage(StateKind::Topics).bytes_max;
         let down = state.topics.nodes_down();
         let holder = requester.holder.clone();
         let check_all = async move {

@@ -1,5 +1,5 @@
-//! The refusal of a whole request. Every API has one here. A response without an error code of its own has the code in
-//! each row. Lives on the connection's shard.
+//! Builds the response that rejects a whole request, for every Kafka API. Many responses have no top-level error code,
+//! so the code has to be repeated in each of their rows.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,7 @@ pub(super) async fn refuse_with(
         + text_bytes as usize;
     permit.resources.work = WorkGrant::default();
     // The response is copied when its buffer is cut to its length.
-    permit.resources.work = connection.state.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
+    permit.resources.work = connection.state.memory.work.grant(2 * bytes, Growth::Fixed).await.map_err(|_| closed())?;
     let owned = (request.clone(), message.to_owned());
     let encode = async move { Refused { request: &owned.0, error, message: &owned.1, bytes }.response() };
     let writer = offload_if(bytes > UNPACED_BYTES_MAX, &connection.state.shard, encode).await?.ok_or_else(closed)?;

@@ -1,5 +1,5 @@
-//! A request of the Kafka protocol between its arrival and its response. Owns its frame, its permits and its slot in
-//! the order of responses. Lives on the connection's shard.
+//! A Kafka request while it is being handled. [`KafkaRequest`] holds the frame and decodes it, and [`ResponsePermit`]
+//! holds the request's memory and its place in the response order until the handler responds.
 
 use std::ops::Deref;
 
@@ -155,7 +155,7 @@ impl ResponsePermit {
     /// Claims work memory for a part of the response that does not follow from the rows of the request. Call it before
     /// that part is made.
     pub(super) async fn claim(&mut self, connection: &KafkaConnection, bytes: usize) -> Result<(), OverBudget> {
-        connection.state.work.claim(&mut self.resources.work, bytes).await
+        connection.state.memory.work.claim(&mut self.resources.work, bytes).await
     }
 
     /// Sends a response. If the version of the request cannot express the response, the broker has a bug, and the

@@ -1,4 +1,5 @@
-//! Hello: the client gives its name, and both sides agree on a version.
+//! Handles Hello, the first request on a native connection, in which the client introduces itself and both sides agree
+//! on a protocol version.
 
 use std::rc::Rc;
 
@@ -49,7 +50,7 @@ pub(crate) fn handle(connection: &Rc<NativeConnection>, request: Request) -> Res
         node: state.node,
         shard: state.index,
         shards: u16::try_from(state.links.len()).unwrap_or(u16::MAX),
-        frame_bytes_max: u32::try_from(state.budget.frame_bytes_max).unwrap_or(u32::MAX),
+        frame_bytes_max: u32::try_from(state.memory.budget.frame_bytes_max).unwrap_or(u32::MAX),
         broker: concat!("ouzel ", env!("CARGO_PKG_VERSION")).to_owned(),
     };
     let frame = response_frame(Api::Hello, request.header.correlation, |out| response.encode(out));

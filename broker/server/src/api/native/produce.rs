@@ -1,10 +1,12 @@
-//! Produce, in the native protocol. `partitions/produce.rs` describes the two moments of a request, *dispatched* and
-//! *produced*.
+//! Handles the native Produce. `partitions/produce.rs` does the work and explains the two moments of a request,
+//! *dispatched* and *produced*.
 //!
-//! In a replicated partition, `acks` 1 and all both wait for a majority of the replicas. With all, the batch must also
-//! have as many copies as the topic's `min.insync.replicas`. With `acks` 0 there is no response, so an error ends the
-//! connection. `timeout_ms` has no effect: `replication/proposals.rs` sets the deadline of a replicated batch. Without
-//! replicas, this node's disk acknowledges the batch, or the log is poisoned and the request fails at once.
+//! In a replicated partition, both `acks=1` and `acks=all` wait for a majority of the replicas, and `acks=all` also
+//! requires `min.insync.replicas` copies. With `acks=0` there is no response, so the only way to report an error is to
+//! close the connection.
+//!
+//! `timeout_ms` does not limit the append. A replicated batch gets its deadline from `replication/proposals.rs`, and an
+//! unreplicated one either reaches this node's disk or fails immediately because the log is poisoned.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -79,7 +81,7 @@ pub(crate) fn try_dispatch(
 ) -> Result<Option<ReceivedRequest<FrameHeader>>, ConnectionError> {
     let view = ProduceView::parse(body)?;
     connection.check_awaited(view.acks != 0, view.timeout_ms)?;
-    let Some(work) = connection.state.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
+    let Some(work) = connection.state.memory.work.try_grant(work_bytes(&view)) else { return Ok(Some(incoming)) };
     incoming.resources.work = work;
 
     let mut targets = Targets::new(&connection.scratch.targets);
@@ -108,7 +110,7 @@ pub(crate) async fn dispatch(connection: &Rc<NativeConnection>, request: Request
 
     let headers = view.partitions().filter_map(|row| ouzel_protocol::batch::parse_header(row.batch).ok());
     let parked_bytes = headers.filter(BatchHeader::is_transactional).count() * limits::PARKED_BATCH_BYTES;
-    match connection.state.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
+    match connection.state.memory.work.grant(work_bytes(&view) + parked_bytes, Growth::Fixed).await {
         Ok(work) => resources.work = work,
         Err(error) if view.acks == 0 => return Err(ConnectionError::OverBudget(error.to_string())),
         Err(error) => {

@@ -30,18 +30,18 @@ fn producers(state: &ShardState) -> TableUsage {
 }
 
 fn connections(state: &ShardState) -> TableUsage {
-    let table = state.connection_table();
+    let table = state.connection_limits.table();
     TableUsage {
         table: Table::Connections,
         used: table.holdings().total(),
-        limit: state.connection_count_max() as u64,
+        limit: state.connection_limits.count_max() as u64,
         refusals: Some(state.metrics.refused_connection_count()),
         holders: table.holdings().shown(),
     }
 }
 
 fn state_memory(state: &ShardState, kind: StateKind) -> TableUsage {
-    let usage = state.state_memory.usage(kind);
+    let usage = state.memory.node_state.usage(kind);
     let quarters = if kind == StateKind::Topics { 4 } else { NEWCOMER_QUARTERS };
     TableUsage {
         table: kind.into(),
@@ -50,7 +50,7 @@ fn state_memory(state: &ShardState, kind: StateKind) -> TableUsage {
         refusals: Some(usage.refusals),
         holders: match kind {
             StateKind::Topics => state.topics.image().memory_holdings(state.node).shown(),
-            _ => state.state_memory.holders(kind),
+            _ => state.memory.node_state.holders(kind),
         },
     }
 }

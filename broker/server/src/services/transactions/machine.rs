@@ -15,16 +15,21 @@ use ouzel_transactions::{IdCursor, Response, TransactionCoordinator, Transaction
 use crate::config::cluster_values;
 use crate::memory::state_memory::{Charge, StateMemory};
 use crate::services::coordinators::{EffectsOf, StateMachine};
+use crate::services::transactions::producer_ids::ProducerIds;
+use crate::shard::state::ShardState;
 
 /// The part that all coordinators of transactions on a shard have in common.
 pub(crate) struct SharedByTransactions {
     epoch_max: ProducerEpoch,
     pub(super) counts: Rc<TransactionCounts>,
+    /// The source of ids for idempotent and transactional producers.
+    pub(crate) producer_ids: ProducerIds,
 }
 
 impl SharedByTransactions {
-    pub(crate) fn new(epoch_max: ProducerEpoch) -> Self {
-        Self { epoch_max, counts: Rc::default() }
+    pub(crate) fn new(state: &ShardState, epoch_max: ProducerEpoch) -> Self {
+        let producer_ids = ProducerIds::new(&state.shard, state.node, state.index);
+        Self { epoch_max, counts: Rc::default(), producer_ids }
     }
 }
 

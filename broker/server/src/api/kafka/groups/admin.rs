@@ -1,5 +1,5 @@
-//! DescribeGroups, ListGroups and DeleteGroups: groups as operators see them. Each group is handled by its own
-//! coordinator, a list by every shard.
+//! Handles the operator's requests about groups: DescribeGroups, ListGroups and DeleteGroups. Describing or deleting a
+//! group goes to its coordinator, while listing asks every shard.
 
 use std::collections::BTreeSet;
 
@@ -139,7 +139,7 @@ pub(in crate::api::kafka) async fn list(
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let code = connection.list_code(connection.groups.has_leaderless_partition().await);
     let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
-    let (mut listed, failed) = match connection.state.work.fit(&mut permit.resources.work, ask).await {
+    let (mut listed, failed) = match connection.state.memory.work.fit(&mut permit.resources.work, ask).await {
         Ok(found) => found,
         Err(error) => return refuse(connection, request, permit, error).await,
     };
