@@ -1,6 +1,8 @@
 //! The one way from a shard to the bucket. Counts each request, logs outages, refuses changes without the permission
 //! to write, and finds the chunks that are still under the id of an earlier cluster. Lives on every shard.
 
+pub(crate) mod cache;
+pub(crate) mod reads;
 pub(crate) mod status;
 
 use std::cell::RefCell;

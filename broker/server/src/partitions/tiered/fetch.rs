@@ -16,9 +16,9 @@ use ouzel_runtime::{Account, timeout_at};
 use super::read_ahead;
 use super::reader::TierReader;
 use crate::partitions::committed::truncate;
-use crate::partitions::tiered::reads::{Load, LoadFailure};
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
+use crate::shard::bucket::reads::{Load, LoadFailure};
 use crate::shard::state::ShardState;
 
 /// Longest time of a load, with its waits for a turn and for memory.

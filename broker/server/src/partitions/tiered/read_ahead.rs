@@ -11,8 +11,8 @@ use ouzel_remote::{BLOCK_BYTES_MAX, BlockEntry, Footer};
 use ouzel_runtime::{Account, Instant};
 
 use super::reader::{TierReader, is_large};
-use crate::partitions::tiered::cache::PROTECTION_TIME;
-use crate::partitions::tiered::reads::Window;
+use crate::shard::bucket::cache::PROTECTION_TIME;
+use crate::shard::bucket::reads::Window;
 use crate::shard::state::ShardState;
 
 /// The largest window.

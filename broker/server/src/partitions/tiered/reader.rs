@@ -9,8 +9,8 @@ use ouzel_remote::{Block, BlockEntry, ChunkError, ChunkFault, ChunkReader, Foote
 use ouzel_runtime::pace;
 
 use crate::limits::{LARGE_READ_BYTES_MIN, UNREADABLE_COUNT_MAX};
-use crate::partitions::tiered::cache::PartKey;
-use crate::partitions::tiered::reads::UnreadableChunk;
+use crate::shard::bucket::cache::PartKey;
+use crate::shard::bucket::reads::UnreadableChunk;
 use crate::shard::large_reads::lent;
 use crate::shard::state::ShardState;
 

@@ -13,7 +13,7 @@ use ouzel_runtime::{Instant, Shard};
 use crate::limits;
 use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::fair_semaphore::{FairPermit, FairSemaphore};
-use crate::partitions::tiered::cache::{Cache, PartKey};
+use crate::shard::bucket::cache::{Cache, PartKey};
 
 /// The caches, the permits and the failures of one shard.
 pub(crate) struct RemoteReads {
