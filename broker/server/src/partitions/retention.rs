@@ -63,7 +63,7 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
             }
             let id = partition.partition_id;
             let mut keep = retention(topic.config.rules(), id, grace_ms);
-            if !state.applies_retention {
+            if !state.applies_retention() {
                 keep = Retention { bytes_max: None, age_ms_max: None, ..keep };
             }
             let is_due = match TieredRetention::of(state, &image, topic, partition, keep) {

@@ -5,7 +5,7 @@ pub(crate) mod cache;
 pub(crate) mod reads;
 pub(crate) mod status;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,8 +20,10 @@ use ouzel_remote::{
 use ouzel_runtime::Shard;
 use parking_lot::Mutex;
 
-use crate::config::remote::BucketSource;
+use crate::config::remote::RemoteConfig;
 use crate::log_limit::LogLimit;
+use crate::memory::connection_budget::ConnectionBudget;
+use crate::shard::bucket::reads::RemoteReads;
 use crate::shard::bucket::status::{BucketLedger, BucketStatus, WriteAccess};
 
 /// Longest wait of a request for the first check of the permission.
@@ -31,8 +33,13 @@ const CHECK_LOOK_PAUSE: Duration = Duration::from_millis(10);
 /// The ledger of all shards of a node.
 pub(crate) type SharedLedger = Arc<Mutex<BucketLedger>>;
 
-/// The bucket of a shard.
+/// A shard's connection to the bucket, with the caches and the memory that go with it.
 pub(crate) struct ShardBucket {
+    pub(crate) reads: RemoteReads,
+    /// The memory of the chunks and packs that are being uploaded. Call `ShardState::memory_changed` after changing it.
+    pub(crate) upload_bytes: Cell<usize>,
+    /// The setting `remote.storage.read.only`.
+    is_read_only: bool,
     shard: Shard,
     url: String,
     bucket: Rc<dyn Bucket>,
@@ -43,8 +50,19 @@ pub(crate) struct ShardBucket {
 }
 
 impl ShardBucket {
-    pub(crate) fn new(shard: &Shard, source: &BucketSource, ledger: SharedLedger, image: &MetadataImage) -> Rc<Self> {
-        Rc::new(Self {
+    /// Connects to the node's bucket. Returns `None` if none is configured.
+    pub(crate) fn connect(
+        shard: &Shard,
+        config: &RemoteConfig,
+        budget: &ConnectionBudget,
+        ledger: SharedLedger,
+        image: &MetadataImage,
+    ) -> Option<Rc<Self>> {
+        let source = config.bucket.as_ref()?;
+        Some(Rc::new(Self {
+            reads: RemoteReads::new(shard, budget),
+            upload_bytes: Cell::new(0),
+            is_read_only: config.is_read_only,
             shard: shard.clone(),
             url: source.url.clone(),
             bucket: source.connect(shard),
@@ -52,7 +70,17 @@ impl ShardBucket {
             predecessors: RefCell::new(image.predecessors().to_vec()),
             ledger,
             lines: LogLimit::default(),
-        })
+        }))
+    }
+
+    /// Returns the memory that the caches and the running uploads hold.
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.reads.used_bytes() + self.upload_bytes.get()
+    }
+
+    /// Returns whether the node is configured to only read the bucket.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
     /// Follows a new image.

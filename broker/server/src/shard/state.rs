@@ -41,7 +41,6 @@ use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::{Security, SecurityMode};
 use crate::shard::backups::Backups;
-use crate::shard::bucket::reads::RemoteReads;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -71,8 +70,6 @@ pub(crate) struct ShardState {
     pub(crate) store: Store,
     /// The bucket for tiers and backups, if the node has one.
     pub(crate) bucket: Option<Rc<ShardBucket>>,
-    /// False if the node only reads its bucket, so that a drill has the whole backup (rule K9).
-    pub(crate) applies_retention: bool,
     /// The metadata that this shard has applied.
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
@@ -140,7 +137,6 @@ pub(crate) struct ShardState {
     pub(crate) coordinator_tail_bytes: u64,
     pub(crate) spare_bodies: SpareBodies,
     pub(crate) comparisons: Comparisons,
-    pub(crate) remote_reads: RemoteReads,
     pub(crate) backups: Backups,
     pub(crate) uploads: Uploads,
     /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
@@ -176,8 +172,7 @@ impl ShardState {
             index,
             node,
             store,
-            bucket: setup.remote.bucket.as_ref().map(|source| ShardBucket::new(shard, source, bucket_ledger, &image)),
-            applies_retention: setup.remote.bucket.is_none() || !setup.remote.is_read_only,
+            bucket: ShardBucket::connect(shard, &setup.remote, &budget, bucket_ledger, &image),
             replicas: RefCell::default(),
             replica_pools: ReplicaPools::new(&setup.store),
             arrivals: RefCell::default(),
@@ -215,7 +210,6 @@ impl ShardState {
             coordinator_tail_bytes: setup.coordinator_tail_bytes,
             spare_bodies: SpareBodies::default(),
             comparisons: Comparisons::default(),
-            remote_reads: RemoteReads::new(shard, &budget),
             backups: Backups::new(),
             uploads: Uploads::default(),
             disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
@@ -286,7 +280,13 @@ impl ShardState {
 
     /// Returns the partitions in which a read of this shard has met a missing or damaged chunk.
     pub(crate) fn unreadable_chunks(&self) -> Vec<(PartitionId, ChunkError)> {
-        self.remote_reads.unreadable.borrow().iter().map(|(id, chunk)| (*id, chunk.error.clone())).collect()
+        let Some(bucket) = &self.bucket else { return Vec::new() };
+        bucket.reads.unreadable.borrow().iter().map(|(id, chunk)| (*id, chunk.error.clone())).collect()
+    }
+
+    /// Returns false if the node only reads its bucket, so that a restore drill sees the whole backup (rule K9).
+    pub(crate) fn applies_retention(&self) -> bool {
+        self.bucket.as_ref().is_none_or(|bucket| !bucket.is_read_only())
     }
 
     /// Returns this shard's replica of a partition, if it has yet to apply committed entries.
@@ -355,8 +355,7 @@ impl ShardState {
 
         let used = self.work.used_bytes()
             + self.replica_pools.used_bytes()
-            + self.remote_reads.used_bytes()
-            + self.uploads.memory_bytes.get();
+            + self.bucket.as_deref().map_or(0, ShardBucket::used_bytes);
         let left = self.memory.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
         let codec_bytes = self.store.codecs().memory().used_bytes() / self.links.len();
         self.store.set_memory_budget(left.saturating_sub(state_bytes + codec_bytes));

@@ -27,8 +27,6 @@ pub(crate) struct Uploads {
     pub(crate) switch_offs: RefCell<BTreeMap<TopicId, SwitchOff>>,
     /// An estimate of the bytes that this shard has to bring into tiers.
     pub(crate) untiered_bytes: Cell<u64>,
-    /// The memory of the chunks and packs that are being uploaded.
-    pub(crate) memory_bytes: Cell<usize>,
 }
 
 /// The verification of a topic's replicas, which may take longer than the request that has begun it.

@@ -185,10 +185,11 @@ async fn wait_until_allowed(
     let state = &connection.state;
     let creates_topics =
         request.api == ApiKey::Metadata && metadata::creates_topics(state, &request.message_paced().await?).await;
-    let may_use_bucket =
-        state.bucket.is_some() && matches!(request.api, ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch);
+    let is_lookup = matches!(request.api, ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch);
     let one_of_few = match class {
-        Class::Description if may_use_bucket => Some(state.remote_reads.lookup_requests.acquire(1).await),
+        Class::Description if is_lookup && let Some(bucket) = &state.bucket => {
+            Some(bucket.reads.lookup_requests.acquire(1).await)
+        }
         Class::Description if !creates_topics => Some(state.describing.acquire(1).await),
         Class::Description | Class::Change => Some(state.changing.acquire(1).await),
         _ => None,

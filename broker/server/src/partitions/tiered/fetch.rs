@@ -11,14 +11,14 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{AbortedRange, BatchHeader, ErrorCode, Offset, PartitionId};
 use ouzel_remote::Block;
 use ouzel_runtime::sync::Event;
-use ouzel_runtime::{Account, timeout_at};
+use ouzel_runtime::{Account, Instant, timeout_at};
 
 use super::read_ahead;
 use super::reader::TierReader;
 use crate::partitions::committed::truncate;
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
-use crate::shard::bucket::reads::{Load, LoadFailure};
+use crate::shard::bucket::reads::{Load, LoadFailure, RemoteReads};
 use crate::shard::state::ShardState;
 
 /// Longest time of a load, with its waits for a turn and for memory.
@@ -110,6 +110,7 @@ pub(crate) fn header_at(
 
 /// Waits for the end of the load that a read at an offset has begun, or until it can begin one. Cancel-safe.
 pub(crate) async fn until_loaded(state: &ShardState, client: SocketAddr, id: PartitionId, offset: Offset) {
+    let Some(bucket) = &state.bucket else { return };
     if reader_at(state, id, offset).and_then(|reader| reader.cached(offset)?.find(offset, |_| true)).is_some() {
         return;
     }
@@ -117,11 +118,10 @@ pub(crate) async fn until_loaded(state: &ShardState, client: SocketAddr, id: Par
     // The read may have skipped placeholder batches.
     let rest_of_log = (id, offset)..=(id, Offset::MAX);
     let is_awaited = |(key, load): &(&(PartitionId, Offset), &Load)| **key == (id, offset) || load.failure.is_none();
-    let ended =
-        state.remote_reads.loads.borrow().range(rest_of_log).find(is_awaited).map(|(_, load)| Rc::clone(&load.ended));
-    match ended.or_else(|| state.remote_reads.blocking_load(client)) {
+    let ended = bucket.reads.loads.borrow().range(rest_of_log).find(is_awaited).map(|(_, load)| Rc::clone(&load.ended));
+    match ended.or_else(|| bucket.reads.blocking_load(client)) {
         Some(ended) => ended.wait().await,
-        None => drop(state.remote_reads.load_places.acquire(1).await),
+        None => drop(bucket.reads.load_places.acquire(1).await),
     }
 }
 
@@ -133,8 +133,8 @@ fn loaded_block(
     offset: Offset,
 ) -> Result<Option<(TierReader<'_>, Rc<Block>)>, ErrorCode> {
     let reader = reader_at(state, id, offset).ok_or_else(|| no_reader(state))?;
-    let reads = &state.remote_reads;
-    let failure = take_failure(state, id, offset);
+    let reads = reader.reads;
+    let failure = take_failure(reads, id, offset, state.shard.now());
 
     if let Some(block) = reader.cached(offset) {
         return Ok(Some((reader, block)));
@@ -157,21 +157,22 @@ fn loaded_block(
 
 /// Returns the error of a failed load. Each fetch that waited for the load gets it, because otherwise one consumer
 /// could take every error and leave the others waiting without a reason. After that, a read starts a new load.
-fn take_failure(state: &ShardState, id: PartitionId, offset: Offset) -> Option<ErrorCode> {
-    let mut loads = state.remote_reads.loads.borrow_mut();
+fn take_failure(reads: &RemoteReads, id: PartitionId, offset: Offset, now: Instant) -> Option<ErrorCode> {
+    let mut loads = reads.loads.borrow_mut();
     let failure = loads.get_mut(&(id, offset))?.failure.as_mut()?;
     let cause = failure.cause;
     failure.waiter_count = failure.waiter_count.saturating_sub(1);
     // A waiter that has not come back by now is gone, or wanted another offset.
-    if failure.waiter_count == 0 || state.shard.now() > failure.at + FAILURE_PAUSE {
+    if failure.waiter_count == 0 || now > failure.at + FAILURE_PAUSE {
         loads.remove(&(id, offset));
     }
     Some(cause)
 }
 
 async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
+    let bucket = state.bucket.as_ref().expect("only a reader of the bucket begins a load");
     let work = async {
-        let _turn = state.remote_reads.turns.acquire(1).await;
+        let _turn = bucket.reads.turns.acquire(1).await;
         // If the records were deleted during the wait, the next read reports that.
         let Some(reader) = reader_at(&state, id, offset) else { return Ok(()) };
         let block = Box::pin(reader.block_at(offset)).await.map_err(|error| error_map::of_chunk(&error.fault))?;
@@ -184,7 +185,7 @@ async fn load(state: Rc<ShardState>, id: PartitionId, offset: Offset) {
         state.shard.sleep(FAILURE_PAUSE).await;
     }
 
-    let mut loads = state.remote_reads.loads.borrow_mut();
+    let mut loads = bucket.reads.loads.borrow_mut();
     let load = loads.remove(&(id, offset)).expect("a load stays until it has ended");
     load.ended.set();
     if let Err(cause) = loaded {

@@ -28,7 +28,7 @@ pub(crate) async fn by_timestamp(
     local: Option<OffsetAndTimestamp>,
 ) -> Result<Option<OffsetAndTimestamp>, ErrorCode> {
     let Some((reader, offsets)) = only_in_bucket(state, id).await? else { return Ok(local) };
-    let remote = limited(state, first_since(&reader, offsets, timestamp)).await?;
+    let remote = limited(&reader, first_since(&reader, offsets, timestamp)).await?;
     Ok(remote.or(local))
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn newest_record(
         let is_local = local.is_some_and(|(_, timestamp)| timestamp == newest);
         first_since(&reader, if is_local { offsets } else { offsets.start..reader.tier.end }, newest).await
     };
-    Ok(limited(state, search).await?.or(local))
+    Ok(limited(&reader, search).await?.or(local))
 }
 
 /// Returns the last epoch up to `epoch` that has a batch, and its end. `local` is the result for the local log.
@@ -70,7 +70,7 @@ pub(crate) async fn epoch_end(
         last = last.max(Some(part.last_epoch).filter(|passed| *passed <= epoch));
         part.last_epoch > epoch
     };
-    let later = limited(state, reader.first_batch(offsets.start, is_later)).await?;
+    let later = limited(&reader, reader.first_batch(offsets.start, is_later)).await?;
     Ok((last.unwrap_or(epoch), later.map_or(local_end, |(header, _)| header.base_offset.max(offsets.start))))
 }
 
@@ -82,7 +82,7 @@ pub(crate) async fn read(
     bytes_max: usize,
 ) -> Result<TieredRecords, ErrorCode> {
     let reader = reader_at(state, id, offsets.start).ok_or_else(|| no_reader(state))?;
-    let block = limited(state, reader.block_at(offsets.start)).await?;
+    let block = limited(&reader, reader.block_at(offsets.start)).await?;
     reader.spend(&block);
     Ok(TieredRecords::of(&block, offsets, bytes_max, true).0)
 }
@@ -109,9 +109,12 @@ async fn only_in_bucket(
 
 /// Runs a lookup in its turn, for a limited time. After a failure of the bucket, one lookup at a time tries it again,
 /// and the others fail at once. Otherwise they would hold the permits that lookups in local logs need.
-async fn limited<T>(state: &ShardState, lookup: impl Future<Output = Result<T, ChunkError>>) -> Result<T, ErrorCode> {
-    let shard = &state.shard;
-    let paused_until = &state.remote_reads.lookups_paused_until;
+async fn limited<T>(
+    reader: &TierReader<'_>,
+    lookup: impl Future<Output = Result<T, ChunkError>>,
+) -> Result<T, ErrorCode> {
+    let shard = &reader.state.shard;
+    let paused_until = &reader.reads.lookups_paused_until;
     let deadline = shard.now() + LOOKUP_TIME_MAX;
     match paused_until.get() {
         Some((until, cause)) if shard.now() < until => return Err(cause),
@@ -120,7 +123,7 @@ async fn limited<T>(state: &ShardState, lookup: impl Future<Output = Result<T, C
     }
 
     let in_turn = pin!(timeout_at(shard, deadline, async {
-        let _turn = state.remote_reads.turns.acquire(1).await;
+        let _turn = reader.reads.turns.acquire(1).await;
         lookup.await
     }));
     let ended = cancel_safe(in_turn).await.ok();

@@ -24,14 +24,14 @@ const WINDOW_COUNT_MAX: usize = 1_024;
 pub(super) fn after(state: &Rc<ShardState>, reader: &TierReader<'_>, finished: &BlockEntry) {
     let now = state.shard.now();
     let next = reader.key(finished.offsets.end);
-    let mut windows = state.remote_reads.windows.borrow_mut();
+    let mut windows = reader.reads.windows.borrow_mut();
     let before = windows.remove(&reader.key(finished.offsets.start));
     let block_count = before.map_or(1, |window| next_block_count(window, now));
     if windows.len() < WINDOW_COUNT_MAX {
         windows.insert(next, Window { block_count, begun_at: now });
     }
 
-    let Some(permit) = state.remote_reads.read_aheads.try_acquire(1) else { return };
+    let Some(permit) = reader.reads.read_aheads.try_acquire(1) else { return };
     let owner = Rc::clone(state);
     state.shard.spawn_for(Account::current(), async move {
         // A consumer that reaches a block which was not loaded gets the error of its own load.
@@ -42,7 +42,7 @@ pub(super) fn after(state: &Rc<ShardState>, reader: &TierReader<'_>, finished: &
 
 /// Notes that a consumer has waited for a block until now. That time does not make the consumer a slow one.
 pub(super) fn note_wait(reader: &TierReader<'_>, block: &BlockEntry) {
-    if let Some(window) = reader.state.remote_reads.windows.borrow_mut().get_mut(&reader.key(block.offsets.start)) {
+    if let Some(window) = reader.reads.windows.borrow_mut().get_mut(&reader.key(block.offsets.start)) {
         window.begun_at = reader.state.shard.now();
     }
 }

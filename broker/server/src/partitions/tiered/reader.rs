@@ -10,13 +10,14 @@ use ouzel_runtime::pace;
 
 use crate::limits::{LARGE_READ_BYTES_MIN, UNREADABLE_COUNT_MAX};
 use crate::shard::bucket::cache::PartKey;
-use crate::shard::bucket::reads::UnreadableChunk;
+use crate::shard::bucket::reads::{RemoteReads, UnreadableChunk};
 use crate::shard::large_reads::lent;
 use crate::shard::state::ShardState;
 
 /// The tier of a partition at one moment.
 pub(crate) struct TierReader<'a> {
     pub(super) state: &'a ShardState,
+    pub(super) reads: &'a RemoteReads,
     pub(super) tier: Tier,
     id: PartitionId,
     newest: ChunkEntry,
@@ -35,8 +36,9 @@ impl<'a> TierReader<'a> {
     /// Returns `None` if the partition has no chunks, or this node has no bucket.
     pub(crate) fn new(state: &'a ShardState, id: PartitionId) -> Option<Self> {
         let tier = state.topics.tier(id)?;
-        let chunks = ChunkReader::new(state.bucket.as_deref()?, state.cluster_id(), id);
-        Some(Self { state, tier, id, newest: tier.newest?, chunks })
+        let bucket = state.bucket.as_deref()?;
+        let chunks = ChunkReader::new(bucket, state.cluster_id(), id);
+        Some(Self { state, reads: &bucket.reads, tier, id, newest: tier.newest?, chunks })
     }
 
     /// Reads and checks all chunks without the caches. Reports the size or the error of each one, and ends at a failure
@@ -83,7 +85,7 @@ impl<'a> TierReader<'a> {
 
     /// Returns the block with an offset, if it is in memory.
     pub(super) fn cached(&self, offset: Offset) -> Option<Rc<Block>> {
-        self.state.remote_reads.blocks.after(self.key(offset)).filter(|block| block.entry().offsets.contains(&offset))
+        self.reads.blocks.after(self.key(offset)).filter(|block| block.entry().offsets.contains(&offset))
     }
 
     /// Returns the block with an offset of the tier. The caller [spends](Self::spend) it.
@@ -112,7 +114,7 @@ impl<'a> TierReader<'a> {
 
     /// Lets other blocks take the memory of this one.
     pub(super) fn spend(&self, block: &Block) {
-        let blocks = &self.state.remote_reads.blocks;
+        let blocks = &self.reads.blocks;
         blocks.spend(self.key(block.entry().offsets.end));
         if is_large(block.entry()) {
             blocks.trim(|other| std::ptr::eq(other, block));
@@ -122,7 +124,7 @@ impl<'a> TierReader<'a> {
     /// Loads a block if the cache can spare the room.
     pub(super) async fn prefetch(&self, chunk: &ChunkEntry, entry: &BlockEntry) {
         let load = self.load(chunk, entry);
-        self.state.remote_reads.blocks.prefetch(self.key(entry.offsets.end), cache_bytes(entry), load).await;
+        self.reads.blocks.prefetch(self.key(entry.offsets.end), cache_bytes(entry), load).await;
     }
 
     pub(super) fn key(&self, offset: Offset) -> PartKey {
@@ -143,7 +145,7 @@ impl<'a> TierReader<'a> {
     }
 
     pub(super) async fn footer(&self, chunk: ChunkEntry) -> Result<Rc<Footer>, ChunkError> {
-        let footers = &self.state.remote_reads.footers;
+        let footers = &self.reads.footers;
         let key = self.key(chunk.end);
         // A decoded footer takes up to twice its bytes.
         let bytes = 2 * chunk.bytes.saturating_sub(chunk.footer_position) as usize;
@@ -172,7 +174,7 @@ impl<'a> TierReader<'a> {
         drop(walk);
 
         let load = self.load(&chunk, &entry);
-        let block = self.state.remote_reads.blocks.get(self.key(entry.offsets.end), cache_bytes(&entry), load).await;
+        let block = self.reads.blocks.get(self.key(entry.offsets.end), cache_bytes(&entry), load).await;
         block.map(Some).map_err(|error| self.failed(from.max(entry.offsets.start), error))
     }
 
@@ -194,7 +196,7 @@ impl<'a> TierReader<'a> {
 
     /// Notes the error of a read at an offset for the status, and returns it. The bucket reports its own failures.
     fn failed(&self, offset: Offset, error: ChunkError) -> ChunkError {
-        let mut unreadable = self.state.remote_reads.unreadable.borrow_mut();
+        let mut unreadable = self.reads.unreadable.borrow_mut();
         let is_known = unreadable.contains_key(&self.id);
         if error.is_damage() && (is_known || unreadable.len() < UNREADABLE_COUNT_MAX) {
             let tried_at = self.state.shard.now();

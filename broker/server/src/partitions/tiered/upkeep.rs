@@ -9,6 +9,7 @@ use ouzel_protocol::{Offset, PartitionId};
 
 use super::fetch::reader_at;
 use super::reader::is_large;
+use crate::shard::bucket::reads::RemoteReads;
 use crate::shard::state::ShardState;
 
 const TRIM_PAUSE: Duration = Duration::from_secs(1);
@@ -19,11 +20,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Runs until the broker stops.
 pub(crate) async fn run(state: Rc<ShardState>) {
-    select(pin!(join(trim(&state), watch_unreadable(&state))), pin!(state.stopping.wait())).await;
+    let reads = &state.bucket.as_ref().expect("the task runs only with a bucket").reads;
+    let upkeep = join(trim(&state, reads), watch_unreadable(&state, reads));
+    select(pin!(upkeep), pin!(state.stopping.wait())).await;
 }
 
-async fn trim(state: &ShardState) {
-    let reads = &state.remote_reads;
+async fn trim(state: &ShardState, reads: &RemoteReads) {
     loop {
         state.shard.sleep(TRIM_PAUSE).await;
         let now = state.shard.now();
@@ -44,8 +46,8 @@ async fn trim(state: &ShardState) {
 }
 
 /// Finds out that an operator has put an object back, also if no consumer reads it.
-async fn watch_unreadable(state: &ShardState) {
-    let unreadable = &state.remote_reads.unreadable;
+async fn watch_unreadable(state: &ShardState, reads: &RemoteReads) {
+    let unreadable = &reads.unreadable;
     loop {
         state.shard.sleep(RETRY_PAUSE).await;
         let oldest = unreadable.borrow().values().min_by_key(|chunk| chunk.tried_at).map(|chunk| chunk.at);
@@ -61,7 +63,7 @@ async fn watch_unreadable(state: &ShardState) {
 pub(crate) async fn probe(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
     let Some(reader) = reader_at(state, id, offset) else { return false };
     if let Some(cached) = reader.cached(offset) {
-        state.remote_reads.blocks.trim(|block| std::ptr::eq(block, &*cached));
+        reader.reads.blocks.trim(|block| std::ptr::eq(block, &*cached));
     }
     reader.block_at(offset).await.inspect(|block| reader.spend(block)).is_ok()
 }

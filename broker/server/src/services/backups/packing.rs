@@ -99,7 +99,8 @@ impl OpenPack<'_> {
 
     fn count(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.counted_bytes, bytes);
-        self.state.uploads.memory_bytes.update(|all| all - before + bytes);
+        let bucket = self.state.bucket.as_ref().expect("a pack is only opened with a bucket");
+        bucket.upload_bytes.update(|all| all - before + bytes);
         self.state.memory_changed();
     }
 }

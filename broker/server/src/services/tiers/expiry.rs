@@ -108,7 +108,7 @@ async fn look(state: &Rc<ShardState>) -> Vec<Candidate> {
 
         let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
         let mut keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
-        if !state.applies_retention {
+        if !state.applies_retention() {
             keep = ChunkRetention { bytes_max: None, since_ms: None, ..keep };
         }
         let still_stays = |(start, oldest): &&(Offset, ChunkEntry)| {

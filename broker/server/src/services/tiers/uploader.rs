@@ -181,7 +181,7 @@ fn interval(state: &ShardState) -> Duration {
 impl Round<'_> {
     async fn take_turn(&self, id: PartitionId) {
         let state = self.state;
-        let memory_bytes = &state.uploads.memory_bytes;
+        let memory_bytes = &self.bucket.upload_bytes;
         for _ in 0..TURN_CHUNK_COUNT {
             pace().await;
             if self.is_bucket_down.get() || !self.bucket.may_write() || state.stopping.is_set() {
