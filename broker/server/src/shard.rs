@@ -22,6 +22,8 @@ pub(crate) mod meter;
 pub(crate) mod metrics;
 pub(crate) mod owner_calls;
 pub(crate) mod participants;
+pub(crate) mod partition_state;
+pub(crate) mod pins;
 pub(crate) mod probes;
 pub(crate) mod producer_ids;
 pub(crate) mod queries;

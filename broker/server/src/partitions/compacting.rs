@@ -231,8 +231,8 @@ fn within_cut(state: &ShardState, id: PartitionId, rules: Compaction) -> Compact
     if state.bucket.is_none() || Mutation::CompactionPassesCut.is_active() {
         return rules;
     }
-    match state.backups.pin_of(id) {
-        Some((_, pin)) => {
+    match state.partitions.pins.get(id) {
+        Some(pin) => {
             Compaction { end: pin.last_stable, tombstones_end: Offset::ZERO, markers_end: Offset::ZERO, ..rules }
         }
         // A cut may come while the run waits for the disk.

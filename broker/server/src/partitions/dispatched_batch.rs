@@ -47,7 +47,7 @@ impl DispatchedBatch {
         error: ErrorCode,
         now: Instant,
     ) -> Self {
-        state.refusals.borrow_mut().note_refused(at, holder, header, error, state.shard.wall_ms());
+        state.partitions.refusals.borrow_mut().note_refused(at, holder, header, error, state.shard.wall_ms());
 
         let mut batch = Self::refused(error, now);
         if matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId)

@@ -100,7 +100,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
             for (request, outcome) in requests.iter().zip(&outcomes) {
                 state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
-                state.traffic.count_fetched(request.as_ref().at, outcome.bytes());
+                state.partitions.traffic.count_fetched(request.as_ref().at, outcome.bytes());
             }
             return Ok((outcomes, permits));
         }
@@ -184,7 +184,7 @@ pub(crate) async fn disk_turn(connection: &Connection) -> Result<Option<FairPerm
     if !connection.reads_disk.get() {
         return Ok(None);
     }
-    connection.unless_closed(connection.state.disk_readers.acquire(1)).await.map(Some)
+    connection.unless_closed(connection.state.partitions.disk_readers.acquire(1)).await.map(Some)
 }
 
 /// Waits for the memory of a response's records, in the budgets of the connection and of the shard.

@@ -116,12 +116,12 @@ impl PartitionLeader {
             AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
         };
         state.metrics.appended(self.at.topic_id, batch.bytes.len(), batch.header.record_count, taken);
-        state.traffic.count_produced(self.at, batch.bytes.len());
+        state.partitions.traffic.count_produced(self.at, batch.bytes.len());
 
         if leader.refused.is_some()
             && let Some(stamp) = batch.header.producer()
         {
-            state.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
         }
 
         let outcome = AppendOutcome {
@@ -168,7 +168,7 @@ impl PartitionLeader {
         let elected_ms = self.replica.as_ref().map(|replica| replica.leading_since_ms());
         LeaderState {
             since_ms: elected_ms.max(state.topics.unfrozen_ms(self.partition.partition_id)),
-            refused: state.refusals.borrow().find(self.at, stamp),
+            refused: state.partitions.refusals.borrow().find(self.at, stamp),
             starts_at_zero: batch.header.is_transactional() && batch.protocol == Some(TransactionProtocol::Implicit),
             holder: Some(batch.holder),
         }
@@ -233,7 +233,7 @@ impl PartitionLeader {
         if let StorageError::Producer { reason: ProducerError::Overtakes, .. } = error
             && let Some(stamp) = header.producer()
         {
-            state.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
         }
         refused(state, error)
     }

@@ -135,7 +135,7 @@ pub(crate) fn gather<'s>(
     connection.reads_disk.set(false);
     for result in &gathered.results {
         state.metrics.read(result.at.topic_id, result.records_bytes, || state.shard.now());
-        state.traffic.count_fetched(result.at, result.records_bytes);
+        state.partitions.traffic.count_fetched(result.at, result.records_bytes);
     }
     Some((gathered, trim((of_connection, of_shard), used)))
 }

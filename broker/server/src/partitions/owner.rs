@@ -47,7 +47,7 @@ pub(crate) async fn append(state: &Rc<ShardState>, requests: Vec<AppendRequest>)
         let taken = state.shard.now();
         let AppendRequest { at, header, .. } = request;
         if let Some((refused, stamp)) = request.refused_before.zip(header.producer()) {
-            state.refusals.borrow_mut().merge(at, &request.holder, stamp, refused, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().merge(at, &request.holder, stamp, refused, state.shard.wall_ms());
         }
 
         let (appended, holder) = match header.transaction().zip(request.protocol) {
@@ -219,7 +219,8 @@ pub(crate) async fn delete_records(
     let deadline = state.shard.now() + limits::PIN_WAIT_MAX;
     for (index, (at, _)) in requests.iter().enumerate() {
         if let Ok(partition) = state.topics.owned(*at) {
-            let _ = timeout_at(&state.shard, deadline, state.backups.until_unpinned(partition.partition_id)).await;
+            let released = state.partitions.pins.until_released(partition.partition_id);
+            let _ = timeout_at(&state.shard, deadline, released).await;
         }
         pace_at(index).await;
     }

@@ -182,7 +182,7 @@ impl<L: MarkerLog> Leader<'_, L> {
         if verification.is_none() {
             let producer = ProducerIdentity { epoch: producer.epoch.next().unwrap_or(ProducerEpoch::MAX), ..producer };
             self.log.append_marker(Marker { producer, outcome: Outcome::Abort, number: None }, LeaderEpoch(0)).await?;
-            state.participants.orphan_count.update(|count| count + 1);
+            state.partitions.participants.orphan_count.update(|count| count + 1);
             participant.closed.notify_all();
             let (shard, partition, producer) = (state.index.0, participant.id.0, producer.id.0);
             tracing::info!(

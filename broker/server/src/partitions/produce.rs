@@ -249,7 +249,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 
         if let (Err(error), Ok(header)) = (&request, &header) {
             let holder = connection.gate.holder();
-            state.refusals.borrow_mut().note_refused(at, &holder, header, *error, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().note_refused(at, &holder, header, *error, state.shard.wall_ms());
         }
 
         let error = request.as_ref().err().copied().unwrap_or(ErrorCode::Unknown);
@@ -340,7 +340,7 @@ fn send_to_owner(
 ) -> remote_oneshot::Receiver<Vec<AppendOutcome>> {
     for request in &mut appends {
         let stamp = request.header.producer();
-        request.refused_before = stamp.and_then(|stamp| state.refusals.borrow_mut().take(request.at, stamp));
+        request.refused_before = stamp.and_then(|stamp| state.partitions.refusals.borrow_mut().take(request.at, stamp));
     }
 
     let (response, outcomes) = remote_oneshot::channel();

@@ -84,7 +84,7 @@ impl Transactions {
             committed: counts.committed.get(),
             aborted: counts.aborted.get(),
             timed_out: counts.timed_out.get(),
-            orphans: self.state.participants.orphan_count.get(),
+            orphans: self.state.partitions.participants.orphan_count.get(),
         }
     }
 }

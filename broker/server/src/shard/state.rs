@@ -46,15 +46,13 @@ use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
 use crate::shard::memory::{ConnectionMemory, Shortage};
 use crate::shard::metrics::Metrics;
-use crate::shard::participants::Participants;
+use crate::shard::partition_state::PartitionState;
 use crate::shard::probes::Probes;
 use crate::shard::producer_ids::ProducerIds;
 use crate::shard::queues::{ShardAddress, ShardLink};
-use crate::shard::refusals::Refusals;
 use crate::shard::share_partitions::SharePartitions;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::topic_table::TopicTable;
-use crate::shard::traffic::TrafficCounters;
 use crate::shard::uploads::Uploads;
 use crate::shard::work_memory::WorkMemory;
 
@@ -82,8 +80,6 @@ pub(crate) struct ShardState {
     pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
     /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
     pub(crate) estimate: RefCell<MoveEstimate>,
-    /// The bytes of each partition in the present period.
-    pub(crate) traffic: TrafficCounters,
     /// The traffic of the whole node, once it has measured a window. Only shard 0 keeps it.
     pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
     /// As [`ShardSetup::throttled_until_ns`].
@@ -102,9 +98,8 @@ pub(crate) struct ShardState {
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
     pub(crate) producer_ids: ProducerIds,
-    pub(crate) refusals: RefCell<Refusals>,
-    /// The partitions of this shard in transactions.
-    pub(crate) participants: Participants,
+    /// What this shard remembers about partitions besides their logs.
+    pub(crate) partitions: PartitionState,
     /// The partitions of this shard that share sessions use.
     pub(crate) share_partitions: SharePartitions,
     /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
@@ -139,9 +134,6 @@ pub(crate) struct ShardState {
     pub(crate) comparisons: Comparisons,
     pub(crate) backups: Backups,
     pub(crate) uploads: Uploads,
-    /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
-    /// shards.
-    pub(crate) disk_readers: FairSemaphore,
     /// Limits the requests for descriptions that are handled at once.
     pub(crate) describing: FairSemaphore,
     /// Limits the requests for administrative changes. They may wait for other nodes, so they have their own permits.
@@ -178,7 +170,6 @@ impl ShardState {
             arrivals: RefCell::default(),
             repair_waits: RefCell::default(),
             estimate: RefCell::default(),
-            traffic: TrafficCounters::default(),
             traffic_report: RefCell::default(),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             published: Cell::new(image.version()),
@@ -193,8 +184,7 @@ impl ShardState {
             budget,
             size_limits: setup.size_limits,
             producer_ids: ProducerIds::new(shard, setup.node, setup.index),
-            refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
-            participants: Participants::default(),
+            partitions: PartitionState::new(setup.store.producers_max),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
@@ -212,7 +202,6 @@ impl ShardState {
             comparisons: Comparisons::default(),
             backups: Backups::new(),
             uploads: Uploads::default(),
-            disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
             describing: FairSemaphore::new(limits::DESCRIBING_COUNT_MAX, limits::DESCRIBING_COUNT_MAX / 2),
             changing: FairSemaphore::new(limits::CHANGING_COUNT_MAX, limits::CHANGING_COUNT_MAX / 2),
             surveying: Semaphore::new(limits::SURVEYING_COUNT_MAX),

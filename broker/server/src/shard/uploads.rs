@@ -15,8 +15,6 @@ use ouzel_runtime::sync::Event;
 #[derive(Default)]
 pub(crate) struct Uploads {
     pub(crate) pending: RefCell<BTreeMap<PartitionId, PendingChunks>>,
-    /// The starts that the retention of segments has asked for since the last report (rule B8).
-    pub(crate) deletions: RefCell<BTreeMap<PartitionId, TierChange>>,
     /// The start of each tier when its bytes were last found right, and its oldest chunk then.
     pub(crate) oldest_chunks: RefCell<BTreeMap<PartitionId, (Offset, ChunkEntry)>>,
     pub(crate) upload_obstacles: RefCell<BTreeMap<PartitionId, Obstacle>>,

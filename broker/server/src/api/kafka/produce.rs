@@ -243,7 +243,7 @@ fn topic_id(connection: &KafkaConnection, topic: &ProduceTopic<'_>, version: i16
         DENIED_TOPIC => DENIED_TOPIC,
         UNKNOWN_TOPIC => refusals::placeholder_id(topic.name),
         topic_id => {
-            connection.state.refusals.borrow_mut().adopt(topic.name, topic_id);
+            connection.state.partitions.refusals.borrow_mut().adopt(topic.name, topic_id);
             topic_id
         }
     }

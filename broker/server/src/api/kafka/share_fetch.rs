@@ -239,7 +239,7 @@ async fn acquire(
         }
         let bytes = delivery.records.iter().map(Bytes::len).sum();
         state.metrics.read(at.topic_id, bytes, || state.shard.now());
-        state.traffic.count_fetched(*at, bytes);
+        state.partitions.traffic.count_fetched(*at, bytes);
         sent_bytes += bytes;
     }
 

@@ -48,7 +48,8 @@ pub(super) fn park(
     (producer, protocol): (ProducerIdentity, TransactionProtocol),
     taken: Instant,
 ) -> Result<DispatchedBatch, ErrorCode> {
-    let participant = state.participants.of(request.at, &state.topics.owned(request.at)?, producer.id, taken);
+    let participant =
+        state.partitions.participants.of(request.at, &state.topics.owned(request.at)?, producer.id, taken);
     let turn = participant.line_up();
     let terms = BatchTerms { epoch: producer.epoch, protocol, deadline: taken + VERIFICATION_WAIT };
     let (sender, outcome) = oneshot::channel();

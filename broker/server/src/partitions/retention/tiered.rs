@@ -72,12 +72,13 @@ impl<'a> TieredRetention<'a> {
         if let Some(start) = state.store.roll(id, total)?.filter(|start| decides && *start > tier.start) {
             let step = TierStep::Delete { start };
             let change = TierChange { partition: id, first_epoch: partition.leader_epoch, step };
-            state.uploads.deletions.borrow_mut().insert(id, change);
+            state.partitions.tier_deletions.borrow_mut().insert(id, change);
         }
 
         let tiered_end = if Mutation::LogStartPassesTier.is_active() { Offset::MAX } else { tier.end };
         let unwanted_end = state.store.roll(id, local)?.unwrap_or_default();
-        let dropped_end = unwanted_end.min(tiered_end).min(state.backups.unpacked_from(id));
+        let pinned_from = state.partitions.pins.get(id).map_or(Offset::MAX, |pin| pin.tier_end);
+        let dropped_end = unwanted_end.min(tiered_end).min(pinned_from);
         let log = state.store.offsets(id)?;
         Ok(Some(dropped_end.max(tier.start).min(log.high_watermark)).filter(|to| *to > log.log_start))
     }

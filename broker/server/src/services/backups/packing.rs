@@ -39,7 +39,7 @@ enum Found {
 pub(super) async fn write(state: &ShardState, request: PackRequest) -> Result<Vec<PackOutcome>, RoundError> {
     let PackRequest { cut, ranges } = request;
     let bucket = writable_bucket(state)?;
-    on_all_shards(state, move |there| there.backups.renew(cut, there.shard.now())).await?;
+    on_all_shards(state, move |there| there.partitions.pins.renew(cut, there.shard.now())).await?;
 
     let id = PackId(state.shard.random());
     let full_bytes = 2 * state.topics.setting(ClusterKey::ChunkBytes) as usize;
@@ -126,8 +126,8 @@ async fn read_at_owner(
     let image = state.topics.image();
     let changed = || RoundError::Changed(name_of(&image, id));
     let Some((.., partition)) = image.locate(id) else { return Ok(Found::Deleted(Offset::MAX)) };
-    let is_pinned = state.backups.pin_of(id).is_some_and(|(pinned_by, pin)| {
-        (pinned_by, pin.first_epoch) == (cut, partition.leader_epoch)
+    let is_pinned = state.partitions.pins.get(id).is_some_and(|pin| {
+        (pin.cut, pin.first_epoch) == (cut, partition.leader_epoch)
             && pin.repair_count.is_none_or(|count| count == state.store.stats().segments_repaired)
     });
     let log_start = state.store.log_start(id).ok().filter(|_| is_pinned).ok_or_else(changed)?;

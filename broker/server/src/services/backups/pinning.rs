@@ -16,9 +16,9 @@ use crate::peers::calls::{CutPartitions, PeerCall, WritePack};
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
 use crate::requests::partition_requests::PartitionRef;
-use crate::shard::backups::Pin;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::owner_calls::locate;
+use crate::shard::pins::Pin;
 use crate::shard::state::ShardState;
 
 /// Time without a call of their round after which pins end. The round has failed by then.
@@ -62,12 +62,13 @@ pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<P
 /// Notes the result of a round, and ends all pins.
 pub(super) async fn end(state: &ShardState, (status, overtaken_count): (BackupStatus, u32)) -> Result<(), RoundError> {
     state.backups.hear(status, overtaken_count);
-    on_all_shards(state, |there| there.backups.unpin_if(|_| true)).await
+    on_all_shards(state, |there| there.partitions.pins.release_if(|_| true)).await
 }
 
 /// Ends the pins of a round whose end this node has not heard of.
 pub(super) async fn expire(state: &ShardState) -> Result<(), RoundError> {
-    on_all_shards(state, |there| there.backups.unpin_if(|used_at| there.shard.now() - used_at > PIN_TIME_MAX)).await
+    on_all_shards(state, |there| there.partitions.pins.release_if(|used_at| there.shard.now() - used_at > PIN_TIME_MAX))
+        .await
 }
 
 async fn cut_at_owner(
@@ -86,9 +87,9 @@ async fn cut_at_owner(
     }
 
     let repair_count = state.store.stats().segments_repaired;
-    let pin_end = async |one: &WantedPartition| match end_of(state, leader_wait, *one, repair_count).await {
+    let pin_end = async |one: &WantedPartition| match end_of(state, leader_wait, cut, *one, repair_count).await {
         Ok((end, pin)) => {
-            state.backups.pin(cut, one.id, pin, state.shard.now());
+            state.partitions.pins.insert(one.id, pin, state.shard.now());
             Ok(Some(end))
         }
         Err(_) if locate(state, one.id).is_err() => Ok(None),
@@ -105,6 +106,7 @@ async fn cut_at_owner(
 async fn end_of(
     state: &ShardState,
     leader_wait: LeaderWait,
+    cut: CutId,
     WantedPartition { id, at, tier_end }: WantedPartition,
     repair_count: u64,
 ) -> Result<(PartitionCut, Pin), ErrorCode> {
@@ -123,7 +125,7 @@ async fn end_of(
     let repair_count = is_compacted.then_some(repair_count);
     Ok((
         PartitionCut { partition: id, start, end: offsets.high_watermark, first_epoch, leader_epoch: led.leader_epoch },
-        Pin { tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
+        Pin { cut, tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
     ))
 }
 

@@ -28,7 +28,7 @@ pub(super) fn period(state: &ShardState) -> Duration {
 
 /// Measures until the period has another duration. Returns `None` if a shard has stopped.
 async fn measure_with(state: &ShardState, duration: Duration) -> Option<()> {
-    let begin_period = || of_all_shards(state, |there| there.traffic.begin_period());
+    let begin_period = || of_all_shards(state, |there| there.partitions.traffic.begin_period());
     let changed = || state.topics.until(|| period(state) != duration);
     let mut meter = TrafficMeter::default();
     begin_period().await.ok()?;

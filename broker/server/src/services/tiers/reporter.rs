@@ -36,6 +36,6 @@ async fn changes_of_shard(state: Rc<ShardState>) -> Vec<TierChange> {
         pace().await;
     }
 
-    changes.extend(state.uploads.deletions.take().into_values());
+    changes.extend(state.partitions.tier_deletions.take().into_values());
     changes
 }

@@ -20,7 +20,7 @@ impl GroupLog {
     pub(crate) fn new(coordinator: CoordinatorRef, producer: ProducerId) -> Result<Self, ErrorCode> {
         let state = coordinator.state();
         let at = coordinator.partition();
-        let participant = state.participants.of(at, &state.topics.owned(at)?, producer, state.shard.now());
+        let participant = state.partitions.participants.of(at, &state.topics.owned(at)?, producer, state.shard.now());
         Ok(Self { coordinator, participant })
     }
 

@@ -90,7 +90,10 @@ impl ShardCoordinators {
                 ParticipantWork::Resolve => log.leader().resolve().await,
             };
         }
-        let log = RecordLog { state, participant: &state.participants.of(at, &partition, producer, state.shard.now()) };
+        let log = RecordLog {
+            state,
+            participant: &state.partitions.participants.of(at, &partition, producer, state.shard.now()),
+        };
         match duty {
             ParticipantWork::Mark(request) => log.leader().mark(request).await,
             ParticipantWork::Resolve => log.leader().resolve().await,
@@ -177,7 +180,7 @@ pub(crate) async fn watch_ongoing_transactions(coordinators: Rc<ShardCoordinator
             let led = locate(state, range.partition).and_then(|(at, _)| Ok((at, state.topics.owned(at)?)));
             let Ok((at, partition)) = led else { continue };
             open.insert((range.partition, range.producer));
-            let participant = state.participants.of(at, &partition, range.producer, now);
+            let participant = state.partitions.participants.of(at, &partition, range.producer, now);
             let is_old = now >= participant.heard_at.get() + ASK_PAUSE && !Mutation::RangeNeverAsks.is_active();
             // A participant that is at work now asks at a later look.
             if (is_old || !participant.participation.borrow().is_verified()) && participant.lock.available() > 0 {
@@ -188,8 +191,8 @@ pub(crate) async fn watch_ongoing_transactions(coordinators: Rc<ShardCoordinator
                 });
             }
         }
-        state.refusals.borrow_mut().expire(state.shard.wall_ms());
-        state.participants.sweep(|one| {
+        state.partitions.refusals.borrow_mut().expire(state.shard.wall_ms());
+        state.partitions.participants.sweep(|one| {
             open.contains(&(one.id, one.producer))
                 || (Mutation::EnrolmentSurvivesTerm.is_active() && one.participation.borrow().is_verified())
         });
