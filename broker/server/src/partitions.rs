@@ -18,11 +18,13 @@ pub(crate) mod produce_queues;
 pub(crate) mod replica_reads;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
-pub(crate) mod tiered;
+mod tiered;
 
 use std::cell::RefCell;
 
 use ouzel_protocol::kafka::Gap;
+
+pub(crate) use self::tiered::upkeep::run as maintain_tiered_reads;
 
 /// Reused memory for the requests of a shard that are handled at once. Empty between two requests.
 #[derive(Default)]

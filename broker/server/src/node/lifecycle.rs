@@ -36,7 +36,7 @@ use crate::node::open_files;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
-use crate::partitions::{compacting, owner, retention, scrubbing, tiered};
+use crate::partitions::{compacting, maintain_tiered_reads, owner, retention, scrubbing};
 use crate::peers::callers::PeerPort;
 use crate::requests::partition_requests::OwnerService;
 use crate::services::backups::{schedule, upkeep};
@@ -376,7 +376,7 @@ impl Lifecycle {
         self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
         self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
         if state.bucket.is_some() {
-            self.spawn_vital(&state, "upkeep of reads from the bucket", tiered::upkeep::run(Rc::clone(&state)));
+            self.spawn_vital(&state, "upkeep of reads from the bucket", maintain_tiered_reads(Rc::clone(&state)));
         }
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
         self.spawn_vital(&state, "queue of verifications", calls::serve(Rc::clone(&state), verify_calls));

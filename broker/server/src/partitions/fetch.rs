@@ -17,7 +17,8 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::owner_reads::{self, Awaited, Viewer};
+use crate::partitions::log::Viewer;
+use crate::partitions::owner_reads::{self, Awaited};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
@@ -267,7 +268,7 @@ async fn read<Read: AsRef<ReadRequest>>(
 
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
-        let of_shard = read_from(state, (leader_wait, viewer), shard, requests, left, at_least_one).await;
+        let of_shard = read_from(state, leader_wait, viewer, shard, requests, left, at_least_one).await;
         assert_eq!(of_shard.len(), indices.len());
 
         for (index, outcome) in indices.iter().zip(of_shard) {
@@ -281,20 +282,22 @@ async fn read<Read: AsRef<ReadRequest>>(
 
 async fn read_from(
     state: &Rc<ShardState>,
-    terms: (LeaderWait, Viewer),
+    leader_wait: LeaderWait,
+    viewer: Viewer,
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner_reads::read(state, terms, &requests, bytes_max, at_least_one).await;
+        return owner_reads::read(state, leader_wait, viewer, &requests, bytes_max, at_least_one).await;
     }
 
     state.metrics.hopped();
     let count = requests.len();
-    let read =
-        async move |owner: Rc<ShardState>| owner_reads::read(&owner, terms, &requests, bytes_max, at_least_one).await;
+    let read = async move |owner: Rc<ShardState>| {
+        owner_reads::read(&owner, leader_wait, viewer, &requests, bytes_max, at_least_one).await
+    };
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }

@@ -15,6 +15,7 @@ use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
 
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck};
+use crate::partitions::log::PartitionLog;
 use crate::replication::local::LocalReplica;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{
@@ -129,7 +130,7 @@ impl PartitionLeader {
             base_offset: placed.base_offset,
             leader_epoch: self.partition.leader_epoch,
             durability: Durability::Disk,
-            log_start: state.client_start(self.partition.partition_id, placed.log_start),
+            log_start: PartitionLog::new(state, self.partition.partition_id).visible_start(placed.log_start),
             times: AppendTimes { taken, appended: taken, committed: taken },
             // A batch that was sent again has the append time of its first copy.
             log_append_ms: if batch.log_append_ms == NO_STAMP { NO_STAMP } else { placed.max_timestamp },

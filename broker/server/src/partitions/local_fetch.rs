@@ -15,7 +15,8 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
-use crate::partitions::owner_reads::{self, Viewer};
+use crate::partitions::log::Viewer;
+use crate::partitions::owner_reads;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::state::ShardState;
 

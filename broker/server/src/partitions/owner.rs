@@ -14,14 +14,14 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::{Partition, TierChange, TierStep};
 use ouzel_protocol::peer::write_deletion;
-use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, OffsetSpec, PartitionId, SetId};
+use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, PartitionId, SetId};
 use ouzel_runtime::{Inbox, Instant, is_turn_over, pace, timeout_at};
 use ouzel_storage::StorageError;
 
 use crate::limits;
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::leader::PartitionLeader;
-use crate::partitions::tiered::lookups;
+use crate::partitions::log::PartitionLog;
 use crate::requests::error_map;
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{
@@ -101,7 +101,7 @@ pub(crate) async fn offsets(
     let lookups = requests.chunk_by(|a, b| a == b).map(async |equal| {
         pace().await;
         let (at, point) = equal[0];
-        let outcome = offset_one(state, (leader_wait, isolation), at, point).await;
+        let outcome = offset_one(state, leader_wait, isolation, at, point).await;
         std::iter::repeat_n(outcome.unwrap_or_else(OffsetOutcome::refused), equal.len())
     });
 
@@ -121,12 +121,13 @@ pub(crate) async fn offsets(
 
 async fn offset_one(
     state: &ShardState,
-    (leader_wait, isolation): (LeaderWait, IsolationLevel),
+    leader_wait: LeaderWait,
+    isolation: IsolationLevel,
     at: PartitionRef,
     point: LogPoint,
 ) -> Result<OffsetOutcome, ErrorCode> {
     let partition = leader_wait.current(state, at).await?;
-    let found = find_point(state, (at, partition), point, isolation).await;
+    let found = PartitionLog::new(state, partition.partition_id).find_point(point, isolation).await;
     state.topics.check_still_owned(at, partition)?;
     let current_epoch = partition.leader_epoch;
     let Some((offset, timestamp)) = found? else {
@@ -139,74 +140,6 @@ async fn offset_one(
     state.topics.check_still_owned(at, partition)?;
     let offset_epoch = written.map(|written| written.unwrap_or(current_epoch));
     Ok(OffsetOutcome { error: ErrorCode::None, offset: Some(offset), timestamp, offset_epoch, current_epoch })
-}
-
-/// Returns the offset of a point, with the timestamp of its record or -1. Returns `None` if there is no such point.
-async fn find_point(
-    state: &ShardState,
-    (at, partition): (PartitionRef, Partition),
-    point: LogPoint,
-    isolation: IsolationLevel,
-) -> Result<Option<(Offset, i64)>, ErrorCode> {
-    let id = partition.partition_id;
-    let tier = state.topics.tier(id).unwrap_or_default();
-    let local_start = || state.store.log_start(id).map_err(|error| error_map::of_storage(&error));
-    let offset = match point {
-        LogPoint::Spec(spec) => {
-            let (offset, timestamp) = offset_in(state, partition, spec, isolation).await?;
-            let is_found = timestamp >= 0 || matches!(spec, OffsetSpec::Earliest | OffsetSpec::Latest);
-            return Ok(is_found.then_some((offset, timestamp)));
-        }
-        LogPoint::EarliestLocal => Some(local_start()?.max(tier.start)),
-        LogPoint::LatestTiered => tier.newest.map(|newest| Offset(newest.end.0 - 1)),
-        LogPoint::EarliestPendingUpload => {
-            let image = state.topics.image();
-            let uploads = state.bucket.is_some() && image.topic(at.topic_id).is_some_and(|topic| image.uploads(topic));
-            (uploads || !tier.is_empty()).then_some(local_start()?.max(tier.end))
-        }
-    };
-    Ok(offset.map(|offset| (offset, -1)))
-}
-
-/// Looks up an offset in this shard's copy of a partition, whether the shard leads it or not. Also returns the
-/// timestamp of its record, or -1.
-pub(crate) async fn offset_in(
-    state: &ShardState,
-    partition: Partition,
-    spec: OffsetSpec,
-    isolation: IsolationLevel,
-) -> Result<(Offset, i64), ErrorCode> {
-    let id = partition.partition_id;
-    let store = &state.store;
-    let code = |error: StorageError| error_map::of_storage(&error);
-    let offsets = state.client_offsets(id).map_err(code)?;
-
-    let found = match spec {
-        OffsetSpec::Earliest => Ok(Some((offsets.log_start, -1))),
-        OffsetSpec::Latest => Ok(None),
-        OffsetSpec::MaxTimestamp => store.newest_record(id).await,
-        OffsetSpec::Timestamp(timestamp) => store.offset_for_timestamp(id, timestamp).await,
-    };
-    let found = found.map_err(|error| {
-        if !matches!(error, StorageError::AwaitsRepair { .. }) {
-            tracing::error!(shard = state.index.0, partition = id.0, %error, "offset lookup by timestamp failed");
-        }
-        code(error)
-    })?;
-
-    // The start of a tier rises before that of the local log (rule B8).
-    let local = found.map(|(offset, timestamp)| (offset.max(offsets.log_start), timestamp));
-    let found = match spec {
-        _ if state.topics.tier(id).is_none() => local,
-        OffsetSpec::Earliest | OffsetSpec::Latest => local,
-        OffsetSpec::MaxTimestamp => Box::pin(lookups::newest_record(state, id, local)).await?,
-        OffsetSpec::Timestamp(timestamp) => Box::pin(lookups::by_timestamp(state, id, timestamp, local)).await?,
-    };
-
-    // A lookup may have waited for its record.
-    let end = store.offsets(id).map_err(code)?.end(isolation);
-    let is_visible = |(offset, _): &(Offset, i64)| *offset < end || spec == OffsetSpec::Earliest;
-    Ok(found.filter(is_visible).unwrap_or((offsets.end(isolation), -1)))
 }
 
 /// Raises the log start of partitions durably, to an offset or to the high watermark. Returns the new log starts.
@@ -312,7 +245,7 @@ pub(crate) fn status(state: &ShardState, partitions: &[PartitionRef]) -> Vec<Par
 
 /// Returns the status of one partition; `None` if this shard has no replica of it.
 pub(crate) fn status_of(state: &ShardState, id: PartitionId, state_word: &'static str) -> Option<PartitionStatus> {
-    let offsets = state.client_offsets(id).ok()?;
+    let offsets = PartitionLog::new(state, id).offsets().ok()?;
     Some(PartitionStatus {
         log_start: offsets.log_start,
         end_offset: offsets.high_watermark,

@@ -16,12 +16,11 @@ use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
 use ouzel_protocol::{
-    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
+    ClusterId, ErrorCode, FeatureLevel, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex,
 };
-use ouzel_remote::ChunkError;
 use ouzel_runtime::sync::{Event, Notify, Semaphore, oneshot};
 use ouzel_runtime::{Account, Instant, Shard};
-use ouzel_storage::{CodecRunner, LogOffsets, MemoryScale, StorageError, Store};
+use ouzel_storage::{CodecRunner, MemoryScale, Store};
 
 use crate::config::declared_topics::DeclaredTopic;
 use crate::config::descriptors::DescriptorBudget;
@@ -252,25 +251,6 @@ impl ShardState {
         let partition = self.topics.owned(at)?;
         let has_lease = partition.set.is_none_or(|set| self.replica(set).is_some_and(|replica| replica.has_lease()));
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
-    }
-
-    /// Returns the bounds of a partition as clients see them, with its tiered records.
-    pub(crate) fn client_offsets(&self, id: PartitionId) -> Result<LogOffsets, StorageError> {
-        let local = self.store.offsets(id)?;
-        // A follower may learn of a deletion before it has the deleted records.
-        let log_start = self.client_start(id, local.log_start).min(local.high_watermark);
-        Ok(LogOffsets { log_start, last_stable: local.last_stable.max(log_start), ..local })
-    }
-
-    /// Returns the log start that clients see, if this shard's log begins at `local_start`.
-    pub(crate) fn client_start(&self, id: PartitionId, local_start: Offset) -> Offset {
-        self.topics.tier(id).map_or(local_start, |tier| tier.visible_start(local_start))
-    }
-
-    /// Returns the partitions in which a read of this shard has met a missing or damaged chunk.
-    pub(crate) fn unreadable_chunks(&self) -> Vec<(PartitionId, ChunkError)> {
-        let Some(bucket) = &self.bucket else { return Vec::new() };
-        bucket.reads.unreadable.borrow().iter().map(|(id, chunk)| (*id, chunk.error.clone())).collect()
     }
 
     /// Returns false if the node only reads its bucket, so that a restore drill sees the whole backup (rule K9).

@@ -32,6 +32,7 @@ use crate::api::admin::verifications::Verifications;
 use crate::connection::connections::Connections;
 use crate::limits;
 use crate::memory::state_memory::StateUsage;
+use crate::partitions::log::PartitionLog;
 use crate::requests::query_service::QueryService;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups;
@@ -331,7 +332,7 @@ pub(super) async fn topic_totals(state: &ShardState, topic: &Topic, steps: &Step
         }
 
         // The partition may have been dropped since the image was made.
-        let Ok(offsets) = state.client_offsets(partition.partition_id) else { continue };
+        let Ok(offsets) = PartitionLog::new(state, partition.partition_id).offsets() else { continue };
         let segments = state.store.segments(partition.partition_id).unwrap_or_default();
         let bytes = state.store.stored_bytes(partition.partition_id).unwrap_or(0);
         totals.stored_bytes += bytes;

@@ -16,7 +16,7 @@ use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
-use crate::partitions::tiered::reader::TierReader;
+use crate::partitions::log::PartitionLog;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::comparisons::{Outcome, Replicas, StopReason};
 use crate::shard::state::ShardState;
@@ -239,7 +239,7 @@ impl Verification {
     /// Reads and checks the chunks of a partition.
     async fn verify_chunks(&self, topic: &Topic, index: PartitionIndex) {
         let id = topic.partition(index).expect("the caller walks the topic").partition_id;
-        let tier = || self.state.topics.tier(id).filter(|tier| !tier.is_empty());
+        let log = PartitionLog::new(&self.state, id);
         let note = |reason: &dyn Display| {
             let mut report = self.report.borrow_mut();
             report.chunk_failures += 1;
@@ -248,16 +248,17 @@ impl Verification {
             }
         };
 
-        let Some(begun) = tier() else { return };
-        let Some(reader) = TierReader::new(&self.state, id) else {
+        if !log.has_chunks() {
+            return;
+        }
+        if self.state.bucket.is_none() {
             return note(&"not read, because this node has no remote.storage.url");
-        };
+        }
         if self.bucket_failure_count.get() >= OBSTACLE_COUNT_MAX {
             return note(&"not read, because requests to the bucket are failing");
         }
 
-        let is_kept = |end| tier().is_some_and(|now| now.generation == begun.generation && now.start < end);
-        let verified = reader.verify(|result| match result {
+        let verified = log.verify_chunks(|result| match result {
             Ok(bytes) => {
                 self.report.borrow_mut().intact_chunks += 1;
                 self.read_bytes.update(|read| read + u64::from(bytes));
@@ -267,9 +268,7 @@ impl Verification {
                 self.bucket_failure_count.update(|count| count + 1);
                 note(&error);
             }
-            Err(error) if is_kept(error.offsets.end) => note(&error),
-            // The chunk has expired since the walk began.
-            Err(_) => {}
+            Err(error) => note(&error),
         });
         verified.await;
     }

@@ -31,7 +31,7 @@ use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::fetch::{FetchLimits, collect, trim, withhold_denied};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
-use crate::partitions::owner_reads::Viewer;
+use crate::partitions::log::Viewer;
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};

@@ -16,7 +16,7 @@ use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::fetch::{FetchLimits, collect, trim};
 use crate::partitions::local_fetch::{LocalResult, gather};
-use crate::partitions::owner_reads::Viewer;
+use crate::partitions::log::Viewer;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::work_memory::Growth;

@@ -42,19 +42,29 @@ impl<'a> TierReader<'a> {
     }
 
     /// Reads and checks all chunks without the caches. Reports the size or the error of each one, and ends at a failure
-    /// of the bucket.
+    /// of the bucket. Damage in a chunk that has expired meanwhile is not reported.
     pub(crate) async fn verify(&self, mut report: impl FnMut(Result<u32, ChunkError>)) {
         let mut walk = self.walk(self.tier.start);
         while let Some(next) = self.chunks.next(&mut walk, |_| true).await.transpose() {
             let verified =
                 async { self.verify_chunk(next.map_err(|error| self.failed_check(error.offsets.start, error))?).await }
                     .await;
+            if verified.as_ref().is_err_and(|error| error.is_damage() && !self.still_holds(error.offsets.end)) {
+                continue;
+            }
+
             let is_down = verified.as_ref().is_err_and(|error| !error.is_damage());
             report(verified);
             if is_down {
                 return;
             }
         }
+    }
+
+    /// Returns whether the current tier still has records of this reader's chunk that ends at `end`.
+    fn still_holds(&self, end: Offset) -> bool {
+        let Some(now) = self.state.topics.tier(self.id) else { return false };
+        !now.is_empty() && now.generation == self.tier.generation && now.start < end
     }
 
     async fn verify_chunk(&self, chunk: ChunkEntry) -> Result<u32, ChunkError> {

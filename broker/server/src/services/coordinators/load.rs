@@ -70,8 +70,8 @@ pub(super) async fn from_disk<M: StateMachine>(
     shared: &M::Shared,
 ) -> Result<LoadedState<M>, LoadError> {
     let Partition { partition_id, set, leader_epoch, .. } = state.topics.owned(at).map_err(LoadError::NotHere)?;
-    let log = PartitionLog::of(state, partition_id);
-    let LogOffsets { log_start: start, high_watermark: end, .. } = log.offsets()?;
+    let log = PartitionLog::new(state, partition_id);
+    let LogOffsets { log_start: start, high_watermark: end, .. } = log.local_offsets()?;
     let stored = *state.topics.image().locate(partition_id).expect("the partition is owned").2;
     let log_end = LogEnd::of(&stored, leader_epoch, log.last_epoch()?);
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
@@ -183,12 +183,12 @@ impl<M: StateMachine> LoadedState<M> {
         from: Offset,
         end: Offset,
     ) -> Result<(), LoadError> {
-        let log = PartitionLog::of(state, partition_id);
+        let log = PartitionLog::new(state, partition_id);
         let mut offset = from;
         while offset < end {
             let bytes_max = limits::COORDINATOR_LOAD_BYTES;
-            let plan = log.plan_read(offset, bytes_max)?;
-            let pieces = match log.read(plan).await {
+            let plan = log.plan_local_read(offset, bytes_max)?;
+            let pieces = match log.read_planned(plan).await {
                 Ok(pieces) => pieces,
                 Err(error) if set.is_some() => {
                     self.has_copied = true;

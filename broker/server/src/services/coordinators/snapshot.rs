@@ -118,7 +118,7 @@ async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotEr
     let state = at.state();
     let partition_id = owned(at)?;
     let included_bytes = at.stored().tail_bytes.get();
-    let offsets = PartitionLog::of(state, partition_id).offsets().map_err(|_| SnapshotError::Gone)?;
+    let offsets = PartitionLog::new(state, partition_id).local_offsets().map_err(|_| SnapshotError::Gone)?;
     let offset = if Mutation::SnapshotSkipsPending.is_active() { offsets.high_watermark } else { offsets.last_stable };
     let mut writer = SnapshotWriter::create(&state.shard.fs(), state.data_dir(), partition_id).await?;
     let taken = async {

@@ -16,7 +16,7 @@ use super::waiting::{Wait, isolation_of};
 use super::worker::Worker;
 use super::{excerpting, keeper};
 use crate::limits::READ_TIME_MAX;
-use crate::partitions::owner_reads::{Viewer, read_in};
+use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::services::coordinators::now;
@@ -168,7 +168,8 @@ impl Pass {
         let room_bytes = self.demand.bytes.saturating_sub(self.used_bytes);
         let bytes_max = bytes.min(room_bytes);
         let request = ReadRequest { at: share.at, offset: from, bytes_max, leader_epoch: None };
-        let read_log = read_in(state, (share.partition, viewer), &request, bytes_max, self.used_bytes == 0);
+        let limit = ReadLimit { bytes_max, at_least_one: self.used_bytes == 0 };
+        let read_log = PartitionLog::new(state, share.partition.partition_id).read(state, viewer, &request, limit);
         let read = match self.expected_count(share).filter(|count| excerpting::suits(*count, room_bytes)) {
             Some(count) => excerpting::read(state, (share, viewer.isolation), (from, count), read_log).await?,
             None => read_log.await?,

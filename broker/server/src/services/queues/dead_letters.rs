@@ -18,7 +18,7 @@ use ouzel_storage::CodecRunner;
 
 use self::letter::{COPIED_BYTES, Letter, Origin};
 use crate::limits::QUOTA_CHECK_PAUSE;
-use crate::partitions::owner_reads::{Viewer, read_in};
+use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
 use crate::partitions::produce::{append_durably, batch_bytes_max};
 use crate::requests::batch_walk::Walk;
 use crate::requests::partition_requests::{OwnerResult, ReadRequest};
@@ -173,7 +173,9 @@ async fn with_records(
     let client = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let viewer = Viewer { client, rack: ClientRack::default(), isolation: IsolationLevel::ReadUncommitted };
     let request = ReadRequest { at: share.at, offset: first.offset, bytes_max: COPIED_BYTES, leader_epoch: None };
-    let read = read_in(state, (share.partition, viewer), &request, COPIED_BYTES, true).await.map_err(Obstacle::Read)?;
+    let limit = ReadLimit { bytes_max: COPIED_BYTES, at_least_one: true };
+    let log = PartitionLog::new(state, share.partition.partition_id);
+    let read = log.read(state, viewer, &request, limit).await.map_err(Obstacle::Read)?;
     match read.error {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => return Ok((letters[..count_below(read.log_start)].to_vec(), codec)),

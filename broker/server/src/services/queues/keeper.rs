@@ -21,6 +21,7 @@ use super::dead_letters;
 use super::worker::Worker;
 use crate::memory::state_memory::EntryCharge;
 use crate::partitions::epoch_ends;
+use crate::partitions::log::PartitionLog;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{OwnerResult, PartitionRef};
 use crate::services::coordinators::{now, partition_of};
@@ -70,7 +71,9 @@ pub(super) fn configure(state: &ShardState, share: &LedShare) {
 
 /// Finishes the records that retention has deleted, and returns the bounds of the log.
 pub(super) fn follow_log(state: &ShardState, share: &LedShare) -> Result<LogOffsets, ErrorCode> {
-    let log = state.client_offsets(share.partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
+    let log = PartitionLog::new(state, share.partition.partition_id)
+        .offsets()
+        .map_err(|error| error_map::of_storage(&error))?;
     if share.view(SharePartition::start_offset).is_some_and(|start| start < log.log_start) {
         share.update(|machine| machine.advance_log_start(log.log_start, now(state)));
     }

@@ -14,7 +14,7 @@ use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{pace, timeout_at};
 
 use super::worker::Worker;
-use crate::partitions::tiered::fetch::until_loaded;
+use crate::partitions::log::PartitionLog;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::share_partitions::LedShare;
@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(super) enum Wait {
     /// Its turn for available records.
     Records,
-    /// The end of the load of this offset from the bucket.
+    /// The end of the load that a read at this offset has started.
     Load(Offset),
     /// The end of a pause, because memory was short or a compaction has overtaken the read.
     Pause,
@@ -54,7 +54,8 @@ async fn until_event(state: &ShardState, worker: &Worker, at: PartitionRef, wait
         (Wait::Pause, _) => state.shard.sleep(RETRY_PAUSE).await,
         (_, None) => {}
         (Wait::Load(offset), Some(share)) => {
-            Box::pin(until_loaded(state, worker.client, share.partition.partition_id, offset)).await;
+            let log = PartitionLog::new(state, share.partition.partition_id);
+            Box::pin(log.until_loaded(worker.client, offset)).await;
         }
         (Wait::Records, Some(share)) => {
             if let Some(check) = share.ticket_check(worker.owner)
@@ -73,7 +74,7 @@ async fn until_available(state: &ShardState, share: &LedShare) {
     let id = share.partition.partition_id;
     while let Some(next_read) = share.view(SharePartition::next_read) {
         let isolation = isolation_of(state, share);
-        let is_visible = |offset| state.client_offsets(id).is_ok_and(|log| offset < log.end(isolation));
+        let is_visible = |offset| PartitionLog::new(state, id).offsets().is_ok_and(|log| offset < log.end(isolation));
         let changed = share.changed.notified();
 
         match (next_read, share.expects_fetch_until.get().filter(|until| *until > state.shard.now())) {

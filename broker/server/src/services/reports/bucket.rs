@@ -10,6 +10,7 @@ use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_remote::overtaken_warning;
 
 use super::waits::WARNING_COUNT_MAX;
+use crate::partitions::log::unreadable_chunks;
 use crate::shard::bucket::status::{BucketStatus, Outage};
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
@@ -35,7 +36,7 @@ pub(crate) fn snapshot(state: &ShardState) -> Option<BucketSnapshot> {
     Some(BucketSnapshot {
         status: state.bucket.as_ref()?.status(),
         untiered_bytes: state.uploads.untiered_bytes.get(),
-        unreadable_partitions: state.unreadable_chunks().len(),
+        unreadable_partitions: unreadable_chunks(state).len(),
         last_backup_ms: state.backups.status().newest_ms,
     })
 }
@@ -125,7 +126,7 @@ fn of_backups(status: &BackupStatus, overtaken_count: u32, interval_ms: u64, now
 
 fn of_partitions(state: &ShardState) -> Vec<Finding> {
     let image = state.topics.image();
-    let unreadable = state.unreadable_chunks().into_iter().filter_map(|(id, error)| {
+    let unreadable = unreadable_chunks(state).into_iter().filter_map(|(id, error)| {
         let (topic, index, _) = image.locate(id)?;
         let topic = &topic.name;
         Some(Finding {

@@ -16,6 +16,7 @@ use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
 use super::{bucket, tables, waits};
+use crate::partitions::log::unreadable_chunks;
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -99,7 +100,7 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     }
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
-    faults.extend(state.unreadable_chunks().into_iter().map(|(id, _)| Fault::Damaged(id)));
+    faults.extend(unreadable_chunks(state).into_iter().map(|(id, _)| Fault::Damaged(id)));
     faults.extend(state.comparisons.differing(&state.store).into_keys().map(Fault::Differs));
     faults
 }

@@ -11,7 +11,7 @@ use ouzel_remote::find_gaps;
 use ouzel_runtime::pace;
 
 use super::discard::{self, Cause};
-use crate::partitions::tiered::upkeep::probe;
+use crate::partitions::log::PartitionLog;
 use crate::shard::bucket::ShardBucket;
 use crate::shard::state::ShardState;
 
@@ -65,7 +65,8 @@ async fn settle(state: &Rc<ShardState>, gaps: Gaps) -> Gaps {
         let leads = state.topics.image().locate(id).is_some_and(|(.., partition)| state.topics.leads(partition));
         let is_settled = leads
             && !state.stopping.is_set()
-            && (probe(state, id, offset).await || discard::begin(state, id, Cause::LostChunk(offset)));
+            && (PartitionLog::new(state, id).probe_chunk(offset).await
+                || discard::begin(state, id, Cause::LostChunk(offset)));
         if !is_settled {
             open.insert(id, offset);
         }

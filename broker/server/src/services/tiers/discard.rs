@@ -9,7 +9,7 @@ use ouzel_broker_core::{MetadataImage, TierChange, TierStep};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionId};
 
-use crate::partitions::tiered::upkeep::probe;
+use crate::partitions::log::PartitionLog;
 use crate::services::comparisons::{StopReason, remaining};
 use crate::shard::metadata_changes::change_tiers;
 use crate::shard::state::ShardState;
@@ -80,7 +80,7 @@ async fn discard(state: &ShardState, id: PartitionId, cause: Cause) -> Option<()
     loop {
         let verified = verify(state, &mut verification).await;
         if let Cause::LostChunk(offset) = cause
-            && probe(state, id, offset).await
+            && PartitionLog::new(state, id).probe_chunk(offset).await
         {
             return None;
         }

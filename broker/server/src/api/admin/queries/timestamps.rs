@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use ouzel_broker_core::Partition;
 use ouzel_protocol::{BatchHeader, LeaderEpoch, Offset, PartitionId};
-use ouzel_remote::BLOCK_BYTES_MAX;
-use ouzel_runtime::{Instant, timeout_at};
+use ouzel_runtime::Instant;
 
-use crate::partitions::tiered::fetch as tiered;
+use crate::partitions::log::PartitionLog;
 use crate::shard::state::ShardState;
 
 /// Bytes that a shard may read from disk in one period.
@@ -81,22 +80,12 @@ impl Timestamps {
         }
 
         let (id, _, offset) = at;
-        if tiered::is_remote(state, id, offset) {
-            // No query waits for the bucket. The next one finds the block in memory.
-            let may_load = || self.admits_read(state.shard.now(), BLOCK_BYTES_MAX);
-            return Some(self.keep(at, Batch::of(&tiered::header_at(state, id, offset, may_load)?)));
-        }
-        if !state.store.plan_read(id, offset, 1, true).ok()?.needs_disk() {
-            return Some(Batch::of(&state.store.header_at(id, offset).await.ok()??));
-        }
+        let admits_read = |bytes: usize| self.admits_read(state.shard.now(), bytes.max(READ_BYTES_MIN));
+        let peeked = PartitionLog::new(state, id).peek_header(state, offset, deadline, admits_read).await?;
+        self.spent_bytes.update(|spent| spent + peeked.unannounced_bytes.saturating_sub(READ_BYTES_MIN));
 
-        let now = state.shard.now();
-        if now >= deadline || !self.admits_read(now, READ_BYTES_MIN) {
-            return None;
-        }
-        let header = timeout_at(&state.shard, deadline, state.store.header_at(id, offset)).await.ok()?.ok()??;
-        self.spent_bytes.update(|spent| spent + header.total_bytes().saturating_sub(READ_BYTES_MIN));
-        Some(self.keep(at, Batch::of(&header)))
+        let batch = Batch::of(&peeked.header);
+        Some(if peeked.is_recent { batch } else { self.keep(at, batch) })
     }
 
     /// Takes the least cost of a read from the budget, if any is left.
