@@ -1,4 +1,6 @@
-//! Partitions: the work of their owners, and the calls of other shards to them.
+//! Produce, fetch, retention and compaction. Each partition belongs to one shard, its *owner*, and other shards send
+//! their requests there. Appends go through `PartitionLeader` and reads through `PartitionLog`, so the layers above do
+//! not need to know about replication or tiers.
 
 pub(crate) mod committed;
 pub(crate) mod compacting;

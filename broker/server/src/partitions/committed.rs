@@ -1,4 +1,5 @@
-//! Prepares the records of one read for a `read_committed` consumer. Lives on the shard that stores the partition.
+//! Prepares the result of a read for a `read_committed` consumer: cuts it off at the last stable offset and lists the
+//! aborted transactions in it. Runs on the shard that stores the partition.
 
 use std::collections::BTreeSet;
 

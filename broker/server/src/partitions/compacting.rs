@@ -1,6 +1,5 @@
-//! Runs compaction: searches the partitions of this shard periodically for those that are worth it, and compacts one at
-//! a time, the one with the largest share of new bytes first. `storage/src/cleanup/compaction.rs` does the work. Lives
-//! on every shard, for the partitions it owns.
+//! Schedules compaction. Each shard periodically looks for partitions that are worth compacting and compacts them one
+//! at a time, starting with the highest dirty ratio. The compaction itself is in `storage/src/cleanup/compaction.rs`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! A batch between its two moments: it is *dispatched*, and waits until it is *produced*. Lives on the owner shard.
+//! A batch that has its position in the log (it is *dispatched*) and is waiting on the owner shard to be acknowledged
+//! (*produced*).
 
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch};

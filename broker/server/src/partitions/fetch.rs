@@ -1,7 +1,7 @@
-//! Fetch with long poll, for both protocols. Reads the visible records. If they are fewer than the client waits for,
-//! the fetch is parked at the owners, and reads again when new records are visible. A parked fetch holds its plan but
-//! no records: memory for records is taken just before a read, and kept until the response is sent. Runs on the
-//! connection's shard.
+//! Handles fetches of both protocols, including long polling, on the connection's shard. If fewer records are visible
+//! than the client asked for, the fetch is parked at the partitions' owners and reads again when more arrive. A parked
+//! fetch keeps its plan but no records, because memory for records is reserved just before a read and held until the
+//! response has been sent.
 
 use std::pin::Pin;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! Inspects the records of produced batches before they are appended, because consumers get them as they are stored.
-//! The connection waits meanwhile, so its produce requests stay in order. Lives on the connection's shard.
+//! Validates the records of produced batches before they are appended, because consumers receive them exactly as they
+//! are stored. This runs on the connection's shard, and the connection waits for it so that its produce requests stay
+//! in order.
 
 use bytes::Bytes;
 use ouzel_protocol::records::{Inspection, Inspector, InvalidRecord, RecordRules};

@@ -1,8 +1,8 @@
-//! A partition that this shard leads: the one door to its log for appends. Only this module knows whether that log is
-//! local or replicated. Lives on the owner shard.
+//! A partition that this shard leads. Every append goes through [`PartitionLeader`], so no other module needs to know
+//! whether the log is local or replicated.
 //!
-//! A [`PartitionLeader`] allocates nothing, and is true only until the next `await`. So its functions that wait take it
-//! by value, and their callers look the partition up again.
+//! A `PartitionLeader` is created without allocating and is only valid until the next `await`. Its async methods
+//! therefore take it by value, which forces the caller to look the partition up again afterwards.
 
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
-//! Reads the records of a fetch that this shard has in memory, for both protocols. This takes no allocation.
-//! `fetch.rs` handles all other fetches. On a host with several cores, those are most fetches of Kafka's clients,
-//! because they name a partition of another shard. Runs on the connection's shard.
+//! The fast path for fetches in both protocols: if this shard has all the requested records in memory, it reads them
+//! without allocating. Every other fetch goes through `fetch.rs`. On a host with several cores that includes most
+//! fetches from Kafka clients, because they usually ask for a partition of another shard.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};

@@ -1,10 +1,10 @@
-//! The work of a partition's owner: appends, looks up offsets, deletes records. Local connections call these
-//! functions, and other shards reach them through the queues.
+//! The owner's side of appends, offset lookups and DeleteRecords. Local connections call these functions directly, and
+//! other shards reach them through the queues. This code keeps the appends from each queue in order, and never parses a
+//! client's bytes.
 //!
-//! Owns only the order of the appends of each queue. Never parses a client's bytes. Lives on every shard, for the
-//! partitions it owns. A partition request names the topic and the partition index, and the owner looks them up in its
-//! own metadata. So a request for a partition that was just deleted is refused. A request from newer metadata waits
-//! until this shard has applied that metadata.
+//! A request identifies its partition by topic and index, and the owner looks that up in its own metadata, so a request
+//! for a partition that was just deleted is rejected. If the sender had newer metadata, the request waits until this
+//! shard has caught up.
 
 pub(crate) mod parked;
 

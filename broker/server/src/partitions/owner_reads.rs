@@ -1,7 +1,9 @@
-//! The reads of a partition's owner: from memory, disk or bucket, and the wait of a long poll. Local connections call
-//! these functions, and other shards reach them through the queues. Lives on every shard, for the partitions it owns.
+//! The owner's side of a fetch. It checks that this shard may serve each partition, divides the response's size limit
+//! among them, reads them through `PartitionLog`, and parks long polls. Local connections call these functions
+//! directly, and other shards reach them through the queues.
 //!
-//! Each read checks the leader epoch that its client names. In any other epoch, this shard is not the leader (rule Q3).
+//! Every read checks the leader epoch that the client sent, and fails with `NotLeader` if the partition is in a
+//! different one (rule Q3).
 
 use std::future::Future;
 use std::pin::Pin;

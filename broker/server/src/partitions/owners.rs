@@ -1,4 +1,5 @@
-//! Calls the owners of partitions, on any shard. Owns no state. Runs on any shard.
+//! Routes requests to the shards that own their partitions, and collects the results in request order. It keeps no
+//! state and can be called from any shard.
 
 use std::pin::{Pin, pin};
 use std::rc::Rc;

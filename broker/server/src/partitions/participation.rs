@@ -1,8 +1,9 @@
-//! The leader of a partition in transactions: verifies batches, lets markers pass, and asks about ongoing transactions
-//! (rules X1, X2, X4 and X6). `ouzel_transactions::Participation` decides each step, and the caller appends. So
-//! partitions of records and the coordinators of groups share this code. Lives on the shard that owns the partition.
+//! A partition leader's role in transactions: it verifies batches, admits markers, and asks the coordinator about
+//! ongoing transactions (rules X1, X2, X4 and X6). `ouzel_transactions::Participation` decides each step and the caller
+//! does the appending, which lets ordinary partitions and group coordinators share this code. It runs on the shard that
+//! owns the partition.
 //!
-//! None of these functions may be cancelled: an append could then outlive its lock.
+//! Never cancel these functions, because an append could then outlive its lock.
 
 use std::time::Duration;
 

@@ -1,12 +1,12 @@
-//! Produce, for both protocols, in two moments. *Dispatched*: every batch and its records are checked, and the batch
-//! has its position in its owner's order. Only this is awaited before the connection's next frame is parsed.
-//! *Produced*: every batch has reached the durability level of its topic. Then `produce_queues.rs` sends the response.
-//! Runs on the connection's shard.
+//! Handles produce requests of both protocols on the connection's shard, in two stages. A request is *dispatched* once
+//! all its batches have been validated and have their place in their owner's order, and the connection waits only for
+//! that before it parses the next frame. The request is *produced* once every batch has reached its topic's durability
+//! level, and `produce_queues.rs` then sends the response.
 //!
-//! There are two ways. If all partitions belong to this shard and there is capacity for the batches, they are read in
-//! the receive buffer, without an allocation. All other requests have a body of their own. The native client connects
-//! to the shard of each partition. Kafka's clients do not know shards, so on a host with several cores most of their
-//! requests name a partition of another shard and take the second way.
+//! If all partitions belong to this shard and there is capacity for the batches, the request takes a fast path that
+//! reads them straight from the receive buffer without allocating. Any other request gets a body of its own. The native
+//! client connects to the shard of each partition, but Kafka clients do not know about shards, so on a host with
+//! several cores most of their requests take the slower path.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::Range;

@@ -1,9 +1,9 @@
-//! The produce requests of one connection that are dispatched but not produced yet, in both protocols. Owns their
-//! queues, and sends each response once its batches have reached their durability level.
+//! Holds a connection's produce requests between dispatch and acknowledgement, and sends each response once its batches
+//! have reached their durability level. It serves both protocols and runs on the connection's shard.
 //!
-//! The batches of one shard reach their durability level in the order of the journal. So each level has one queue,
-//! first in, first out, and one task that waits for its front. Requests with batches of other shards have a queue of
-//! their own. The lists of appends are reused. Lives on the connection's shard.
+//! A shard's batches reach a durability level in journal order, so each level needs only a FIFO queue and one task that
+//! waits for the request at its front. Requests with batches for other shards have a separate queue. The lists of
+//! appends are reused from one request to the next.
 
 use std::cell::RefCell;
 use std::ops::Deref;

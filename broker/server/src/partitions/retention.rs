@@ -1,6 +1,5 @@
-//! Runs retention: checks the partitions of this shard periodically and deletes old segments.
-//! `storage/src/cleanup/retention.rs` decides which segments are old by the topic's rules. Lives on every shard, for
-//! the partitions it owns.
+//! Applies retention. Each shard periodically checks the partitions that it stores and deletes their expired segments.
+//! `storage/src/cleanup/retention.rs` decides which segments have expired under the topic's settings.
 
 mod tiered;
 

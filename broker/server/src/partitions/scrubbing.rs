@@ -1,8 +1,8 @@
-//! Runs the scrub: reads the stored records of this shard slowly, again and again, so that damage is found and logged
-//! before a consumer needs the records. `storage/src/read.rs` checks them. Lives on every shard, for the partitions it
-//! owns.
+//! Scrubs the partitions that this shard stores. It keeps re-reading their records at a slow pace, so that damage is
+//! found and logged before a consumer needs them. The checks themselves are in `storage/src/read.rs`.
 //!
-//! A round begins at a random place. So a node that restarts before its rounds end still checks all records over time.
+//! Each round starts at a random position, so a node that restarts before it finishes a round still covers all records
+//! over time.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Reads of tiered records, on every shard that has a replica of their partition. `docs/rules/tiers.md` has the rules.
+//! Reads records from the bucket, on any shard that has a replica of their partition. Other code reaches this through
+//! `PartitionLog`. The caches and limits are in `shard/bucket/`, and the rules are in `docs/rules/tiers.md`.
 
 pub(crate) mod fetch;
 pub(crate) mod lookups;

@@ -1,5 +1,6 @@
-//! The one way from a shard to the bucket. Counts each request, logs outages, refuses changes without the permission
-//! to write, and finds the chunks that are still under the id of an earlier cluster. Lives on every shard.
+//! A shard's access to the bucket. All requests go through [`ShardBucket`], which counts them, logs outages, and
+//! rejects changes unless the node has permission to write. After a restore, it also finds chunks that are still stored
+//! under an earlier cluster's id.
 
 pub(crate) mod cache;
 pub(crate) mod reads;

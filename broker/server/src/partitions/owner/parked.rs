@@ -1,5 +1,6 @@
-//! Transactional batches at the owner of their partition. Each is *parked* in a task of its own until it has an
-//! verification (rule X1). It keeps its order among the batches of its producer, and holds no other batch up.
+//! Appends transactional batches on the partition's owner. Each batch is *parked* in its own task until its transaction
+//! has been verified (rule X1), so it stays in order with its producer's other batches without holding up anyone
+//! else's.
 
 use std::rc::Rc;
 

@@ -1,5 +1,6 @@
-//! The retention of the segments of a partition with a tier. The topic's rules raise the start of the tier, and the log
-//! start follows that (rule B8). Local retention raises the log start further, up to the tier's end (rule B4).
+//! Segment retention for a partition that has a tier. The topic's retention settings raise the start of the tier first,
+//! and the log start follows (rule B8). Local retention can raise the log start further, but never past the end of the
+//! tier (rule B4).
 
 use ouzel_broker_core::{LocalRetention, MetadataImage, Partition, Tier, TierChange, TierStep, Topic};
 use ouzel_protocol::Offset;

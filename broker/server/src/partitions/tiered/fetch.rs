@@ -1,5 +1,6 @@
-//! Serves fetches from the blocks in memory. A read never waits for the bucket: it begins a *load*, which is a task of
-//! its own. So the other partitions of the fetch are served meanwhile, and a parked fetch holds no memory for records.
+//! Serves fetches of tiered records from the block cache. A read never waits for the bucket: on a cache miss it starts
+//! a *load* in a separate task and returns. That way the fetch's other partitions are served in the meantime, and a
+//! parked fetch holds no memory for records.
 
 use std::net::SocketAddr;
 use std::ops::Range;

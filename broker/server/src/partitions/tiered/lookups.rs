@@ -1,5 +1,6 @@
-//! The reads that wait for the bucket: lookups by time, the ends of leader epochs, and the console's reads. Each search
-//! follows that of the local log, so it also covers the records that have left the disk meanwhile. All are cancel-safe.
+//! The reads that wait for the bucket: lookups by timestamp, the ends of leader epochs, and reads for the console. Each
+//! search runs after the same search in the local log, so it also covers records that left the disk in between. All of
+//! them are cancel-safe.
 
 use std::ops::Range;
 use std::pin::pin;

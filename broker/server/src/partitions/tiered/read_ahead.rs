@@ -1,5 +1,6 @@
-//! Loads the next blocks of a consumer that has finished one, also across chunks. The window doubles with each block
-//! that the consumer finishes soon. So a fast consumer waits for no single request, and a slow one costs one block.
+//! Prefetches the next blocks when a consumer finishes one, even across chunks. The window doubles each time the
+//! consumer finishes a block quickly, so a fast consumer does not wait for individual requests while a slow one only
+//! ties up one block.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Finds and reads the blocks of one tier, through the caches of the shard. All waits are cancel-safe.
+//! Finds and reads the blocks of one partition's tier, using the shard's caches. Everything here is cancel-safe.
 
 use std::rc::Rc;
 

@@ -1,4 +1,5 @@
-//! Frees the memory of readers that have left, and keeps the list of unreadable chunks true.
+//! Background maintenance for tiered reads. It frees the memory of consumers that have gone away, and retries
+//! unreadable chunks so that the status stops reporting them once they are back.
 
 use std::pin::pin;
 use std::rc::Rc;

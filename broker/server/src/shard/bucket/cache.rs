@@ -1,8 +1,9 @@
-//! A shard's memory for parts of chunks. A part takes its room before it is requested, and is requested once for all
-//! tasks that want it.
+//! A shard's cache for parts of chunks, which are blocks or footers. Memory for a part is reserved before it is
+//! requested, and concurrent readers of the same part share one request.
 //!
-//! A loaded part is *protected* from eviction until its reader has *spent* it, or for a short time. So readers that do
-//! not fit into the cache together take turns, and do not evict each other's parts unread.
+//! A loaded part is *protected* from eviction until its reader has finished with it (has *spent* it), or until a short
+//! time has passed. So if there are more readers than the cache can hold, they take turns instead of evicting each
+//! other's unread parts.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The state of a shard's reads from the bucket. `partitions/tiered.rs` does the work.
+//! The caches, concurrency limits and recent failures of a shard's reads from the bucket. The code that uses them is in
+//! `partitions/tiered/`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

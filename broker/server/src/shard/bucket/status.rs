@@ -1,4 +1,5 @@
-//! A node's experience with its bucket: the counts of requests, the present fault, and the permission to write. Pure.
+//! What a node knows about the health of its bucket: request counts, the current outage if there is one, and whether it
+//! may write. This module does no I/O.
 
 use ouzel_remote::{BucketError, BucketFault, BucketRequest};
 
