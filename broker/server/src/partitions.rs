@@ -1,4 +1,6 @@
-//! Partitions: the work of their owners, and the calls of other shards to them.
+//! Produce, fetch, retention and compaction. Each partition belongs to one shard, its *owner*, and other shards send
+//! their requests there. Appends go through `PartitionLeader` and reads through `PartitionLog`, so the layers above do
+//! not need to know about replication or tiers.
 
 pub(crate) mod committed;
 pub(crate) mod compacting;
@@ -18,11 +20,13 @@ pub(crate) mod produce_queues;
 pub(crate) mod replica_reads;
 pub(crate) mod retention;
 pub(crate) mod scrubbing;
-pub(crate) mod tiered;
+mod tiered;
 
 use std::cell::RefCell;
 
 use ouzel_protocol::kafka::Gap;
+
+pub(crate) use self::tiered::upkeep::run as maintain_tiered_reads;
 
 /// Reused memory for the requests of a shard that are handled at once. Empty between two requests.
 #[derive(Default)]

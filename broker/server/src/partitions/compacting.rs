@@ -1,6 +1,5 @@
-//! Runs compaction: searches the partitions of this shard periodically for those that are worth it, and compacts one at
-//! a time, the one with the largest share of new bytes first. `storage/src/cleanup/compaction.rs` does the work. Lives
-//! on every shard, for the partitions it owns.
+//! Schedules compaction. Each shard periodically looks for partitions that are worth compacting and compacts them one
+//! at a time, starting with the highest dirty ratio. The compaction itself is in `storage/src/cleanup/compaction.rs`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -231,8 +230,8 @@ fn within_cut(state: &ShardState, id: PartitionId, rules: Compaction) -> Compact
     if state.bucket.is_none() || Mutation::CompactionPassesCut.is_active() {
         return rules;
     }
-    match state.backups.pin_of(id) {
-        Some((_, pin)) => {
+    match state.partitions.pins.get(id) {
+        Some(pin) => {
             Compaction { end: pin.last_stable, tombstones_end: Offset::ZERO, markers_end: Offset::ZERO, ..rules }
         }
         // A cut may come while the run waits for the disk.

@@ -1,4 +1,5 @@
-//! A batch between its two moments: it is *dispatched*, and waits until it is *produced*. Lives on the owner shard.
+//! A batch that has its position in the log (it is *dispatched*) and is waiting on the owner shard to be acknowledged
+//! (*produced*).
 
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch};
@@ -47,7 +48,7 @@ impl DispatchedBatch {
         error: ErrorCode,
         now: Instant,
     ) -> Self {
-        state.refusals.borrow_mut().note_refused(at, holder, header, error, state.shard.wall_ms());
+        state.partitions.refusals.borrow_mut().note_refused(at, holder, header, error, state.shard.wall_ms());
 
         let mut batch = Self::refused(error, now);
         if matches!(error, ErrorCode::OutOfOrderSequence | ErrorCode::UnknownProducerId)

@@ -1,7 +1,7 @@
-//! Fetch with long poll, for both protocols. Reads the visible records. If they are fewer than the client waits for,
-//! the fetch is parked at the owners, and reads again when new records are visible. A parked fetch holds its plan but
-//! no records: memory for records is taken just before a read, and kept until the response is sent. Runs on the
-//! connection's shard.
+//! Handles fetches of both protocols, including long polling, on the connection's shard. If fewer records are visible
+//! than the client asked for, the fetch is parked at the partitions' owners and reads again when more arrive. A parked
+//! fetch keeps its plan but no records, because memory for records is reserved just before a read and held until the
+//! response has been sent.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -17,7 +17,8 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::owner_reads::{self, Awaited, Viewer};
+use crate::partitions::log::Viewer;
+use crate::partitions::owner_reads::{self, Awaited};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
@@ -100,7 +101,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
             for (request, outcome) in requests.iter().zip(&outcomes) {
                 state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
-                state.traffic.count_fetched(request.as_ref().at, outcome.bytes());
+                state.partitions.traffic.count_fetched(request.as_ref().at, outcome.bytes());
             }
             return Ok((outcomes, permits));
         }
@@ -184,7 +185,7 @@ pub(crate) async fn disk_turn(connection: &Connection) -> Result<Option<FairPerm
     if !connection.reads_disk.get() {
         return Ok(None);
     }
-    connection.unless_closed(connection.state.disk_readers.acquire(1)).await.map(Some)
+    connection.unless_closed(connection.state.partitions.disk_readers.acquire(1)).await.map(Some)
 }
 
 /// Waits for the memory of a response's records, in the budgets of the connection and of the shard.
@@ -267,7 +268,7 @@ async fn read<Read: AsRef<ReadRequest>>(
 
         let left = bytes_max.saturating_sub(used);
         let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
-        let of_shard = read_from(state, (leader_wait, viewer), shard, requests, left, at_least_one).await;
+        let of_shard = read_from(state, leader_wait, viewer, shard, requests, left, at_least_one).await;
         assert_eq!(of_shard.len(), indices.len());
 
         for (index, outcome) in indices.iter().zip(of_shard) {
@@ -281,20 +282,22 @@ async fn read<Read: AsRef<ReadRequest>>(
 
 async fn read_from(
     state: &Rc<ShardState>,
-    terms: (LeaderWait, Viewer),
+    leader_wait: LeaderWait,
+    viewer: Viewer,
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
     bytes_max: usize,
     at_least_one: bool,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner_reads::read(state, terms, &requests, bytes_max, at_least_one).await;
+        return owner_reads::read(state, leader_wait, viewer, &requests, bytes_max, at_least_one).await;
     }
 
     state.metrics.hopped();
     let count = requests.len();
-    let read =
-        async move |owner: Rc<ShardState>| owner_reads::read(&owner, terms, &requests, bytes_max, at_least_one).await;
+    let read = async move |owner: Rc<ShardState>| {
+        owner_reads::read(&owner, leader_wait, viewer, &requests, bytes_max, at_least_one).await
+    };
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }

@@ -1,8 +1,8 @@
-//! A partition that this shard leads: the one door to its log for appends. Only this module knows whether that log is
-//! local or replicated. Lives on the owner shard.
+//! A partition that this shard leads. Every append goes through [`PartitionLeader`], so no other module needs to know
+//! whether the log is local or replicated.
 //!
-//! A [`PartitionLeader`] allocates nothing, and is true only until the next `await`. So its functions that wait take it
-//! by value, and their callers look the partition up again.
+//! A `PartitionLeader` is created without allocating and is only valid until the next `await`. Its async methods
+//! therefore take it by value, which forces the caller to look the partition up again afterwards.
 
 use std::rc::Rc;
 
@@ -15,6 +15,7 @@ use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
 
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck};
+use crate::partitions::log::PartitionLog;
 use crate::replication::local::LocalReplica;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{
@@ -116,12 +117,12 @@ impl PartitionLeader {
             AppendReservation::Set(set) => self.propose(state, set, &leader, batch)?,
         };
         state.metrics.appended(self.at.topic_id, batch.bytes.len(), batch.header.record_count, taken);
-        state.traffic.count_produced(self.at, batch.bytes.len());
+        state.partitions.traffic.count_produced(self.at, batch.bytes.len());
 
         if leader.refused.is_some()
             && let Some(stamp) = batch.header.producer()
         {
-            state.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().note_appended(self.at, stamp, batch.header, state.shard.wall_ms());
         }
 
         let outcome = AppendOutcome {
@@ -129,7 +130,7 @@ impl PartitionLeader {
             base_offset: placed.base_offset,
             leader_epoch: self.partition.leader_epoch,
             durability: Durability::Disk,
-            log_start: state.client_start(self.partition.partition_id, placed.log_start),
+            log_start: PartitionLog::new(state, self.partition.partition_id).visible_start(placed.log_start),
             times: AppendTimes { taken, appended: taken, committed: taken },
             // A batch that was sent again has the append time of its first copy.
             log_append_ms: if batch.log_append_ms == NO_STAMP { NO_STAMP } else { placed.max_timestamp },
@@ -168,7 +169,7 @@ impl PartitionLeader {
         let elected_ms = self.replica.as_ref().map(|replica| replica.leading_since_ms());
         LeaderState {
             since_ms: elected_ms.max(state.topics.unfrozen_ms(self.partition.partition_id)),
-            refused: state.refusals.borrow().find(self.at, stamp),
+            refused: state.partitions.refusals.borrow().find(self.at, stamp),
             starts_at_zero: batch.header.is_transactional() && batch.protocol == Some(TransactionProtocol::Implicit),
             holder: Some(batch.holder),
         }
@@ -233,7 +234,7 @@ impl PartitionLeader {
         if let StorageError::Producer { reason: ProducerError::Overtakes, .. } = error
             && let Some(stamp) = header.producer()
         {
-            state.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
+            state.partitions.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
         }
         refused(state, error)
     }

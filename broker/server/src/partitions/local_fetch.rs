@@ -1,6 +1,6 @@
-//! Reads the records of a fetch that this shard has in memory, for both protocols. This takes no allocation.
-//! `fetch.rs` handles all other fetches. On a host with several cores, those are most fetches of Kafka's clients,
-//! because they name a partition of another shard. Runs on the connection's shard.
+//! The fast path for fetches in both protocols: if this shard has all the requested records in memory, it reads them
+//! without allocating. Every other fetch goes through `fetch.rs`. On a host with several cores that includes most
+//! fetches from Kafka clients, because they usually ask for a partition of another shard.
 
 use std::cell::{RefCell, RefMut};
 use std::ops::{Deref, DerefMut};
@@ -15,7 +15,8 @@ use crate::connection::Connection;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
-use crate::partitions::owner_reads::{self, Viewer};
+use crate::partitions::log::Viewer;
+use crate::partitions::owner_reads;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::state::ShardState;
 
@@ -135,7 +136,7 @@ pub(crate) fn gather<'s>(
     connection.reads_disk.set(false);
     for result in &gathered.results {
         state.metrics.read(result.at.topic_id, result.records_bytes, || state.shard.now());
-        state.traffic.count_fetched(result.at, result.records_bytes);
+        state.partitions.traffic.count_fetched(result.at, result.records_bytes);
     }
     Some((gathered, trim((of_connection, of_shard), used)))
 }

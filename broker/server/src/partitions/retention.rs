@@ -1,6 +1,5 @@
-//! Runs retention: checks the partitions of this shard periodically and deletes old segments.
-//! `storage/src/cleanup/retention.rs` decides which segments are old by the topic's rules. Lives on every shard, for
-//! the partitions it owns.
+//! Applies retention. Each shard periodically checks the partitions that it stores and deletes their expired segments.
+//! `storage/src/cleanup/retention.rs` decides which segments have expired under the topic's settings.
 
 mod tiered;
 
@@ -63,7 +62,7 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
             }
             let id = partition.partition_id;
             let mut keep = retention(topic.config.rules(), id, grace_ms);
-            if !state.applies_retention {
+            if !state.applies_retention() {
                 keep = Retention { bytes_max: None, age_ms_max: None, ..keep };
             }
             let is_due = match TieredRetention::of(state, &image, topic, partition, keep) {

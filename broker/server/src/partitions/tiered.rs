@@ -1,9 +1,8 @@
-//! Reads of tiered records, on every shard that has a replica of their partition. `docs/rules/tiers.md` has the rules.
+//! Reads records from the bucket, on any shard that has a replica of their partition. Other code reaches this through
+//! `PartitionLog`. The caches and limits are in `shard/bucket/`, and the rules are in `docs/rules/tiers.md`.
 
-pub(crate) mod cache;
 pub(crate) mod fetch;
 pub(crate) mod lookups;
 mod read_ahead;
 pub(crate) mod reader;
-pub(crate) mod reads;
 pub(crate) mod upkeep;

@@ -33,8 +33,6 @@ pub(crate) struct ShardMemory {
     pub(crate) work: WorkMemory,
     /// The memory of the replicas' entries.
     pub(crate) replica_pools: Rc<ReplicaPools>,
-    /// The memory of the chunks and packs that are being uploaded.
-    pub(crate) upload_bytes: Cell<usize>,
     /// The memory of groups, members and topics, which is counted for the whole node.
     pub(crate) node_state: Arc<StateMemory>,
     store: Store,
@@ -54,7 +52,6 @@ impl ShardMemory {
             spare_bodies: SpareBodies::default(),
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
             replica_pools: ReplicaPools::new(&setup.store),
-            upload_bytes: Cell::new(0),
             node_state: Arc::clone(&setup.state_memory),
             store: store.clone(),
             cache_bytes_max: setup.store.cache_bytes_max,
@@ -64,9 +61,9 @@ impl ShardMemory {
         }
     }
 
-    /// Gives the log's cache the memory that all other users leave. `tier_cache_bytes` is the size of the caches for
+    /// Gives the log's cache the memory that all other users leave. `bucket_bytes` is the size of the caches for
     /// tiered reads. The node's state and the codecs count against all shards equally.
-    pub(crate) fn rebalance(&self, tier_cache_bytes: usize) {
+    pub(crate) fn rebalance(&self, bucket_bytes: usize) {
         let state_bytes = self.node_state.used_bytes() / self.shard_count;
         let scale = MemoryScale::beside_state(state_bytes / self.budget.part_bytes);
         self.connections.follow_state(state_bytes);
@@ -74,8 +71,7 @@ impl ShardMemory {
             self.scale_limits(scale);
         }
 
-        let used =
-            self.work.used_bytes() + self.replica_pools.used_bytes() + tier_cache_bytes + self.upload_bytes.get();
+        let used = self.work.used_bytes() + self.replica_pools.used_bytes() + bucket_bytes;
         let left = self.connections.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
         self.store.set_memory_budget(left.saturating_sub(state_bytes + self.codec_bytes()));
     }

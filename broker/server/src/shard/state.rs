@@ -14,13 +14,10 @@ use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
-use ouzel_protocol::{
-    ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, SetId, ShardIndex,
-};
-use ouzel_remote::ChunkError;
+use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, Shard};
-use ouzel_storage::{CodecRunner, LogOffsets, StorageError, Store};
+use ouzel_storage::{CodecRunner, Store};
 
 use crate::config::setup::ShardSetup;
 use crate::limits;
@@ -28,7 +25,6 @@ use crate::log_limit::ConnectionLines;
 use crate::memory::fair_semaphore::FairSemaphore;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
-use crate::partitions::tiered::reads::RemoteReads;
 use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::{OwnerService, PartitionRef};
 use crate::requests::query_service::QueryService;
@@ -41,14 +37,12 @@ use crate::shard::connection_limits::ConnectionLimits;
 use crate::shard::declared_topics::DeclaredTopics;
 use crate::shard::memory::ShardMemory;
 use crate::shard::metrics::Metrics;
-use crate::shard::participants::Participants;
+use crate::shard::partition_state::PartitionState;
 use crate::shard::probes::Probes;
 use crate::shard::queues::{ShardAddress, ShardLink};
-use crate::shard::refusals::Refusals;
 use crate::shard::requests_in_flight::RequestsInFlight;
 use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
-use crate::shard::traffic::TrafficCounters;
 use crate::shard::uploads::Uploads;
 
 /// The state that the tasks of a serving shard share.
@@ -63,8 +57,6 @@ pub(crate) struct ShardState {
     pub(crate) store: Store,
     /// The bucket for tiers and backups, if the node has one.
     pub(crate) bucket: Option<Rc<ShardBucket>>,
-    /// False if the node only reads its bucket, so that a drill has the whole backup (rule K9).
-    pub(crate) applies_retention: bool,
     /// The metadata that this shard has applied.
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
@@ -75,8 +67,6 @@ pub(crate) struct ShardState {
     pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
     /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
     pub(crate) estimate: RefCell<MoveEstimate>,
-    /// The bytes of each partition in the present period.
-    pub(crate) traffic: TrafficCounters,
     /// The traffic of the whole node, once it has measured a window. Only shard 0 keeps it.
     pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
     /// The links to all shards of this node, by index.
@@ -85,9 +75,8 @@ pub(crate) struct ShardState {
     pub(crate) addresses: Arc<Addresses>,
     /// The keys of this node, and its checks of authentications and permissions.
     pub(crate) security: Arc<Security>,
-    pub(crate) refusals: RefCell<Refusals>,
-    /// The partitions of this shard in transactions.
-    pub(crate) participants: Participants,
+    /// What this shard remembers about partitions besides their logs.
+    pub(crate) partitions: PartitionState,
     /// The partitions of this shard that share sessions use.
     pub(crate) share_partitions: SharePartitions,
     /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
@@ -102,12 +91,8 @@ pub(crate) struct ShardState {
     /// The memory of requests, responses and replicas, and its limits.
     pub(crate) memory: ShardMemory,
     pub(crate) comparisons: Comparisons,
-    pub(crate) remote_reads: RemoteReads,
     pub(crate) backups: Backups,
     pub(crate) uploads: Uploads,
-    /// Limits the fetches of this shard's connections that hold memory while they read from disk, here or on other
-    /// shards.
-    pub(crate) disk_readers: FairSemaphore,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     /// Time at which this state was created.
@@ -132,13 +117,11 @@ impl ShardState {
             node,
             memory: ShardMemory::new(shard, setup, &store),
             store,
-            bucket: setup.remote.bucket.as_ref().map(|source| ShardBucket::new(shard, source, bucket_ledger, &image)),
-            applies_retention: setup.remote.bucket.is_none() || !setup.remote.is_read_only,
+            bucket: ShardBucket::connect(shard, &setup.remote, &budget, bucket_ledger, &image),
             replicas: RefCell::default(),
             arrivals: RefCell::default(),
             repair_waits: RefCell::default(),
             estimate: RefCell::default(),
-            traffic: TrafficCounters::default(),
             traffic_report: RefCell::default(),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
@@ -146,17 +129,14 @@ impl ShardState {
             addresses,
             security: Arc::clone(&setup.security),
             declared_topics: DeclaredTopics::new(setup),
-            refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
-            participants: Participants::default(),
+            partitions: PartitionState::new(setup.store.producers_max),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
             owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),
-            remote_reads: RemoteReads::new(shard, &budget),
             backups: Backups::new(),
             uploads: Uploads::default(),
-            disk_readers: FairSemaphore::new(limits::DISK_READER_COUNT_MAX, limits::DISK_READER_COUNT_MAX / 2),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),
@@ -184,22 +164,9 @@ impl ShardState {
         if has_lease { Ok(partition) } else { Err(ErrorCode::NotLeader) }
     }
 
-    /// Returns the bounds of a partition as clients see them, with its tiered records.
-    pub(crate) fn client_offsets(&self, id: PartitionId) -> Result<LogOffsets, StorageError> {
-        let local = self.store.offsets(id)?;
-        // A follower may learn of a deletion before it has the deleted records.
-        let log_start = self.client_start(id, local.log_start).min(local.high_watermark);
-        Ok(LogOffsets { log_start, last_stable: local.last_stable.max(log_start), ..local })
-    }
-
-    /// Returns the log start that clients see, if this shard's log begins at `local_start`.
-    pub(crate) fn client_start(&self, id: PartitionId, local_start: Offset) -> Offset {
-        self.topics.tier(id).map_or(local_start, |tier| tier.visible_start(local_start))
-    }
-
-    /// Returns the partitions in which a read of this shard has met a missing or damaged chunk.
-    pub(crate) fn unreadable_chunks(&self) -> Vec<(PartitionId, ChunkError)> {
-        self.remote_reads.unreadable.borrow().iter().map(|(id, chunk)| (*id, chunk.error.clone())).collect()
+    /// Returns false if the node only reads its bucket, so that a restore drill sees the whole backup (rule K9).
+    pub(crate) fn applies_retention(&self) -> bool {
+        self.bucket.as_ref().is_none_or(|bucket| !bucket.is_read_only())
     }
 
     /// Returns this shard's replica of a partition, if it has yet to apply committed entries.
@@ -249,7 +216,7 @@ impl ShardState {
     /// Resizes the log's cache to the memory that is left. Call it when connections or replicas have taken or released
     /// memory.
     pub(crate) fn memory_changed(&self) {
-        self.memory.rebalance(self.remote_reads.used_bytes());
+        self.memory.rebalance(self.bucket.as_deref().map_or(0, ShardBucket::used_bytes));
     }
 
     /// Follows a new image: passes it to the bucket, and counts the memory of its topics for the node.

@@ -1,5 +1,6 @@
-//! The retention of the segments of a partition with a tier. The topic's rules raise the start of the tier, and the log
-//! start follows that (rule B8). Local retention raises the log start further, up to the tier's end (rule B4).
+//! Segment retention for a partition that has a tier. The topic's retention settings raise the start of the tier first,
+//! and the log start follows (rule B8). Local retention can raise the log start further, but never past the end of the
+//! tier (rule B4).
 
 use ouzel_broker_core::{LocalRetention, MetadataImage, Partition, Tier, TierChange, TierStep, Topic};
 use ouzel_protocol::Offset;
@@ -72,12 +73,13 @@ impl<'a> TieredRetention<'a> {
         if let Some(start) = state.store.roll(id, total)?.filter(|start| decides && *start > tier.start) {
             let step = TierStep::Delete { start };
             let change = TierChange { partition: id, first_epoch: partition.leader_epoch, step };
-            state.uploads.deletions.borrow_mut().insert(id, change);
+            state.partitions.tier_deletions.borrow_mut().insert(id, change);
         }
 
         let tiered_end = if Mutation::LogStartPassesTier.is_active() { Offset::MAX } else { tier.end };
         let unwanted_end = state.store.roll(id, local)?.unwrap_or_default();
-        let dropped_end = unwanted_end.min(tiered_end).min(state.backups.unpacked_from(id));
+        let pinned_from = state.partitions.pins.get(id).map_or(Offset::MAX, |pin| pin.tier_end);
+        let dropped_end = unwanted_end.min(tiered_end).min(pinned_from);
         let log = state.store.offsets(id)?;
         Ok(Some(dropped_end.max(tier.start).min(log.high_watermark)).filter(|to| *to > log.log_start))
     }

@@ -1,5 +1,6 @@
-//! Loads the next blocks of a consumer that has finished one, also across chunks. The window doubles with each block
-//! that the consumer finishes soon. So a fast consumer waits for no single request, and a slow one costs one block.
+//! Prefetches the next blocks when a consumer finishes one, even across chunks. The window doubles each time the
+//! consumer finishes a block quickly, so a fast consumer does not wait for individual requests while a slow one only
+//! ties up one block.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,8 +12,8 @@ use ouzel_remote::{BLOCK_BYTES_MAX, BlockEntry, Footer};
 use ouzel_runtime::{Account, Instant};
 
 use super::reader::{TierReader, is_large};
-use crate::partitions::tiered::cache::PROTECTION_TIME;
-use crate::partitions::tiered::reads::Window;
+use crate::shard::bucket::cache::PROTECTION_TIME;
+use crate::shard::bucket::reads::Window;
 use crate::shard::state::ShardState;
 
 /// The largest window.
@@ -24,14 +25,14 @@ const WINDOW_COUNT_MAX: usize = 1_024;
 pub(super) fn after(state: &Rc<ShardState>, reader: &TierReader<'_>, finished: &BlockEntry) {
     let now = state.shard.now();
     let next = reader.key(finished.offsets.end);
-    let mut windows = state.remote_reads.windows.borrow_mut();
+    let mut windows = reader.reads.windows.borrow_mut();
     let before = windows.remove(&reader.key(finished.offsets.start));
     let block_count = before.map_or(1, |window| next_block_count(window, now));
     if windows.len() < WINDOW_COUNT_MAX {
         windows.insert(next, Window { block_count, begun_at: now });
     }
 
-    let Some(permit) = state.remote_reads.read_aheads.try_acquire(1) else { return };
+    let Some(permit) = reader.reads.read_aheads.try_acquire(1) else { return };
     let owner = Rc::clone(state);
     state.shard.spawn_for(Account::current(), async move {
         // A consumer that reaches a block which was not loaded gets the error of its own load.
@@ -42,7 +43,7 @@ pub(super) fn after(state: &Rc<ShardState>, reader: &TierReader<'_>, finished: &
 
 /// Notes that a consumer has waited for a block until now. That time does not make the consumer a slow one.
 pub(super) fn note_wait(reader: &TierReader<'_>, block: &BlockEntry) {
-    if let Some(window) = reader.state.remote_reads.windows.borrow_mut().get_mut(&reader.key(block.offsets.start)) {
+    if let Some(window) = reader.reads.windows.borrow_mut().get_mut(&reader.key(block.offsets.start)) {
         window.begun_at = reader.state.shard.now();
     }
 }

@@ -1,4 +1,5 @@
-//! The state of a shard's reads from the bucket. `partitions/tiered.rs` does the work.
+//! The caches, concurrency limits and recent failures of a shard's reads from the bucket. The code that uses them is in
+//! `partitions/tiered/`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +14,7 @@ use ouzel_runtime::{Instant, Shard};
 use crate::limits;
 use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::fair_semaphore::{FairPermit, FairSemaphore};
-use crate::partitions::tiered::cache::{Cache, PartKey};
+use crate::shard::bucket::cache::{Cache, PartKey};
 
 /// The caches, the permits and the failures of one shard.
 pub(crate) struct RemoteReads {
