@@ -9,11 +9,11 @@ mod frame;
 mod message;
 mod moves;
 mod operations;
-mod owner_calls;
 mod repair;
 mod report;
 mod security;
 mod share_calls;
+mod transaction_calls;
 
 pub use backups::{BackupStatus, CutId, CutRequest, PackId, PackOutcome, PackRange, PackRequest, PartitionCut, Piece};
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
@@ -21,19 +21,16 @@ pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer, ProducersRe
 pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};
 pub use frame::{PEER_HEADER_BYTES, PEER_VERSION, PeerHeader, decode_frame, encode_frame};
 pub use message::{
-    Call, Extent, Gossip, Hello, HistoryMark, HistoryReport, HistoryStatus, LogEntry, LogPosition, LogStartsRequest,
-    Manifest, Members, Message, ObservedMark, Payload, RaftKind, RaftMessage, Refusal, Relay, ReplicaState, Request,
-    Response, SetStatus, Snapshot, Write,
+    Caller, Destination, Extent, Gossip, Hello, HistoryMark, HistoryReport, HistoryStatus, Hop, LogEntry, LogPosition,
+    LogStartsRequest, Manifest, Members, Message, ObservedMark, Payload, RaftKind, RaftMessage, Refusal, Relay,
+    ReplicaState, Request, Response, SetStatus, Snapshot, Write,
 };
 pub use moves::{ArriveRequest, DiskUse, FrozenEnd, MoveEstimate, MoveProgress, MoveRequest, SizedExtent};
 pub use operations::{Operation, operations, write_barrier, write_batch, write_deletion, write_log_start};
-pub use owner_calls::{
-    MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, ResolveRequest, TransactionVerification, Verified,
-    VerifyRequest,
-};
 pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
 pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};
 pub use share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
+pub use transaction_calls::{MarkersRequest, ResolveRequest, TransactionVerification, Verified, VerifyRequest};
 
 pub(crate) use message::choices;

@@ -25,11 +25,14 @@ use std::time::Duration;
 
 use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS, first_state};
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
-use ouzel_protocol::SetId;
-use ouzel_protocol::peer::Message;
+use ouzel_protocol::peer::{Caller, Message};
+use ouzel_protocol::{ErrorCode, SetId};
 use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
 use ouzel_storage::{HistoryFile, StoredSet};
 
+use crate::peers::call::{CallError, CallResult, Raw};
+use crate::peers::calls::JoinCluster;
+use crate::peers::links::Peer;
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
@@ -52,6 +55,7 @@ pub(crate) fn start(
     controller: Option<(Controller, Inbox<ControllerMessage>)>,
     history_file: Option<HistoryFile>,
 ) {
+    add_routes(member);
     member.state.store.reserve_for_drains(member.state.replica_pools.pending_bytes_max() as u64 * DRAINING_SETS);
     let metadata = controller.map(|(controller, inbox)| {
         member.spawn(proposing::serve(Rc::clone(member), inbox));
@@ -78,6 +82,24 @@ pub(crate) fn start(
     member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
     member.spawn_in_background(moves::leaving::verify(Rc::clone(&member.state)));
     member.spawn(tick(Rc::clone(member)));
+}
+
+fn add_routes(member: &Rc<ShardPeers>) {
+    let state = &member.state;
+    let routes = &state.routes;
+    routes.add(member, proposing::decide_commands);
+    routes.add(member, reject_join);
+    routes.add(state, metadata_copy::handle);
+    routes.add(member, records::manifest);
+    routes.add(member, copy::source::handle);
+    routes.add(state, copy::producers::handle);
+    routes.add(state, log_starts::handle);
+    routes.add(state, tombstones::handle);
+}
+
+/// Rejects a request to join that arrives on a link. Only members have links.
+async fn reject_join(_: Rc<ShardPeers>, _: JoinCluster, _: Caller) -> CallResult<Raw> {
+    Err(CallError::new(ErrorCode::InvalidRequest, "the node is already a member"))
 }
 
 /// Gives the replicas their ticks. Stops the node if it gets no more metadata: it would lead topics that it never sees.
@@ -161,8 +183,9 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
             let replica = state.replica(id).expect("it was started");
             replica.event(|replica| replica.set_plan(image.plan(id), |node| image.is_in_maintenance(node)));
             for node in set.nodes.iter().copied().filter(|node| *node != state.node) {
-                let peer = (node, set.shard(image.members()[&node].registration.shards()));
-                replica.links.borrow_mut().insert(node, connect::kept_link(&member, peer));
+                let peer = Peer { node, shard: set.shard(image.members()[&node].registration.shards()) };
+                connect::keep_connected(&member, peer);
+                replica.links.borrow_mut().insert(node, state.peer_links.link(peer));
             }
         }
         state.topics.until(|| state.topics.version() > image.version()).await;

@@ -17,7 +17,7 @@ pub(crate) mod opening;
 pub(crate) mod request;
 pub(crate) mod response_queue;
 pub(crate) mod throttle;
-mod transactional_ids;
+pub(crate) mod transactional_ids;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 

@@ -7,6 +7,7 @@ from harness import wire
 
 WITHIN_S = 30
 HELLO, PING, REQUEST, RESPONSE = 1, 3, 6, 7
+TO_SHARD, DIRECT = 1, 1
 PROPOSE, ALTER_ACCESS, SET_CREDENTIALS, SHA_512 = 1, 29, 2, 2
 # No node has this shard, so no true link is replaced.
 SHARD, LEVEL = 77, 99
@@ -33,7 +34,7 @@ def set_password(leader, other, user):
         greet_as(link, other)
         send(link, testimony)
         send(link, bytes([PING]))
-        send(link, struct.pack("<BQBII", REQUEST, 1, PROPOSE, len(commands), wire.crc32c(commands)), commands)
+        send(link, struct.pack("<BQBBHBII", REQUEST, 1, PROPOSE, TO_SHARD, 0, DIRECT, len(commands), wire.crc32c(commands)), commands)
         # The link has only one lane, so the node soon ends it.
         with contextlib.suppress(ConnectionError):
             while (message := receive(link))[0] != RESPONSE:

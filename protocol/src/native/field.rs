@@ -245,6 +245,17 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
+/// No bytes.
+impl Field for () {
+    const BYTES_MIN: usize = 0;
+
+    fn read(_: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+        Ok(())
+    }
+
+    fn write(&self, _: &mut Vec<u8>) {}
+}
+
 /// Two values, one after the other.
 impl<A: Field, B: Field> Field for (A, B) {
     const BYTES_MIN: usize = A::BYTES_MIN + B::BYTES_MIN;

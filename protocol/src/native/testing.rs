@@ -57,3 +57,13 @@ fn check_damage<T: Debug>(bytes: &[u8], decode: impl Fn(&[u8]) -> Result<T, Deco
         }
     }
 }
+
+/// Runs [`check_golden`] for a value that is part of a larger message.
+pub(crate) fn check_field<T: super::Field + PartialEq + std::fmt::Debug>(value: &T, golden: &str) {
+    check_golden(value, golden, T::write, |bytes| {
+        let mut reader = super::Reader::new("field", bytes);
+        let value = reader.read("field")?;
+        reader.finish()?;
+        Ok(value)
+    });
+}

@@ -141,7 +141,8 @@ impl Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::{Call, Request};
+    use crate::ShardIndex;
+    use crate::peer::{Destination, Hop, Request};
 
     /// Panics where a receiver would wait for bytes that were never sent.
     fn decode(frame: &[u8]) -> Option<Message> {
@@ -153,13 +154,14 @@ mod tests {
 
     #[test]
     fn a_frame_reads_back_and_every_flipped_bit_is_noticed() {
-        let mut message =
-            Message::Request(Request { id: 7, call: Call::GetLegacyRecords, body: Payload::new("123456789") });
+        let destination = Destination::Shard(ShardIndex(2));
+        let body = Payload::new("123456789");
+        let mut message = Message::Request(Request { id: 7, call: 3, destination, hop: Hop::Direct, body });
         let mut frame = Vec::new();
         encode_frame(&mut message, &mut frame);
         message.payloads().for_each(|payload| frame.extend_from_slice(payload.bytes()));
-        assert_eq!(frame[..12], *b"OP\x03\0\x1b\0\0\0\x12\0\0\0");
-        assert_eq!(frame[16..], *b"\x06\x07\0\0\0\0\0\0\0\x03\x09\0\0\0\x83\x92\x06\xe3123456789");
+        assert_eq!(frame[..12], *b"OP\x03\0\x1f\0\0\0\x16\0\0\0");
+        assert_eq!(frame[16..], *b"\x06\x07\0\0\0\0\0\0\0\x03\x01\x02\0\x01\x09\0\0\0\x83\x92\x06\xe3123456789");
         assert_eq!(decode(&frame), Some(message));
         for bit in 0..8 * frame.len() {
             let mut flipped = frame.clone();

@@ -97,38 +97,23 @@ choices! {
         12: InquiryResponse;
     }
 
-    /// The kinds of requests. `broker/server/src/peers/calls.rs` defines their bodies and responses.
+    /// The shard that handles a request, on the node that receives it.
     #[derive(Copy)]
-    Call {
-        1: ProposeCommands;
-        2: JoinCluster;
-        3: GetLegacyRecords;
-        4: GetMetadata;
-        5: GetSoundBatches;
-        6: GetCompactedOffsets;
-        7: GetLegacyDigests;
-        8: RelayCall;
-        9: GetManifest;
-        11: GetReport;
-        12: GetLogStarts;
-        13: ApplyVerdict;
-        14: GetExtents;
-        15: GetMoveProgress;
-        16: GetFinalOffsets;
-        17: AwaitRecords;
-        18: GetMoveEstimate;
-        19: GetDiskUse;
-        20: GetSurvivingOffsets;
-        21: GetSecurityReport;
-        22: CallOwner;
-        30: GetRecords;
-        31: GetProducers;
-        32: GetDigests;
-        40: QueryShard;
-        50: CreateBackup;
-        51: CutPartitions;
-        52: WritePack;
-        53: EndBackup;
+    Destination {
+        1: Shard(shard: ShardIndex);
+        /// The shard that leads a partition.
+        2: LeaderOf(partition: PartitionId);
+    }
+
+    /// The part of its way that a request is on.
+    #[derive(Copy)]
+    Hop {
+        /// The sender is the caller, and the receiver handles the request.
+        1: Direct;
+        /// The caller has no link to the target node, so it asks the receiver to pass the request on.
+        2: ToRelay(target: NodeId);
+        /// The sender passes the request on for this caller.
+        3: FromRelay(caller: Caller);
     }
 }
 
@@ -233,7 +218,7 @@ structures! {
         index: u64;
         term: u64;
         members: Members;
-        /// The metadata, which may be newer than `index`. In other sets it is empty: see [`Call::GetManifest`].
+        /// The metadata, which may be newer than `index`. In other sets it is empty: see [`Manifest`].
         content: Payload;
     }
 
@@ -320,8 +305,19 @@ structures! {
     /// A request to a peer.
     Request {
         id: u64;
-        call: Call;
+        /// The number of the call. `broker/server/src/peers/calls.rs` defines the bodies of all calls.
+        call: u8;
+        destination: Destination;
+        hop: Hop;
         body: Payload;
+    }
+
+    /// The node that has made a call.
+    #[derive(Copy)]
+    Caller {
+        node: NodeId;
+        /// Set if the call came over a link whose other end has not proved the cluster token.
+        is_plain: bool;
     }
 
     /// The response to the request with the same id. After an error, the body is a message for people.

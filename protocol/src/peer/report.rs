@@ -1,4 +1,4 @@
-//! The report of a node about itself: the bodies of [`Call::GetReport`](super::Call::GetReport). Their tables are
+//! The report of a node about itself: the bodies of the call `GetReport`. Their tables are
 //! their layouts.
 
 use super::message::{SetStatus, choices};

@@ -77,10 +77,9 @@ impl Field for OffsetSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::native::testing::check_golden;
-    use crate::peer::{OwnerCall, OwnerRequest, OwnerResponse};
+    use crate::native::testing::check_field;
     use crate::share::{DeadCause, ShareTotals, UnfinishedRun};
-    use crate::{PartitionId, PartitionIndex, TopicId};
+    use crate::{PartitionIndex, TopicId};
 
     const KEY: &str = "0100 67 02000000000000000000000000000000 03000000";
     const TICKET: &str = "0a00000000000000";
@@ -100,30 +99,18 @@ mod tests {
         let ticket = ShareTicket(10);
         let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4) };
         let store = StoreShareRequest { key, ticket, sequence: ShareSequence(11), state: state() };
-        for (request, golden) in [
-            (OwnerRequest::LoadShare(load), format!("08 {KEY} 04000000")),
-            (OwnerRequest::StoreShare(store), format!("09 {KEY} {TICKET} 0b00000000000000 {STATE}")),
-            (OwnerRequest::FindOffset(OffsetSpec::Earliest), "0a feffffffffffffff".into()),
-            (OwnerRequest::FindOffset(OffsetSpec::Timestamp(7)), "0a 0700000000000000".into()),
-            (OwnerRequest::AppendDeadLetters(DeadLetterBatch(vec![1, 2])), "0b 02000000 0102".into()),
-        ] {
-            let call = OwnerCall { to: PartitionId(1), request };
-            check_golden(&call, &format!("0100000000000000 {golden}"), OwnerCall::encode, OwnerCall::decode);
-        }
+        check_field(&load, &format!("{KEY} 04000000"));
+        check_field(&store, &format!("{KEY} {TICKET} 0b00000000000000 {STATE}"));
+        check_field(&OffsetSpec::Earliest, "feffffffffffffff");
+        check_field(&OffsetSpec::Timestamp(7), "0700000000000000");
+        check_field(&DeadLetterBatch(vec![1, 2]), "02000000 0102");
     }
 
     #[test]
     fn responses_have_their_golden_bytes() {
         let loaded = LoadedShare { ticket: ShareTicket(10), state: state(), is_tight: true };
         let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
-        for (response, golden) in [
-            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 {TICKET} {STATE} 01")),
-            (OwnerResponse::OffsetFound(found), "08 0900000000000000 04000000".into()),
-            (OwnerResponse::Done, "09".into()),
-            (OwnerResponse::ShareStored(true), "0a 01".into()),
-        ] {
-            let encode = |response: &OwnerResponse, out: &mut Vec<u8>| out.extend(response.encode());
-            check_golden(&response, &golden, encode, OwnerResponse::decode);
-        }
+        check_field(&loaded, &format!("{TICKET} {STATE} 01"));
+        check_field(&found, "0900000000000000 04000000");
     }
 }

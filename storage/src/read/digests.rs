@@ -29,8 +29,6 @@ const SLICE: Duration = Duration::from_micros(100);
 pub struct DigestScope {
     /// Set for a digest of each record. Otherwise each batch has one.
     pub is_by_record: bool,
-    /// Set if a digest covers the leader epoch. Binaries of feature level 6 leave it out.
-    pub has_epoch: bool,
     /// Set if each placeholder batch gets a [`Digest::of_placeholder`].
     pub has_placeholders: bool,
 }
@@ -74,7 +72,7 @@ async fn read(
     core: &Rc<Core>,
     id: PartitionId,
     offsets: Range<Offset>,
-    DigestScope { is_by_record, has_epoch, has_placeholders }: DigestScope,
+    DigestScope { is_by_record, has_placeholders }: DigestScope,
     response: &mut DigestResponse,
 ) -> Result<(), StorageError> {
     let _place = scan_turn_at(core, id, offsets.start).await;
@@ -108,7 +106,7 @@ async fn read(
         let job = |workspace| of_records(workspace, bytes.slice_ref(batch), wanted.clone(), room);
         let records = if is_by_record { core.codecs.run(&header, job).await.ok() } else { None };
         let made = records.unwrap_or_else(|| vec![Digest::of_batch(wanted.start, &header, batch)]).into_iter();
-        response.digests.extend(made.map(|one| if has_epoch { one.with_epoch(header.leader_epoch) } else { one }));
+        response.digests.extend(made.map(|one| one.with_epoch(header.leader_epoch)));
         if let Some(surplus) = response.digests.get(DIGEST_COUNT_MAX) {
             response.reached = surplus.offset;
             response.digests.truncate(DIGEST_COUNT_MAX);

@@ -5,6 +5,7 @@
 
 mod backups;
 mod batches;
+pub(crate) mod calls;
 mod chunks;
 mod groups;
 mod kafka;
@@ -19,9 +20,7 @@ mod transactions;
 use std::sync::LazyLock;
 
 use ouzel_protocol::kafka::ApiKey;
-use ouzel_protocol::peer::{
-    CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport, OwnerCall, OwnerResponse,
-};
+use ouzel_protocol::peer::{CompactedRequest, CopyRequest, DigestResponse, ListRequest, Manifest, NodeReport};
 use ouzel_protocol::{Codec, Magic};
 pub(crate) use store::{INCARNATION, SEGMENT};
 pub(crate) use transactions::write_record;
@@ -88,8 +87,10 @@ const OTHERS: &[Target] = &[
     target("peer-list-request", peers::body::<ListRequest>, PARSE),
     target("peer-copy-request", peers::body::<CopyRequest>, PARSE),
     target("peer-report", peers::body::<NodeReport>, PARSE),
-    target("peer-owner-call", peers::body::<OwnerCall>, PARSE),
-    target("peer-owner-response", peers::body::<OwnerResponse>, PARSE),
+    target("peer-transaction-calls", peers::body::<calls::TransactionCalls>, PARSE),
+    target("peer-transaction-responses", peers::body::<calls::TransactionResponses>, PARSE),
+    target("peer-share-calls", peers::body::<calls::ShareCalls>, PARSE),
+    target("peer-share-responses", peers::body::<calls::ShareResponses>, PARSE),
     target("login", logins::login, INFLATE),
     target("client-certificate", logins::client_certificate, PARSE),
     target("kafka-records", kafka::records, PARSE),

@@ -10,28 +10,22 @@ use std::time::Duration;
 use futures_util::future;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Call, Hello, HistoryReport, Message, Refusal, Request};
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
+use ouzel_protocol::peer::{Caller, Hello, HistoryReport, Message, Refusal};
+use ouzel_protocol::{FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Listener, Socket, timeout_at};
 
-use super::member::{Peer, REMOVED, REPLACED, ShardPeers};
-use super::{
-    bootstrap, copy, gossip, history, join, log_starts, metadata_copy, proposing, relay, strangers, tombstones,
-};
+use super::member::{REMOVED, REPLACED, ShardPeers};
+use super::{bootstrap, gossip, history, join, metadata_copy, relay, strangers};
 use crate::net::unauthenticated_connections::{HandshakePermit, UnauthenticatedConnections};
-use crate::partitions::replica_reads;
-use crate::peers::calls::{PeerResponse, malformed};
+use crate::peers::call::PeerCall;
+use crate::peers::calls::{GetMetadata, JoinCluster};
 use crate::peers::lane::Lane;
-use crate::peers::link::{Link, response};
+use crate::peers::link::{respond_once, response};
+use crate::peers::links::Peer;
 use crate::peers::proof;
 use crate::peers::session::Session;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
-use crate::services::backups;
-use crate::services::reports;
-use crate::services::{comparisons, moves};
 use crate::shard::state::ShardState;
-use crate::shard::{owner_calls, queries};
 
 /// Longest time from a connect to the end of both hellos.
 const HELLO_WAIT: Duration = Duration::from_secs(1);
@@ -85,21 +79,21 @@ async fn greet(member: &Rc<ShardPeers>, socket: Socket, handshake_permit: Handsh
     };
     drop(greeted);
 
-    let exchange = exchange_testimonies(member, &mut wire, replica, theirs.level);
+    let exchange = exchange_testimonies(member, &mut wire, replica);
     let testimony = timeout_at(shard, deadline, exchange).await.map_err(io::Error::other)??;
     // The dialer may have given up while its connection waited. Its next message shows that it has not.
     let confirmation = receive(&mut wire).await;
     // Old metadata may not know the member that refutes it.
-    let is_refuted = testimony.as_ref().is_some_and(|testimony| history::is_refuted_by(member, testimony));
+    let is_refuted = history::is_refuted_by(member, &testimony);
     if !is_refuted && !strangers::may_link(&member.state, replica).await {
         return Err(io::ErrorKind::InvalidData.into());
     }
     // A dialer that refutes this node sends no confirmation, so the check comes first.
-    testimony.map_or(Ok(()), |testimony| history::check(member, &testimony))?;
+    history::check(member, &testimony)?;
     let lane = Lane::confirmed_by(&confirmation?).ok_or(io::ErrorKind::InvalidData)?;
     drop(handshake_permit);
     member.levels.borrow_mut().insert(replica.node(), theirs.level);
-    serve(member, (replica.node(), theirs.shard), lane, wire).await;
+    serve(member, Peer { node: replica.node(), shard: theirs.shard }, lane, wire).await;
     Ok(())
 }
 
@@ -115,27 +109,19 @@ async fn respond_before_link(
             Message::Refusal(Refusal { is_final: true, reason: REMOVED.to_owned() })
         }
         Message::HistoryReport(HistoryReport { replica, .. }) => history::testify(member, replica),
-        Message::Request(Request { id, call: Call::JoinCluster, body }) => {
-            response(id, join::admit(member, greeted, wire, body.bytes()).await)
+        Message::Request(request) if request.call == JoinCluster::NUMBER => {
+            return respond_once(wire, request, async |call| join::admit(member, greeted, wire, call).await).await;
         }
         _ => return Err(io::ErrorKind::InvalidData.into()),
     };
     wire.send(message).await
 }
 
-/// Sends this node's testimony, and returns that of the peer. A binary with a lower level has none.
-async fn exchange_testimonies(
-    member: &ShardPeers,
-    wire: &mut Wire,
-    peer: ReplicaId,
-    level: FeatureLevel,
-) -> io::Result<Option<HistoryReport>> {
-    if level < FeatureLevel::HISTORY {
-        return Ok(None);
-    }
+/// Sends this node's history report, and returns the peer's.
+async fn exchange_testimonies(member: &ShardPeers, wire: &mut Wire, peer: ReplicaId) -> io::Result<HistoryReport> {
     wire.send(history::testify(member, peer)).await?;
     match wire.receive(HELLO_BYTES_MAX).await? {
-        Message::HistoryReport(theirs) if theirs.replica == peer => Ok(Some(theirs)),
+        Message::HistoryReport(theirs) if theirs.replica == peer => Ok(theirs),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
@@ -175,18 +161,17 @@ fn refusal(member: &ShardPeers, theirs: &Hello) -> Option<Refusal> {
     if replica.node() == state.node { refuse(format!("both nodes have the id {}", state.node)) } else { None }
 }
 
-/// Returns the link to a peer, and keeps it connected from now on.
-pub(crate) fn kept_link(member: &Rc<ShardPeers>, peer: Peer) -> Rc<Link> {
+/// Keeps the link to a peer connected from now on.
+pub(crate) fn keep_connected(member: &Rc<ShardPeers>, peer: Peer) {
     if member.dialed.borrow_mut().insert(peer) {
         member.spawn(dial(Rc::clone(member), peer));
     }
-    member.link(peer)
 }
 
 /// Ends the links to the nodes that were removed. Their next hellos are refused.
 pub(super) fn forget_removed(member: &ShardPeers, image: &MetadataImage) {
     let is_gone = |node: NodeId| image.removed(node).is_some() && !image.members().contains_key(&node);
-    member.links.borrow().iter().filter(|(peer, _)| is_gone(peer.0)).for_each(|(_, link)| link.close());
+    member.state.peer_links.close(is_gone);
     member.versions.borrow_mut().retain(|node, _| !is_gone(*node));
     if let Some(metadata) = member.state.replica(SetId::METADATA) {
         metadata.links.borrow_mut().retain(|node, _| !is_gone(*node));
@@ -197,13 +182,13 @@ pub(super) fn forget_removed(member: &ShardPeers, image: &MetadataImage) {
 /// ended. That happens once for each connection, so a firewall causes no elections.
 async fn dial(member: Rc<ShardPeers>, peer: Peer) {
     let state = &member.state;
-    let link = member.link(peer);
+    let link = member.state.peer_links.link(peer);
     let mut sessions = 0;
     let mut down_since = state.shard.now();
     let mut pause = PAUSE_MIN;
     let mut is_reported = true;
     let mut is_logged = false;
-    while state.topics.image().members().contains_key(&peer.0) {
+    while state.topics.image().members().contains_key(&peer.node) {
         while link.is_taken() {
             link.ended.notified().await;
         }
@@ -212,7 +197,7 @@ async fn dial(member: Rc<ShardPeers>, peer: Peer) {
             (sessions, down_since, pause, is_reported, is_logged) =
                 (link.session_count.get(), now, PAUSE_MIN, false, false);
         }
-        let is_probe = state.node < peer.0 && now < down_since + COURTESY;
+        let is_probe = state.node < peer.node && now < down_since + COURTESY;
         match open_lanes(&member, peer, is_probe).await {
             Ok(Some((control, bulk))) => {
                 let control = serve(&member, peer, Lane::Control, control);
@@ -225,11 +210,11 @@ async fn dial(member: Rc<ShardPeers>, peer: Peer) {
                     .replicas
                     .borrow()
                     .values()
-                    .for_each(|replica| replica.event(|replica| replica.node_ended(peer.0)));
+                    .for_each(|replica| replica.event(|replica| replica.node_ended(peer.node)));
             }
-            Err(error) if !is_logged && peer.1 == ShardIndex(0) && now > down_since + 5 * HELLO_WAIT => {
+            Err(error) if !is_logged && peer.shard == ShardIndex(0) && now > down_since + 5 * HELLO_WAIT => {
                 is_logged = true;
-                tracing::warn!(node = peer.0.0, %error, "a node cannot be reached");
+                tracing::warn!(node = peer.node.0, %error, "a node cannot be reached");
             }
             _ => {}
         }
@@ -258,9 +243,9 @@ async fn open_lanes(member: &ShardPeers, peer: Peer, is_probe: bool) -> io::Resu
 /// Connects and exchanges hellos. Returns `None` if no connection is wanted after all.
 async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io::Result<Option<Wire>> {
     let image = member.state.topics.image();
-    let Some(known) = image.members().get(&peer.0) else { return Ok(None) };
+    let Some(known) = image.members().get(&peer.node) else { return Ok(None) };
     let (host, ports) = known.registration.peer_address();
-    let Some(port) = ports.get(usize::from(peer.1.0)) else { return Ok(None) };
+    let Some(port) = ports.get(usize::from(peer.shard.0)) else { return Ok(None) };
     let ShardState { shard, security, .. } = &*member.state;
     let (host, port) = member.found.borrow().get(&peer).cloned().unwrap_or_else(|| (host.to_owned(), *port));
     let socket = proof::connect(shard, &host, port).await?;
@@ -270,17 +255,16 @@ async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io
     let mut wire = Wire::new(proof::as_dialer(shard, security, socket).await?);
     wire.send(hello(member)).await?;
     let is_expected = |theirs: &Hello| {
-        theirs.replica.map(|id| (id.node(), theirs.shard)) == Some(peer) && refusal(member, theirs).is_none()
+        theirs.replica.map(|id| Peer { node: id.node(), shard: theirs.shard }) == Some(peer)
+            && refusal(member, theirs).is_none()
     };
     match wire.receive(HELLO_BYTES_MAX).await? {
         Message::Hello(theirs @ Hello { replica: Some(replica), .. }) if is_expected(&theirs) => {
-            if let Some(testimony) = exchange_testimonies(member, &mut wire, replica, theirs.level).await? {
-                history::check(member, &testimony)?;
-            }
-            if member.link(peer).is_taken() {
+            history::check(member, &exchange_testimonies(member, &mut wire, replica).await?)?;
+            if member.state.peer_links.link(peer).is_taken() {
                 return Ok(None);
             }
-            member.levels.borrow_mut().insert(peer.0, theirs.level);
+            member.levels.borrow_mut().insert(peer.node, theirs.level);
             wire.send(lane.confirmation()).await.map(|()| Some(wire))
         }
         Message::Refusal(Refusal { is_final, reason }) => {
@@ -289,8 +273,8 @@ async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io
             }
             Err(io::Error::other(reason))
         }
-        Message::Request(Request { id, call: Call::GetMetadata, body }) => {
-            wire.send(response(id, metadata_copy::handle(&image, body.bytes()))).await.map(|()| None)
+        Message::Request(request) if request.call == GetMetadata::NUMBER => {
+            respond_once(&wire, request, async |call| metadata_copy::snapshot(&image, call)).await.map(|()| None)
         }
         _ => Err(io::Error::other(format!("a different node is listening on {host}:{port}"))),
     }
@@ -299,26 +283,25 @@ async fn open(member: &ShardPeers, peer: Peer, lane: Lane, is_probe: bool) -> io
 /// Handles the messages of a connection until it ends.
 async fn serve(member: &Rc<ShardPeers>, peer: Peer, lane: Lane, wire: Wire) {
     let state = &member.state;
-    let link = member.link(peer);
-    link.level.set(member.levels.borrow().get(&peer.0).copied());
+    let link = member.state.peer_links.link(peer);
     let session = link.attach(lane, &wire);
-    let is_first = (state.index, peer.1) == (ShardIndex(0), ShardIndex(0));
+    let is_first = (state.index, peer.shard) == (ShardIndex(0), ShardIndex(0));
     if is_first && link.is_up() {
-        tracing::info!(node = peer.0.0, "connected to a node");
+        tracing::info!(node = peer.node.0, "connected to a node");
         state.topics.hear(|leaders| {
-            leaders.linked.insert(peer.0);
-            leaders.relayed.remove(&peer.0);
+            leaders.linked.insert(peer.node);
+            leaders.relayed.remove(&peer.node);
         });
         link.send(Message::Gossip(gossip::news(state)));
         // The leader of the metadata may be a node that this one has not heard of yet.
-        state.replica(SetId::METADATA).map(|metadata| metadata.links.borrow_mut().insert(peer.0, Rc::clone(&link)));
+        state.replica(SetId::METADATA).map(|metadata| metadata.links.borrow_mut().insert(peer.node, Rc::clone(&link)));
     }
     let shards = (&state.shard, state.links.len());
     let reason =
         link.run(shards, &state.security, &session, wire, |message| handle(member, peer, &session, message)).await;
-    state.replicas.borrow().values().for_each(|replica| replica.event(|replica| replica.unreachable(peer.0)));
-    if is_first && !link.is_up() && state.topics.leaders().linked.contains(&peer.0) {
-        tracing::warn!(node = peer.0.0, %reason, "lost the connection to a node");
+    state.replicas.borrow().values().for_each(|replica| replica.event(|replica| replica.unreachable(peer.node)));
+    if is_first && !link.is_up() && state.topics.leaders().linked.contains(&peer.node) {
+        tracing::warn!(node = peer.node.0, %reason, "lost the connection to a node");
         note_departure(member, peer);
     }
 }
@@ -326,89 +309,51 @@ async fn serve(member: &Rc<ShardPeers>, peer: Peer, lane: Lane, wire: Wire) {
 /// Notes that a node has no link any more. It counts as departed for [`DEPARTURE`].
 fn note_departure(member: &Rc<ShardPeers>, peer: Peer) {
     member.state.topics.hear(|leaders| {
-        leaders.linked.remove(&peer.0);
-        leaders.departed.insert(peer.0);
+        leaders.linked.remove(&peer.node);
+        leaders.departed.insert(peer.node);
     });
     // Only gossip that is relayed from now on shows that the node is still running. Otherwise a node that has just died
     // would count as reachable through a third one for a moment, and could be given new partitions.
     if !Mutation::OldGossipCounts.is_active() {
-        member.relayed_at.borrow_mut().remove(&peer.0);
+        member.relayed_at.borrow_mut().remove(&peer.node);
     }
     member.version_heard.notify_all();
     let state = Rc::clone(&member.state);
-    let link = member.link(peer);
+    let link = member.state.peer_links.link(peer);
     let sessions = link.session_count.get();
     member.state.shard.spawn(async move {
         state.shard.sleep(DEPARTURE).await;
         // A later disconnect has its own timer.
         if link.is_up() || link.session_count.get() == sessions {
-            state.topics.hear(|leaders| _ = leaders.departed.remove(&peer.0));
+            state.topics.hear(|leaders| _ = leaders.departed.remove(&peer.node));
         }
     });
 }
 
 fn handle(member: &Rc<ShardPeers>, peer: Peer, session: &Rc<Session>, message: Message) {
     match message {
-        Message::Raft(message) if message.from.node() == peer.0 => {
+        Message::Raft(message) if message.from.node() == peer.node => {
             if let Some(replica) = member.state.replica(message.set) {
                 replica.step(message);
             }
         }
         Message::Readers(set) => member.state.replica(set).iter().for_each(|replica| replica.hear_of_readers()),
-        Message::Step(mark) => member.history.lock().hear_step(peer.0, mark),
-        Message::Gossip(news) => gossip::hear(member, peer.0, news),
+        Message::Step(mark) => member.history.lock().hear_step(peer.node, mark),
+        Message::Gossip(news) => gossip::hear(member, peer.node, news),
         Message::Relay(relay) if member.state.index == ShardIndex(0) => {
-            if let Some((origin, message)) = relay::pass(member, peer.0, relay) {
-                handle(member, (origin, ShardIndex(0)), session, message);
+            if let Some((origin, message)) = relay::pass(member, peer.node, relay) {
+                handle(member, Peer::first(origin), session, message);
             }
         }
-        Message::Request(Request { id, call, body }) => {
-            let member = Rc::clone(member);
+        Message::Request(request) => {
+            let state = Rc::clone(&member.state);
             let session = Rc::clone(session);
-            member.state.shard.clone().spawn(async move {
-                let handled = handle_call(&member, peer.0, call, body.bytes(), session.is_plain()).await;
-                session.send(response(id, handled.unwrap_or_else(|error| Err(malformed(error)))));
+            member.state.shard.spawn(async move {
+                let id = request.id;
+                let sender = Caller { node: peer.node, is_plain: session.is_plain() };
+                session.send(response(id, state.rpc().receive(request, sender).await));
             });
         }
         _ => {}
     }
-}
-
-async fn handle_call(
-    member: &Rc<ShardPeers>,
-    sender: NodeId,
-    call: Call,
-    body: &[u8],
-    is_plain: bool,
-) -> Result<PeerResponse, DecodeError> {
-    let state = &member.state;
-    Ok(match call {
-        Call::ProposeCommands => proposing::handle(member, body, is_plain).await?,
-        Call::GetMetadata => metadata_copy::handle(&state.topics.image(), body),
-        Call::GetSoundBatches => replica_reads::handle(state, body).await?,
-        Call::GetCompactedOffsets => tombstones::handle(state, body)?,
-        Call::GetProducers => copy::producers::handle(state, body).await?,
-        Call::GetLegacyRecords | Call::GetRecords => copy::source::handle(member, sender, call, body).await?,
-        Call::GetManifest => member.changes.handle(state, sender, body)?,
-        Call::GetReport => reports::node::handle(state, body).await?,
-        Call::QueryShard => queries::handle(state, body).await?,
-        Call::CallOwner => owner_calls::handle(state, body).await?,
-        Call::GetSecurityReport => reports::security::handle(state, body).await,
-        Call::GetLogStarts => log_starts::handle(state, body)?,
-        Call::RelayCall => relay::handle(member, body, is_plain).await?,
-        Call::GetLegacyDigests | Call::GetDigests | Call::ApplyVerdict => {
-            comparisons::replica::handle(state, call, body).await
-        }
-        Call::GetExtents
-        | Call::GetMoveProgress
-        | Call::GetFinalOffsets
-        | Call::AwaitRecords
-        | Call::GetMoveEstimate
-        | Call::GetDiskUse
-        | Call::GetSurvivingOffsets => moves::calls::handle(state, call, body).await,
-        Call::CreateBackup | Call::CutPartitions | Call::WritePack | Call::EndBackup => {
-            Box::pin(backups::handle(state, call, body)).await?
-        }
-        Call::JoinCluster => Err((ErrorCode::InvalidRequest, "the node is already a member".to_owned())),
-    })
 }

@@ -7,7 +7,6 @@
 //! source sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
 
 pub(crate) mod changes;
-mod level_6;
 pub(crate) mod producers;
 pub(crate) mod pull;
 pub(crate) mod source;

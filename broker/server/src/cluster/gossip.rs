@@ -76,7 +76,7 @@ pub(super) async fn spread(member: Rc<ShardPeers>) {
         };
         if state.index == ShardIndex(0) {
             for node in leaders.linked.iter().filter(|_| is_new) {
-                member.link((*node, ShardIndex(0))).send(Message::Gossip(own.clone()));
+                state.peer_links.send(*node, Message::Gossip(own.clone()));
             }
             join_all(state.links[1..].iter().map(&tell)).await;
         } else if is_new {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ouzel_broker_core::history::{History, HistoryComparison};
 use ouzel_protocol::peer::{HistoryMark, HistoryReport, Message};
-use ouzel_protocol::{FeatureLevel, MetadataVersion, ReplicaId, ShardIndex};
+use ouzel_protocol::{MetadataVersion, ReplicaId, ShardIndex};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::HistoryFile;
 use ouzel_storage::format::history::CONTENT_BYTES_MAX;
@@ -78,7 +78,7 @@ pub(super) fn check(member: &ShardPeers, theirs: &HistoryReport) -> io::Result<(
 /// Ends the links of a node whose directory is outdated. The node ends when shard 0 has stored that.
 pub(super) fn withdraw(member: &ShardPeers, has_served: bool) {
     member.history.lock().disqualify(has_served);
-    member.links.borrow().values().for_each(|link| link.close());
+    member.state.peer_links.close(|_| true);
     member.history_changed.notify_one();
 }
 
@@ -146,9 +146,7 @@ pub(crate) async fn finish(member: &ShardPeers) {
 fn publish(member: &ShardPeers, mark: HistoryMark) {
     assert_eq!(member.history.lock().step(), mark, "only one task makes steps");
     for node in &member.state.topics.leaders().linked {
-        if member.levels.borrow().get(node) >= Some(&FeatureLevel::HISTORY) {
-            member.link((*node, ShardIndex(0))).send(Message::Step(mark));
-        }
+        member.state.peer_links.send(*node, Message::Step(mark));
     }
 }
 

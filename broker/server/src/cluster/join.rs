@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::{BatchLimits, Command, MetadataError, MetadataImage, Registration};
-use ouzel_protocol::native::Reader;
 use ouzel_protocol::peer::{Hello, Message};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
@@ -18,8 +17,9 @@ use super::member::ShardPeers;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
 use crate::net::loopback;
+use crate::peers::call::{CallError, CallResult, PeerCall, Raw};
 use crate::peers::callers::PeerPort;
-use crate::peers::calls::{JoinCluster, PeerCall, PeerResponse, malformed};
+use crate::peers::calls::JoinCluster;
 use crate::peers::link::call_once;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
@@ -49,7 +49,7 @@ enum JoinOutcome {
     /// That node belongs to no cluster. `bootstrap_node` is its id if its `--join` begins with itself.
     Empty { bootstrap_node: Option<NodeId> },
     /// The metadata, or a refusal.
-    Decided(PeerResponse),
+    Decided(CallResult<Raw>),
 }
 
 /// A node that wants to join a cluster.
@@ -110,13 +110,13 @@ impl JoiningNode<'_> {
                 return Ok(None);
             }
             let reason = match response {
-                Ok(Ok(JoinOutcome::Decided(Ok(snapshot)))) => {
+                Ok(Ok(JoinOutcome::Decided(Ok(Raw(snapshot))))) => {
                     return Ok(Some(MetadataImage::decode_snapshot(&snapshot)?));
                 }
-                Ok(Ok(JoinOutcome::Decided(Err((code, reason))))) if is_final(code) => {
+                Ok(Ok(JoinOutcome::Decided(Err(CallError { code, message: reason })))) if is_final(code) => {
                     return Err(JoinError::Refused(format!("{host}:{port} rejected the request: {reason}")));
                 }
-                Ok(Ok(JoinOutcome::Decided(Err((_, reason))))) => refusal.insert((host, port, reason)).2.clone(),
+                Ok(Ok(JoinOutcome::Decided(Err(error)))) => refusal.insert((host, port, error.message)).2.clone(),
                 Ok(Ok(JoinOutcome::Empty { .. })) => "that node is also waiting to join".to_owned(),
                 Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
                     refusal.insert((host, port, error.to_string())).2.clone()
@@ -156,7 +156,7 @@ impl JoiningNode<'_> {
 
     /// Asks one node to admit this one.
     async fn ask(&self, host: &str, port: u16) -> io::Result<JoinOutcome> {
-        let refused = |code, reason| Ok(JoinOutcome::Decided(Err((code, reason))));
+        let refused = |code, message| Ok(JoinOutcome::Decided(Err(CallError { code, message })));
         let PeerPort { shard, security, .. } = self.port;
         let mut wire = Wire::new(proof::as_dialer(shard, security, proof::connect(shard, host, port).await?).await?);
         if let Some(flaw) = loopback::flaw_of_node(self.node, self.addresses)
@@ -202,8 +202,13 @@ impl JoiningNode<'_> {
             _ => {}
         }
 
-        let call = JoinCluster(((self.node, self.registration.clone()), (self.may_lose, self.limits)));
-        Ok(JoinOutcome::Decided(call_once(&mut wire, &call).await?))
+        let call = JoinCluster {
+            node: self.node,
+            registration: self.registration.clone(),
+            may_lose: self.may_lose,
+            limits: self.limits,
+        };
+        Ok(JoinOutcome::Decided(call_once(&mut wire, call).await?))
     }
 }
 
@@ -211,23 +216,27 @@ impl JoiningNode<'_> {
 ///
 /// `greeted` is the metadata from before this node's hello. The joining process still ran after that hello. It may have
 /// ended since, so a member that is newer than `greeted` may be its successor, and is not replaced.
-pub(super) async fn admit(member: &ShardPeers, greeted: &MetadataImage, caller: &Wire, request: &[u8]) -> PeerResponse {
+pub(super) async fn admit(
+    member: &ShardPeers,
+    greeted: &MetadataImage,
+    caller: &Wire,
+    call: JoinCluster,
+) -> CallResult<Raw> {
     let state = &member.state;
-    let read = Reader::new("request to join", request).read("node");
-    let ((node, registration), (may_lose, limits)) = read.map_err(malformed)?;
+    let JoinCluster { node, registration, may_lose, limits } = call;
     let flaw = loopback::flaw_of_join(node, &registration, greeted);
     if let Some(flaw) = flaw.or_else(|| loopback::flaw_of_node(state.node, &state.addresses))
         && loopback::is_another_host(caller.peer())
     {
-        return Err((ErrorCode::PolicyViolation, flaw));
+        return Err(CallError::new(ErrorCode::PolicyViolation, flaw));
     }
     if let Some(flaw) = batch_limits::flaw(greeted, node, limits) {
-        return Err((ErrorCode::PolicyViolation, flaw));
+        return Err(CallError::new(ErrorCode::PolicyViolation, flaw));
     }
     if state.topics.leaders().is_live(node) {
         let reason =
             format!("node {node} is running: choose another --node-id and an empty directory, or stop it first");
-        return Err((ErrorCode::InvalidRequest, reason));
+        return Err(CallError::new(ErrorCode::InvalidRequest, reason));
     }
     // The old member never votes again, and only a majority without it can replace it.
     let image = state.topics.image();
@@ -239,7 +248,7 @@ pub(super) async fn admit(member: &ShardPeers, greeted: &MetadataImage, caller: 
         if !is_unused
             && in_sync.iter().filter(|other| leaders.is_live(**other)).count() <= image.plan(id).voters.len() / 2
         {
-            return Err((
+            return Err(CallError::new(
                 ErrorCode::NotEnoughReplicas,
                 format!("replica set {id} has no majority in sync without node {node}"),
             ));
@@ -250,8 +259,8 @@ pub(super) async fn admit(member: &ShardPeers, greeted: &MetadataImage, caller: 
     if matches!(outcome, Ok(_) | Err((ErrorCode::RequestTimedOut, _))) {
         state.security.node_joined(node, caller.peer(), caller.token.as_ref(), outcome.is_ok());
     }
-    outcome?;
-    Ok(state.topics.image().encode_snapshot().into())
+    outcome.map_err(|(code, message)| CallError { code, message })?;
+    Ok(Raw(state.topics.image().encode_snapshot().into()))
 }
 
 /// Registers the addresses of this start, and then the start itself, as soon as the metadata has a leader.

@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{LogStartsRequest, Operation, operations, write_log_start};
+use ouzel_protocol::peer::{Caller, LogStartsRequest, Operation, operations, write_log_start};
 use ouzel_protocol::{Offset, PartitionId, SetId};
 
 use super::copy::pull::{await_barriers, raise_log_starts};
 use super::member::ShardPeers;
-use crate::peers::calls::{GetLogStarts, PeerResponse};
-use crate::peers::link::Link;
+use crate::peers::call::{CallResult, Raw};
+use crate::peers::calls::GetLogStarts;
+use crate::peers::links::Peer;
 use crate::replication::machine::ApplyError;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time between two rounds of requests.
@@ -30,10 +31,8 @@ pub(super) async fn follow(member: Rc<ShardPeers>) {
             continue;
         }
         for (set, known) in log_starts_by_set(state) {
-            let Some(replica) = state.replica(set) else { continue };
-            let links: Vec<_> = replica.links.borrow().values().cloned().collect();
-            for link in links {
-                if let Err(error) = ask(state, &link, known.clone()).await {
+            for peer in other_replicas(state, set) {
+                if let Err(error) = ask(state, peer, known.clone()).await {
                     tracing::debug!(set = set.0, %error, "a replica has not told its log starts");
                 }
             }
@@ -56,10 +55,16 @@ fn log_starts_by_set(state: &ShardState) -> BTreeMap<SetId, Vec<(PartitionId, Of
     by_set
 }
 
-async fn ask(state: &ShardState, link: &Link, known: Vec<(PartitionId, Offset)>) -> Result<(), ApplyError> {
+fn other_replicas(state: &ShardState, set: SetId) -> Vec<Peer> {
+    let image = state.topics.image();
+    let nodes = image.set(set).into_iter().flat_map(|set| &set.nodes);
+    nodes.filter(|node| **node != state.node).filter_map(|node| state.rpc().replica(set, *node)).collect()
+}
+
+async fn ask(state: &ShardState, peer: Peer, known: Vec<(PartitionId, Offset)>) -> Result<(), ApplyError> {
     let store = &state.store;
-    let call = GetLogStarts(LogStartsRequest { known });
-    let response = link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+    let call = GetLogStarts { request: LogStartsRequest { known } };
+    let Raw(response) = state.rpc().call(Target::Shard(peer), call).await.map_err(ApplyError::leader)?;
     await_barriers(state, &response).await?;
 
     let mut raised = Vec::new();
@@ -74,13 +79,13 @@ async fn ask(state: &ShardState, link: &Link, known: Vec<(PartitionId, Offset)>)
 }
 
 /// Handles a request for log starts.
-pub(super) fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+pub(super) async fn handle(state: Rc<ShardState>, call: GetLogStarts, _: Caller) -> CallResult<Raw> {
     let mut response = Vec::new();
-    for (id, theirs) in LogStartsRequest::decode(request)?.known {
+    for (id, theirs) in call.request.known {
         if let Some(own) = state.store.log_start(id).ok().filter(|own| *own > theirs) {
             state.topics.write_tier_barrier(id, &mut response);
             write_log_start(id, own, &mut response);
         }
     }
-    Ok(Ok(response.into()))
+    Ok(Raw(response.into()))
 }

@@ -6,18 +6,15 @@ use std::rc::Rc;
 use std::sync::mpsc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId, ShardIndex};
+use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, TaskHandle};
 
 use crate::cluster::copy::changes::Changes;
 use crate::config::setup::{Exit, ShardSetup, SharedHistory};
 use crate::net::join_list::JoinList;
-use crate::peers::link::Link;
+use crate::peers::links::Peer;
 use crate::shard::state::ShardState;
-
-/// A shard of another node.
-pub(crate) type Peer = (NodeId, ShardIndex);
 
 pub(crate) const REPLACED: &str =
     "another data directory has joined the cluster with this node id; only an empty one, or --restored, can replace it";
@@ -39,7 +36,6 @@ pub(crate) struct ShardPeers {
     pub(crate) changes: Rc<Changes>,
     /// The bytes that this shard had appended when a peer last asked for a copy of records.
     pub(crate) appended_at_copy: Cell<u64>,
-    pub(crate) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The peers to which a task keeps the link connected.
     pub(crate) dialed: RefCell<BTreeSet<Peer>>,
     /// The highest feature level that each other node has named in its last hello.
@@ -79,7 +75,6 @@ impl ShardPeers {
             last_step_made: Event::new(),
             changes: Rc::default(),
             appended_at_copy: Cell::new(0),
-            links: RefCell::default(),
             dialed: RefCell::default(),
             levels: RefCell::default(),
             versions: RefCell::default(),
@@ -116,10 +111,6 @@ impl ShardPeers {
         self.tasks.take().iter().for_each(TaskHandle::cancel);
         self.replica_tasks.take().values().flatten().for_each(TaskHandle::cancel);
         self.state.replicas.take();
-    }
-
-    pub(crate) fn link(&self, peer: Peer) -> Rc<Link> {
-        Rc::clone(self.links.borrow_mut().entry(peer).or_default())
     }
 
     /// Returns the reason why this process is not the node that `image` knows.

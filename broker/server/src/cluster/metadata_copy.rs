@@ -2,17 +2,20 @@
 //! address, but all others dial its shard 0. It responds to their hellos with a request for their metadata.
 
 use std::io;
+use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::native::Reader;
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{ClusterId, ErrorCode, MetadataVersion};
 use ouzel_runtime::timeout_at;
 
+use crate::peers::call::{CallError, CallResult, PeerCall, Raw};
 use crate::peers::callers::{Callers, PeerPort};
-use crate::peers::calls::{GetMetadata, PeerCall, PeerResponse, malformed};
+use crate::peers::calls::GetMetadata;
 use crate::peers::link::call_once;
 use crate::peers::wire::Wire;
+use crate::shard::state::ShardState;
 
 /// Time between two log lines, and longest time for one connection.
 const PATIENCE: Duration = GetMetadata::TIME_LIMIT;
@@ -53,19 +56,24 @@ pub(super) async fn ask(
     cluster_id: ClusterId,
     version_min: MetadataVersion,
 ) -> io::Result<Result<MetadataImage, String>> {
-    let response = call_once(&mut wire, &GetMetadata(version_min)).await?;
-    Ok(response.map_err(|(_, reason)| reason).and_then(|snapshot| {
+    let response = call_once(&mut wire, GetMetadata { version_min }).await?;
+    Ok(response.map_err(|error| error.message).and_then(|Raw(snapshot)| {
         let image = MetadataImage::decode_snapshot(&snapshot).map_err(|error| error.to_string())?;
         let fits = image.cluster_id() == Some(cluster_id) && image.version() >= version_min;
         if fits { Ok(image) } else { Err("a node sent metadata that does not match the request".to_owned()) }
     }))
 }
 
-/// Handles the request of a node that does not serve yet.
-pub(super) fn handle(image: &MetadataImage, request: &[u8]) -> PeerResponse {
-    let read = Reader::new("request for the metadata", request).read::<MetadataVersion>("version");
-    if image.version() < read.map_err(malformed)? {
-        return Err((ErrorCode::NotController, format!("the other node only has version {}", image.version())));
+/// Handles a request for the metadata that arrives on a link.
+pub(super) async fn handle(state: Rc<ShardState>, call: GetMetadata, _: Caller) -> CallResult<Raw> {
+    snapshot(&state.topics.image(), call)
+}
+
+/// Returns a snapshot of the metadata, if it is recent enough for the caller.
+pub(super) fn snapshot(image: &MetadataImage, call: GetMetadata) -> CallResult<Raw> {
+    if image.version() < call.version_min {
+        let message = format!("the other node only has version {}", image.version());
+        return Err(CallError::new(ErrorCode::NotController, message));
     }
-    Ok(image.encode_snapshot().into())
+    Ok(Raw(image.encode_snapshot().into()))
 }

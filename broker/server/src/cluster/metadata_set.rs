@@ -13,9 +13,10 @@ use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::native::Reader;
 use ouzel_protocol::peer::{SetStatus, Snapshot};
 
-use crate::replication::machine::{ApplyError, Machine, Source};
+use crate::replication::machine::{ApplyError, Machine};
 use crate::shard::controller::{Controller, PendingChanges};
 use crate::shard::state::ShardState;
+use ouzel_protocol::NodeId;
 
 struct Metadata {
     state: Rc<ShardState>,
@@ -71,7 +72,7 @@ impl Machine for Metadata {
         self.state.topics.image().encode_snapshot()
     }
 
-    fn restore<'a>(&'a self, _: &'a [Source], snapshot: &'a Snapshot) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
+    fn restore<'a>(&'a self, _: &'a [NodeId], snapshot: &'a Snapshot) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(self.change(async |controller| {
             Ok(controller.install(MetadataImage::decode_snapshot(snapshot.content.bytes())?, &self.state.links).await?)
         }))

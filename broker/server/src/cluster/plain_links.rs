@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::AccessChange;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{ErrorCode, FeatureLevel, SetId};
+use ouzel_protocol::{ErrorCode, SetId};
 use ouzel_runtime::timeout_at;
 
 use super::member::ShardPeers;
-use crate::limits::CHANGE_COUNT_MAX;
+use crate::peers::call::{CallError, CallResult};
 use crate::peers::proof;
 use crate::security::node_security::SecurityMode;
 use crate::shard::metadata_changes::propose;
@@ -23,12 +22,9 @@ const PROBE_WAIT: Duration = Duration::from_secs(2);
 /// Requires the token as soon as this node leads the metadata and all members prove the token. Runs on shard 0.
 pub(super) async fn close(member: Rc<ShardPeers>) {
     let state = &member.state;
-    let may_decide = || {
-        state.topics.image().level() >= FeatureLevel::HISTORY
-            && state.topics.leaders().leader(SetId::METADATA) == Some(state.node)
-    };
     while state.security.mode() != SecurityMode::Open && !state.topics.image().access().is_token_required() {
-        if may_decide() && Box::pin(all_prove_token(state)).await {
+        let leads = state.topics.leaders().leader(SetId::METADATA) == Some(state.node);
+        if leads && Box::pin(all_prove_token(state)).await {
             let change = AccessChange::RequireToken { is_required: true };
             // After a failure, the next round tries again.
             let _ = propose(state, Command::AlterAccess { change }).await;
@@ -52,22 +48,9 @@ async fn all_prove_token(state: &ShardState) -> bool {
     state.topics.image().members() == image.members()
 }
 
-/// Reads the commands of a proposal. Refuses all of them if the link is plain and one of them needs the token.
-pub(super) fn read_commands(
-    state: &ShardState,
-    proposal: &[u8],
-    is_plain: bool,
-) -> Result<Result<Vec<Command>, (ErrorCode, String)>, DecodeError> {
-    let mut reader = Reader::new("proposal", proposal);
-    let count = reader.count("commands", Command::BYTES_MIN, CHANGE_COUNT_MAX)?;
-    let commands: Vec<_> = (0..count).map(|_| reader.read("command")).collect::<Result<_, _>>()?;
-    let checked = commands.iter().filter(|_| is_plain).try_for_each(|command| check_command(state, command));
-    Ok(checked.map(|()| commands))
-}
-
 /// Checks a command that has come over a plain link. A password from there could otherwise be decided behind the
 /// record that requires the token, and pass for a safe one.
-fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
+pub(super) fn check_command(state: &ShardState, command: &Command) -> CallResult<()> {
     let Command::AlterAccess { change } = command else { return Ok(()) };
     match change {
         AccessChange::Enforce | AccessChange::RequireToken { .. } => Err(refusal(state)),
@@ -78,11 +61,11 @@ fn check_command(state: &ShardState, command: &Command) -> Result<(), (ErrorCode
 }
 
 /// Returns the response to a call that needs a link with the token.
-fn refusal(state: &ShardState) -> (ErrorCode, String) {
+fn refusal(state: &ShardState) -> CallError {
     let reason = format!(
         "node {} only accepts this request from peers that use the cluster token: configure the token on all nodes \
          first",
         state.node
     );
-    (ErrorCode::ClusterAuthorizationFailed, reason)
+    CallError::new(ErrorCode::ClusterAuthorizationFailed, reason)
 }

@@ -7,19 +7,22 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ouzel_broker_core::{Command, Decommission, MetadataError, encode_entry};
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId, ShardIndex};
+use ouzel_protocol::native::{Field, Reader};
+use ouzel_protocol::peer::Caller;
+use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, SetId};
 use ouzel_runtime::{Inbox, timeout_at};
 
 use super::member::ShardPeers;
 use super::plain_links;
-use crate::peers::calls::{PeerCall, PeerResponse, ProposeCommands};
+use crate::limits::CHANGE_COUNT_MAX;
+use crate::peers::call::{CallError, CallResult, PeerCall, Raw, RpcError};
+use crate::peers::calls::ProposeCommands;
 use crate::requests::error_map;
 use crate::shard::controller::PendingChanges;
 use crate::shard::controller_messages::{AppliedChange, ControllerMessage, ProposeError};
 use crate::shard::leader_wait::LeaderWait;
+use crate::shard::rpc::Target;
 
 /// Longest wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(3);
@@ -50,39 +53,39 @@ async fn propose(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Outcomes {
     let outcomes = timeout_at(shard, shard.now() + ProposeCommands::TIME_LIMIT, forward(member, commands)).await;
     outcomes
         .unwrap_or_else(|_| Err(unknown()))
-        .unwrap_or_else(|(code, text)| vec![Err(ProposeError::Cluster(code, text)); count])
+        .unwrap_or_else(|error| vec![Err(ProposeError::Cluster(error.code, error.message)); count])
 }
 
-fn unknown() -> (ErrorCode, String) {
-    (
+fn unknown() -> CallError {
+    CallError::new(
         ErrorCode::RequestTimedOut,
-        "the change was not confirmed by a majority of the nodes; it may still take effect".to_owned(),
+        "the change was not confirmed by a majority of the nodes; it may still take effect",
     )
 }
 
 /// Returns the error that says that nothing was proposed.
-fn leaderless() -> (ErrorCode, String) {
-    (ErrorCode::NotController, ErrorCode::NotController.to_string())
+fn leaderless() -> CallError {
+    ErrorCode::NotController.into()
 }
 
-async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> Result<Outcomes, (ErrorCode, String)> {
+async fn forward(member: &Rc<ShardPeers>, commands: Vec<Command>) -> CallResult<Outcomes> {
     if !commands.iter().all(Command::is_encodable) {
-        return Err((ErrorCode::InvalidRequest, "a name or a list of settings is too long".to_owned()));
+        return Err(CallError::new(ErrorCode::InvalidRequest, "a name or a list of settings is too long"));
     }
     let state = &member.state;
     let deadline = member.state.shard.now() + LEADER_WAIT;
     let response = loop {
-        let responded = match state.topics.leaders().leader(SetId::METADATA) {
-            None => Err(leaderless()),
-            Some(leader) if leader == state.node => decide(member, commands.clone()).await,
-            Some(leader) => {
-                member.link((leader, ShardIndex(0))).call_by_any_way(&ProposeCommands(commands.clone())).await
-            }
+        let call = ProposeCommands { commands: commands.clone() };
+        let error = match state.rpc().call(Target::MetadataLeader, call).await {
+            Ok(Raw(response)) => break response,
+            Err(RpcError::NoMetadataLeader) => leaderless(),
+            Err(RpcError::TimedOut) => unknown(),
+            Err(error) => error.into(),
         };
-        match responded {
-            Err((ErrorCode::NotController, _)) if state.shard.now() < deadline => state.shard.sleep(RETRY).await,
-            responded => break responded?,
+        if error.code != ErrorCode::NotController || state.shard.now() >= deadline {
+            return Err(error);
         }
+        state.shard.sleep(RETRY).await;
     };
     let (version, outcomes) = read_outcomes(&response, commands.len())
         .inspect_err(|error| tracing::error!(%error, "cannot decode the metadata leader's response"))
@@ -111,20 +114,22 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
     Ok((version, outcomes))
 }
 
-/// Handles the request of another node.
-pub(super) async fn handle(
-    member: &Rc<ShardPeers>,
-    request: &[u8],
-    is_plain: bool,
-) -> Result<PeerResponse, DecodeError> {
-    Ok(match plain_links::read_commands(&member.state, request, is_plain)? {
-        Ok(commands) => decide(member, commands).await,
-        Err(refusal) => Err(refusal),
-    })
+/// Handles a proposal of any node, including this one.
+pub(super) async fn decide_commands(member: Rc<ShardPeers>, call: ProposeCommands, caller: Caller) -> CallResult<Raw> {
+    let state = &member.state;
+    if caller.node != state.node && call.commands.len() > CHANGE_COUNT_MAX {
+        let message = format!("a proposal can have at most {CHANGE_COUNT_MAX} commands");
+        return Err(CallError::new(ErrorCode::InvalidRequest, message));
+    }
+    if caller.is_plain {
+        call.commands.iter().try_for_each(|command| plain_links::check_command(state, command))?;
+    }
+
+    decide(&member, call.commands).await
 }
 
 /// Decides commands as the leader, and commits their records as one entry. Cancel-safe.
-async fn decide(member: &ShardPeers, commands: Vec<Command>) -> PeerResponse {
+async fn decide(member: &ShardPeers, commands: Vec<Command>) -> CallResult<Raw> {
     let state = &member.state;
     let replica = state.replica(SetId::METADATA).ok_or_else(leaderless)?;
     let leader_wait = LeaderWait::begin(state);
@@ -169,7 +174,7 @@ async fn decide(member: &ShardPeers, commands: Vec<Command>) -> PeerResponse {
         (code, bytes.len()).write(&mut response);
         response.extend(bytes);
     }
-    Ok(Bytes::from(response))
+    Ok(Raw(response.into()))
 }
 
 /// Refuses a command that contradicts the facts which no log has.

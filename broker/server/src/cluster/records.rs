@@ -12,17 +12,19 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::{Cause, Phase};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
-use ouzel_protocol::{PartitionId, SetId};
+use ouzel_protocol::peer::{Caller, ListRequest, Manifest, Operation, SetStatus, Snapshot, operations};
+use ouzel_protocol::{NodeId, PartitionId, SetId};
 use ouzel_storage::BatchOrigin;
 
 use crate::cluster::copy::changes::Changes;
 use crate::cluster::copy::pull::{CopyOptions, Puller, raise_log_starts, unless_deleted};
 use crate::cluster::copy::source::await_metadata;
 use crate::cluster::member::ShardPeers;
+use crate::peers::call::{CallResult, RpcError};
 use crate::peers::calls::GetManifest;
-use crate::replication::machine::{ApplyError, Machine, Source};
+use crate::replication::machine::{ApplyError, Machine};
 use crate::shard::remains::is_late;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 struct Records {
@@ -40,6 +42,11 @@ pub(super) fn machine(member: &ShardPeers, set: SetId, puller: &Rc<Puller>) -> R
     let changes = Rc::clone(&member.changes);
     let puller = Rc::clone(puller);
     Rc::new(Records { state, set, changes, puller, copied: Cell::new(None), waits_for_store: Cell::new(false) })
+}
+
+/// Handles a follower's request for the records that it must copy.
+pub(super) async fn manifest(member: Rc<ShardPeers>, call: GetManifest, caller: Caller) -> CallResult<Manifest> {
+    member.changes.manifest(&member.state, caller.node, call.request)
 }
 
 impl Machine for Records {
@@ -62,13 +69,14 @@ impl Machine for Records {
 
     fn restore<'a>(
         &'a self,
-        sources: &'a [Source],
+        sources: &'a [NodeId],
         snapshot: &'a Snapshot,
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>> {
         Box::pin(async move {
-            let Manifest { token, partitions, .. } = self.list(&sources[0], snapshot.index).await?;
+            let Manifest { token, partitions, .. } = self.list(sources[0], snapshot.index).await?;
+            let sources = Vec::from_iter(sources.iter().filter_map(|node| self.state.rpc().replica(self.set, *node)));
             let terms = CopyOptions { version: self.state.topics.image().set_changed(self.set), rate: &|| None };
-            let pulled = self.puller.pull(sources, &partitions, terms).await;
+            let pulled = self.puller.pull(&sources, &partitions, terms).await;
             self.changes.forget(self.set);
             pulled.inspect(|()| self.copied.set(Some(token)))
         })
@@ -81,11 +89,14 @@ impl Machine for Records {
 
 impl Records {
     /// Asks the leader for a manifest with the entries up to `index`, and waits until this shard knows its partitions.
-    async fn list(&self, leader: &Source, index: u64) -> Result<Manifest, ApplyError> {
+    async fn list(&self, leader: NodeId, index: u64) -> Result<Manifest, ApplyError> {
         let state = &self.state;
-        let call = GetManifest(ListRequest { set: self.set, index, copied: self.copied.take() });
-        let manifest = leader.link.call(&state.shard, &call).await.map_err(|(_, text)| ApplyError::Leader(text))?;
-        await_metadata(state, manifest.version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+        let call = GetManifest { request: ListRequest { set: self.set, index, copied: self.copied.take() } };
+        let leader = state.rpc().replica(self.set, leader).ok_or(RpcError::NotConnected(leader));
+        let leader = leader.map_err(ApplyError::leader)?;
+        let manifest = state.rpc().call(Target::Shard(leader), call).await.map_err(ApplyError::leader)?;
+        await_metadata(state, manifest.version).await.map_err(ApplyError::leader)?;
+
         let image = state.topics.image();
         // A start may have lost a copy that had arrived. The metadata of that start lifts the freeze, or has the
         // switch.

@@ -1,19 +1,17 @@
-//! Reaches a node through a third one while the link to it is down. Gossip, the messages of the metadata and calls take
-//! such a relay route; records do not. A relay route has one third node. Lives on shard 0.
+//! Picks a third node to relay for each node whose link is down, so that one cut link does not split the cluster.
+//!
+//! Gossip and the metadata's Raft messages travel through the relay here, and `shard/rpc.rs` sends calls the same way.
+//! Records are never relayed, and a route never has more than one relay. Runs on shard 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::peer::{Call, Message, Relay};
-use ouzel_protocol::{ErrorCode, NodeId, SetId, ShardIndex};
+use ouzel_protocol::peer::{Message, Relay};
+use ouzel_protocol::{NodeId, SetId};
 use ouzel_runtime::Instant;
 
 use super::member::ShardPeers;
-use super::plain_links;
-use crate::peers::calls::PeerResponse;
-use crate::peers::link::RelayRoute;
 
 /// Time between two messages with gossip on a relay route. They replace the pings of a link.
 const GOSSIP_PAUSE: Duration = Duration::from_millis(100);
@@ -27,13 +25,11 @@ pub(super) async fn keep_relay_routes(member: Rc<ShardPeers>, news: impl Fn(&Sha
     loop {
         let relay_routes = relay_routes(&member);
         for node in kept.keys() {
-            member.link((*node, ShardIndex(0))).relay_route.take();
+            state.peer_links.set_relay(state.node, *node, None);
         }
         for (&to, &via) in &relay_routes {
-            let link = member.link((to, ShardIndex(0)));
-            let via = Rc::downgrade(&member.link((via, ShardIndex(0))));
-            link.relay_route.replace(Some(RelayRoute { via, from: state.node, to }));
-            link.send(news(&member));
+            state.peer_links.set_relay(state.node, to, Some(via));
+            state.peer_links.send(to, news(&member));
         }
         note_reached(&member, &relay_routes, state.shard.now());
         kept = relay_routes;
@@ -80,7 +76,7 @@ pub(super) fn pass(member: &ShardPeers, sender: NodeId, relay: Relay) -> Option<
     let state = &member.state;
     if relay.to != state.node {
         if relay.from == sender && state.topics.leaders().linked.contains(&relay.to) {
-            member.link((relay.to, ShardIndex(0))).relay(relay);
+            state.peer_links.forward(relay);
         }
         return None;
     }
@@ -92,28 +88,4 @@ pub(super) fn pass(member: &ShardPeers, sender: NodeId, relay: Relay) -> Option<
         _ => return None,
     }
     Some((relay.from, message))
-}
-
-/// Handles a call for another node.
-pub(super) async fn handle(member: &ShardPeers, request: &[u8], is_plain: bool) -> Result<PeerResponse, DecodeError> {
-    let mut reader = Reader::new("relayed call", request);
-    let node: NodeId = reader.read("node")?;
-    let call: Call = reader.read("call")?;
-    let body = request.get(NodeId::BYTES_MIN + Call::BYTES_MIN..).unwrap_or_default();
-    if call == Call::RelayCall {
-        return Ok(Err((ErrorCode::InvalidRequest, "a call cannot be relayed twice".to_owned())));
-    }
-    // The leader sees only the link from this node.
-    if call == Call::ProposeCommands
-        && let Err(refusal) = plain_links::read_commands(&member.state, body, is_plain)?
-    {
-        return Ok(Err(refusal));
-    }
-    if !member.state.topics.leaders().linked.contains(&node) {
-        return Ok(Err((
-            ErrorCode::RequestTimedOut,
-            format!("node {} is not connected to node {node}", member.state.node),
-        )));
-    }
-    Ok(member.link((node, ShardIndex(0))).call_encoded(call, body.to_vec()).await)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::{Either, join_all, select};
 use ouzel_broker_core::history::{HistoryComparison, outdated_peers};
 use ouzel_broker_core::{MetadataImage, Registration};
-use ouzel_protocol::peer::{Call, Hello, HistoryReport, HistoryStatus, Message, Request};
+use ouzel_protocol::peer::{Hello, HistoryReport, HistoryStatus, Message};
 use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, ReplicaId, SetId, ShardIndex};
 use ouzel_runtime::{Shard, timeout_at};
 
@@ -21,8 +21,11 @@ use super::member::ShardPeers;
 use super::metadata_copy;
 use crate::config::setup::SharedHistory;
 use crate::net::join_list::JoinList;
+use crate::peers::call::{CallError, PeerCall};
 use crate::peers::callers::{Callers, PeerPort};
-use crate::peers::link::response;
+use crate::peers::calls::GetMetadata;
+use crate::peers::link::{respond_once, response};
+use crate::peers::links::Peer;
 use crate::peers::proof;
 use crate::peers::wire::{HELLO_BYTES_MAX, Wire};
 use crate::security::node_security::Security;
@@ -221,12 +224,12 @@ impl StartupCheck<'_> {
         wire.send(Message::Hello(own)).await?;
         match wire.receive(HELLO_BYTES_MAX).await? {
             Message::HistoryReport(theirs) => wire.send(self.testify(theirs.replica)).await,
-            Message::Request(Request { id, call: Call::GetMetadata, body }) => {
-                wire.send(response(id, metadata_copy::handle(self.known, body.bytes()))).await
+            Message::Request(request) if request.call == GetMetadata::NUMBER => {
+                respond_once(&wire, request, async |call| metadata_copy::snapshot(self.known, call)).await
             }
-            Message::Request(Request { id, .. }) => {
+            Message::Request(request) => {
                 let reason = format!("node {} is not ready yet: see its log", self.id.node());
-                wire.send(response(id, Err((ErrorCode::NotEnoughReplicas, reason)))).await
+                wire.send(response(request.id, Err(CallError::new(ErrorCode::NotEnoughReplicas, reason)))).await
             }
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
@@ -246,7 +249,7 @@ pub(super) async fn search(member: Rc<ShardPeers>) {
         let image = state.topics.image();
         let greeting = greet(shard, &state.security, &image, (&address.0, address.1));
         if let Ok(Ok((_, id, theirs))) = timeout_at(shard, shard.now() + WAIT, greeting).await {
-            member.found.borrow_mut().insert((id.node(), theirs.shard), address.clone());
+            member.found.borrow_mut().insert(Peer { node: id.node(), shard: theirs.shard }, address.clone());
         }
     };
     let started = || state.topics.until(|| state.topics.leaders().is_started);

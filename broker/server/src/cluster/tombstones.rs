@@ -6,17 +6,19 @@
 //! replica that has not responded yet. Its second response then comes from the new disk.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{CompactedPartition, CompactedRequest, CompactedResponse};
+use ouzel_protocol::peer::{Caller, CompactedPartition, CompactedRequest, CompactedResponse};
 use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::Instant;
 
-use crate::peers::calls::{GetCompactedOffsets, PeerCall, PeerResponse};
+use crate::peers::call::CallResult;
+use crate::peers::calls::GetCompactedOffsets;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Partitions in one request. Such a request is small enough for the control lane.
@@ -92,7 +94,7 @@ async fn lowest_compacted_to(
     set: SetId,
     partitions: &[CompactedPartition],
 ) -> Vec<Offset> {
-    let request = GetCompactedOffsets(CompactedRequest { partitions: partitions.to_vec() });
+    let request = GetCompactedOffsets { request: CompactedRequest { partitions: partitions.to_vec() } };
     let nodes = &image.set(set).expect("the set of a partition exists").nodes;
     let mut lowest = vec![Offset::MAX; partitions.len()];
     for _ in 0..2 {
@@ -110,16 +112,20 @@ async fn lowest_compacted_to(
 }
 
 async fn ask(state: &ShardState, set: SetId, node: NodeId, request: &GetCompactedOffsets) -> Option<CompactedResponse> {
-    let link = state.replica(set)?.links.borrow().get(&node).cloned()?;
-    link.call(&state.shard, request).await.ok()
+    let peer = state.rpc().replica(set, node)?;
+    state.rpc().call(Target::Shard(peer), request.clone()).await.ok()
 }
 
 /// Handles a request for the progress of compaction.
-pub(super) fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
+pub(super) async fn handle(
+    state: Rc<ShardState>,
+    call: GetCompactedOffsets,
+    _: Caller,
+) -> CallResult<CompactedResponse> {
     let mut compacted_to = Vec::new();
-    for CompactedPartition { partition, awaited } in CompactedRequest::decode(request)?.partitions {
+    for CompactedPartition { partition, awaited } in call.request.partitions {
         state.store.hasten_compaction(partition, awaited);
         compacted_to.push(state.store.compaction_progress(partition).compacted_to);
     }
-    Ok(Ok(GetCompactedOffsets::encode_response(&CompactedResponse { version: state.topics.version(), compacted_to })))
+    Ok(CompactedResponse { version: state.topics.version(), compacted_to })
 }

@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::access::{Operation, ResourceType};
-use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
 use ouzel_protocol::{ErrorCode, ProducerId};
 
 use crate::connection::gate::Gate;
+use crate::peers::calls::GetTransactionalId;
 use crate::security::node_security::SecurityMode;
-use crate::shard::owner_calls::call_coordinator;
+use crate::shard::metadata_changes::transaction_coordinator;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Bytes of the ids that a connection remembers.
@@ -36,10 +37,10 @@ impl TransactionalIds {
         if let Some(id) = self.0.borrow().get(&producer) {
             return check(id);
         }
-        let id = match call_coordinator(state, producer, OwnerRequest::Name(producer)).await {
-            Ok(OwnerResponse::Named(id)) => id,
+        let id = match look_up(state, producer).await {
+            Ok(id) => id,
             Err(error) if !error.is_retriable() => return Err(error),
-            _ => return Err(ErrorCode::NotEnoughReplicas),
+            Err(_) => return Err(ErrorCode::NotEnoughReplicas),
         };
         check(&id)?;
         let mut known = self.0.borrow_mut();
@@ -49,4 +50,10 @@ impl TransactionalIds {
         known.insert(producer, id);
         Ok(())
     }
+}
+
+/// Asks the coordinator of a producer for its transactional id.
+pub(crate) async fn look_up(state: &ShardState, producer: ProducerId) -> Result<String, ErrorCode> {
+    let coordinator = transaction_coordinator(state, producer).await?;
+    Ok(state.rpc().call(Target::LeaderOf(coordinator), GetTransactionalId { coordinator, producer }).await?)
 }

@@ -36,14 +36,17 @@ use crate::node::open_files;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
+use crate::partitions::replica_reads;
 use crate::partitions::{compacting, owner, retention, scrubbing, tiered};
 use crate::peers::callers::PeerPort;
-use crate::requests::partition_requests::OwnerService;
 use crate::services::backups::{schedule, upkeep};
 use crate::services::coordinators::{self, Coordinators, StateMachine};
+use crate::services::groups::share_calls;
 use crate::services::groups::{Groups, SharedByGroups};
+use crate::services::queues::dead_letters;
 use crate::services::tiers::{audit, reporter, uploader};
 use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
+use crate::services::{backups, moves, reports};
 use crate::services::{comparisons, repair};
 use crate::shard::calls;
 use crate::shard::calls::Call;
@@ -348,7 +351,15 @@ impl Lifecycle {
                 transaction_links,
             ),
         });
-        state.owner_service.get_or_init(|| Rc::downgrade(&coordinators) as Weak<dyn OwnerService>);
+        coordinators.add_routes();
+        share_calls::add_routes(&coordinators.groups);
+        backups::add_routes(&state);
+        moves::calls::add_routes(&state);
+        comparisons::replica::add_routes(&state);
+        state.routes.add(&state, dead_letters::append);
+        state.routes.add(&state, replica_reads::handle);
+        state.routes.add(&state, reports::node::handle);
+        state.routes.add(&state, reports::security::handle);
         let ShardCoordinators { groups, transactions } = &*coordinators;
         let connections = Connections::new(&state);
         state.follow_image();
@@ -356,7 +367,8 @@ impl Lifecycle {
         if let Some(needs) = self.setup.descriptors {
             self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
         }
-        let ShardInboxes { produce, requests, parked, markers, verify_calls, publish, controller } = inboxes.queues;
+        let ShardInboxes { produce, requests, parked, markers, coordinators: coordinator_calls, publish, controller } =
+            inboxes.queues;
         let tombstones_end = {
             let of = Rc::clone(&coordinators);
             move |topic: &str, index| {
@@ -379,7 +391,7 @@ impl Lifecycle {
             self.spawn_vital(&state, "upkeep of reads from the bucket", tiered::upkeep::run(Rc::clone(&state)));
         }
         self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
-        self.spawn_vital(&state, "queue of verifications", calls::serve(Rc::clone(&state), verify_calls));
+        self.spawn_vital(&state, "queue of coordinator calls", calls::serve(Rc::clone(&state), coordinator_calls));
         self.spawn_vital(
             &state,
             "watch of ongoing transactions",
@@ -410,7 +422,12 @@ impl Lifecycle {
         self.start_coordinators(groups, inboxes.groups);
         self.start_coordinators(transactions, inboxes.transactions);
         if state.index == ShardIndex(0) {
+            let state = Rc::clone(&state);
             self.shard.spawn(async move { coordinators::remove_stray_snapshots(&state).await });
+        }
+        if self.member.is_some() {
+            let unhandled = state.routes.unhandled();
+            assert!(unhandled.is_empty(), "these calls have no handler: {unhandled:?}");
         }
         self.listeners = listeners;
         self.running = Some((coordinators, connections));

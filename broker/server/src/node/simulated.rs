@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{Command, MetadataImage, Partition};
 use ouzel_protocol::native::Health;
-use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
+use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionId, PartitionIndex, SetId, TopicId};
 use ouzel_remote::Backup;
 use ouzel_runtime::sim::{MachineId, World};
@@ -20,6 +20,8 @@ use crate::config::setup::ShardSetup;
 use crate::node::restore::Restore;
 use crate::node::{lifecycle, steps};
 use crate::partitions::owner;
+use crate::peers::call::PeerCall;
+use crate::peers::calls::{LoadShare, StoreShare};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
@@ -28,7 +30,7 @@ use crate::services::moves::unclean_election;
 use crate::services::reports::shard::backlog;
 use crate::services::reports::survey::survey;
 use crate::shard::metadata_changes::propose;
-use crate::shard::owner_calls;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 use crate::startup::error::StartError;
 use crate::startup::listeners;
@@ -292,16 +294,37 @@ impl SimulatedShard {
         self.spawn(async move { owner::delete_records(&state, &requests).await.pop()?.ok() })
     }
 
-    /// Calls the owner of a partition, as another owner does.
-    pub fn call_owner(&self, call: OwnerCall) -> oneshot::Receiver<Result<OwnerResponse, ErrorCode>> {
+    /// Loads the state of a share partition from its coordinator, as the partition's leader does.
+    pub fn load_share(
+        &self,
+        coordinator: PartitionId,
+        request: LoadShareRequest,
+    ) -> oneshot::Receiver<Result<Option<LoadedShare>, ErrorCode>> {
+        self.call_leader(coordinator, LoadShare { coordinator, request })
+    }
+
+    /// Stores the state of a share partition at its coordinator, as the partition's leader does.
+    pub fn store_share(
+        &self,
+        coordinator: PartitionId,
+        request: StoreShareRequest,
+    ) -> oneshot::Receiver<Result<bool, ErrorCode>> {
+        self.call_leader(coordinator, StoreShare { coordinator, request })
+    }
+
+    fn call_leader<C: PeerCall>(
+        &self,
+        partition: PartitionId,
+        call: C,
+    ) -> oneshot::Receiver<Result<C::Response, ErrorCode>> {
         let state = Rc::clone(&self.0);
-        self.spawn(async move { owner_calls::call(&state, call).await })
+        self.spawn(async move { Ok(state.rpc().call(Target::LeaderOf(partition), call).await?) })
     }
 
     /// Makes a backup, as `ouzel backup create` does. Call it on shard 0. The error is the reason of a failure.
     pub fn back_up(&self) -> oneshot::Receiver<Result<(), String>> {
         let state = Rc::clone(&self.0);
-        self.spawn(async move { backups::create(&state, false).await.map(drop).map_err(|(_, reason)| reason) })
+        self.spawn(async move { backups::create(&state, false).await.map(drop).map_err(|error| error.message) })
     }
 
     /// Compares the replicas of a partition. Returns the outcome as text, unless they agree.

@@ -7,18 +7,18 @@
 use std::time::Duration;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{
-    MarkersRequest, OwnerRequest, OwnerResponse, ResolveRequest, TransactionVerification, Verified, VerifyRequest,
-};
+use ouzel_protocol::peer::{MarkersRequest, ResolveRequest, TransactionVerification, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Marker, Outcome, ProducerEpoch, ProducerIdentity, TransactionNumber};
 use ouzel_runtime::{Instant, timeout_at};
 use ouzel_transactions::{BatchStep, MarkerStep, Participation, ProducerView};
 
 use crate::partitions::leader::PartitionLeader;
+use crate::peers::calls::{ResolveTransaction, VerifyTransaction};
 use crate::requests::error_map;
 use crate::requests::partition_requests::TransactionProtocol;
-use crate::shard::owner_calls::call_coordinator;
+use crate::shard::metadata_changes::transaction_coordinator;
 use crate::shard::participants::Participant;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time after which a batch that has no verification is refused. Its producer sends it again.
@@ -168,11 +168,11 @@ impl<L: MarkerLog> Leader<'_, L> {
         }
         let producer = ProducerIdentity { id: participant.producer, epoch: view.epoch };
         let request = ResolveRequest { producer, partition: participant.id, last_number: view.last_number };
-        let verification = match call_coordinator(state, producer.id, OwnerRequest::Resolve(request)).await {
-            Ok(OwnerResponse::Resolved(verification)) => verification,
+        let verification = match resolve_transaction(state, request).await {
+            Ok(verification) => verification,
             // The topic of the coordinators was deleted.
             Err(ErrorCode::InvalidProducerIdMapping) => None,
-            _ => return Err(ErrorCode::CoordinatorNotAvailable),
+            Err(_) => return Err(ErrorCode::CoordinatorNotAvailable),
         };
         if self.view()? != view {
             return Ok(());
@@ -216,8 +216,9 @@ impl<L: MarkerLog> Leader<'_, L> {
             waits,
             is_stranger,
         };
-        let response = call_coordinator(state, participant.producer, OwnerRequest::Verify(request)).await?;
-        let OwnerResponse::Verified(verified) = response else { return Err(ErrorCode::CoordinatorNotAvailable) };
+        let coordinator = transaction_coordinator(state, participant.producer).await?;
+        let verified =
+            state.rpc().call(Target::LeaderOf(coordinator), VerifyTransaction { coordinator, request }).await?;
         // A batch that a deposed leader has got committed still counts.
         if let Ok(view) = self.view() {
             participant.participation.borrow_mut().verify(view, verified, is_stranger);
@@ -237,4 +238,12 @@ impl<L: MarkerLog> Leader<'_, L> {
             }
         }))
     }
+}
+
+async fn resolve_transaction(
+    state: &ShardState,
+    request: ResolveRequest,
+) -> Result<Option<TransactionVerification>, ErrorCode> {
+    let coordinator = transaction_coordinator(state, request.producer.id).await?;
+    Ok(state.rpc().call(Target::LeaderOf(coordinator), ResolveTransaction { coordinator, request }).await?)
 }

@@ -9,16 +9,16 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ouzel_broker_core::Decommission;
-use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::{Extent, RepairRequest, RepairResponse};
-use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
+use ouzel_protocol::peer::{Caller, Extent, RepairRequest, RepairResponse};
+use ouzel_protocol::{Offset, PartitionId, SetId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use crate::peers::calls::{GetSoundBatches, PeerResponse};
-use crate::peers::link::Link;
-use crate::requests::error_map;
+use crate::peers::call::{CallResult, Raw};
+use crate::peers::calls::GetIntactBatches;
+use crate::peers::links::Peer;
 use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time without a response after which the next replica is asked too.
@@ -72,24 +72,27 @@ pub(crate) async fn read_instead(
 
 /// Asks the other replicas of a set one after the other, until one has the records or `wait` has passed. Cancel-safe.
 pub(crate) async fn ask(state: &ShardState, set: SetId, request: RepairRequest, wait: Duration) -> Found {
-    let Some(replica) = state.replica(set) else { return Found::NotYet };
     let image = state.topics.image();
-    let Some(set) = image.set(set) else { return Found::NotYet };
-    // The removal of a dead node waits for this repair, so the repair must not wait for that node.
-    let is_lost = |node: NodeId| {
-        image.traits(node).departure == Some(Decommission::Removal) && !state.topics.leaders().is_live(node)
-    };
-    let others: BTreeSet<_> = set.nodes.iter().filter(|node| **node != state.node && !is_lost(**node)).collect();
-    let link = |node| replica.links.borrow().get(node).cloned().unwrap_or_default();
-    let links: Vec<_> = others.into_iter().map(link).collect();
-    ask_all(state, &links, request, wait).await
+    let (Some(_), Some(replicas)) = (state.replica(set), image.set(set)) else { return Found::NotYet };
+
+    let mut others = BTreeSet::new();
+    for &node in replicas.nodes.iter().filter(|node| **node != state.node) {
+        // The removal of a dead node waits for this repair, so the repair must not wait for that node.
+        let is_being_removed = image.traits(node).departure == Some(Decommission::Removal);
+        if is_being_removed && !state.topics.leaders().is_live(node) {
+            continue;
+        }
+        let Some(peer) = state.rpc().replica(set, node) else { return Found::NotYet };
+        others.insert(peer);
+    }
+    ask_all(state, &Vec::from_iter(others), request, wait).await
 }
 
 /// Asks nodes one after the other. The records are nowhere only if each of them says so. Cancel-safe.
-pub(crate) async fn ask_all(state: &ShardState, links: &[Rc<Link>], request: RepairRequest, wait: Duration) -> Found {
-    match ask_in_turn(state, links, request, wait).await {
+pub(crate) async fn ask_all(state: &ShardState, peers: &[Peer], request: RepairRequest, wait: Duration) -> Found {
+    match ask_in_turn(state, peers, request, wait).await {
         Ok(proven) => Found::Proven(proven),
-        Err(lacking_ends) if lacking_ends.len() == links.len() => {
+        Err(lacking_ends) if lacking_ends.len() == peers.len() => {
             Found::Nowhere { end: lacking_ends.into_iter().fold(request.extent.end, Offset::min) }
         }
         Err(_) => Found::NotYet,
@@ -100,16 +103,16 @@ pub(crate) async fn ask_all(state: &ShardState, links: &[Rc<Link>], request: Rep
 /// Cancel-safe.
 pub(crate) async fn ask_in_turn(
     state: &ShardState,
-    links: &[Rc<Link>],
+    peers: &[Peer],
     request: RepairRequest,
     wait: Duration,
 ) -> Result<ProvenRange, Vec<Offset>> {
     let deadline = state.shard.now() + wait;
-    let mut unasked = links.iter();
+    let mut unasked = peers.iter();
     let mut calls = FuturesUnordered::new();
     let mut lacking_ends = Vec::new();
     while state.shard.now() < deadline {
-        calls.extend(unasked.next().map(|link| call(state, link, request)));
+        calls.extend(unasked.next().map(|peer| call(state, *peer, request)));
         let until = if unasked.len() > 0 { deadline.min(state.shard.now() + NEXT_AFTER) } else { deadline };
         match timeout_at(&state.shard, until, calls.next()).await {
             Ok(Some(Some(RepairResponse::Proven { batches, end }))) => return Ok(ProvenRange { batches, end }),
@@ -122,32 +125,31 @@ pub(crate) async fn ask_in_turn(
 }
 
 /// Returns the response of one replica, if it says something about the first offset.
-async fn call(state: &ShardState, link: &Link, request: RepairRequest) -> Option<RepairResponse> {
-    let response = link.call(&state.shard, &GetSoundBatches(request)).await.ok()?;
+async fn call(state: &ShardState, peer: Peer, request: RepairRequest) -> Option<RepairResponse> {
+    let Raw(body) = state.rpc().call(Target::Shard(peer), GetIntactBatches { request }).await.ok()?;
+    let response = RepairResponse::decode(&body).ok()?;
     let (RepairResponse::Proven { end, .. } | RepairResponse::Lacking { end }) = response;
     (end > request.extent.from).then_some(response)
 }
 
 /// Handles the request of another replica. Offsets below the log start get an error: the asker will delete them too.
-pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let RepairRequest { bytes_max, extent: Extent { partition: id, from, end } } = RepairRequest::decode(request)?;
-    let read = async {
-        if from >= state.store.offsets(id)?.high_watermark {
-            return Ok(RepairResponse::Lacking { end });
-        }
-        // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
-        let _loan = LargeReadPermit::take(state, id, from).await;
-        match state.store.read_proven(id, from..end, bytes_max.min(RESPONSE_BYTES_MAX), true).await {
-            Err(StorageError::DamagedRecords { end, .. }) => Ok(RepairResponse::Lacking { end }),
-            read => read.map(|ProvenRange { batches, end }| RepairResponse::Proven { batches, end }),
-        }
-    };
-    Ok(match read.await {
-        Ok(response) => {
-            let mut body = Vec::new();
-            response.encode(&mut body);
-            Ok(body.into())
-        }
-        Err(error) => Err((error_map::of_storage(&error), error.to_string())),
-    })
+pub(crate) async fn handle(state: Rc<ShardState>, call: GetIntactBatches, _: Caller) -> CallResult<Raw> {
+    let mut body = Vec::new();
+    read_intact(&state, call.request).await?.encode(&mut body);
+    Ok(Raw(body.into()))
+}
+
+async fn read_intact(state: &ShardState, request: RepairRequest) -> Result<RepairResponse, StorageError> {
+    let Extent { partition, from, end } = request.extent;
+    if from >= state.store.offsets(partition)?.high_watermark {
+        return Ok(RepairResponse::Lacking { end });
+    }
+
+    // A replica must not depend on slow clients, so it reads without a loan if the wait takes too long.
+    let _loan = LargeReadPermit::take(state, partition, from).await;
+    match state.store.read_proven(partition, from..end, request.bytes_max.min(RESPONSE_BYTES_MAX), true).await {
+        Ok(ProvenRange { batches, end }) => Ok(RepairResponse::Proven { batches, end }),
+        Err(StorageError::DamagedRecords { end, .. }) => Ok(RepairResponse::Lacking { end }),
+        Err(error) => Err(error),
+    }
 }

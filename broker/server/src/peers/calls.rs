@@ -1,224 +1,240 @@
-//! The calls between nodes: one row for each, with its request, response, lane and time limit. A [`Call`] without a row
-//! does not compile. `cluster/connect.rs` passes each request to its handler.
+//! The table of all calls between nodes.
+//!
+//! To add a call, add a row here and register its handler when your service starts. A node refuses to start if a row has
+//! no handler. `shard/rpc.rs` carries the calls, and `call.rs` explains the columns.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use ouzel_broker_core::tables::TableReport;
 use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{
-    ArriveRequest, BackupStatus, Call, CompactedRequest, CompactedResponse, CopyRequest, CutRequest, DigestRequest,
-    DigestResponse, DiskUse, Extent, FrozenEnd, ListRequest, LogStartsRequest, Manifest, MoveEstimate, MoveProgress,
-    MoveRequest, NodeReport, OwnerCall, OwnerResponse, PackOutcome, PackRequest, PartitionCut, ProducersRequest,
-    RepairRequest, RepairResponse, ReportRequest, SecurityDetails, SecurityReport, SizedExtent, Verdict,
+    ArriveRequest, BackupStatus, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, DeadLetterBatch,
+    DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
+    LogStartsRequest, Manifest, MarkersRequest, MoveEstimate, MoveProgress, MoveRequest, NodeReport, PackOutcome,
+    PackRequest, PartitionCut, ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SecurityDetails,
+    SecurityReport, SizedExtent, StoreShareRequest, TransactionVerification, Verdict, Verified, VerifyRequest,
 };
-use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ShardIndex};
+use ouzel_protocol::{MetadataVersion, NodeId, OffsetSpec, PartitionId, ProducerId, ProducerIdentity};
 
+use crate::peers::call::{CallResult, Path, PeerCall, Queue, Raw, ShardCall};
 use crate::peers::lane::Lane;
 
-/// The time limit of a call that waits as long as its link is up.
-pub(super) const UNLIMITED: Duration = Duration::MAX;
-/// Longest time for which partitions stay frozen.
+/// The time limit of a call that waits for as long as its link is up.
+pub(crate) const UNLIMITED: Duration = Duration::MAX;
+/// The longest time for which a move keeps partitions frozen.
 pub(crate) const FREEZE_TIME_MAX: Duration = Duration::from_secs(2);
-/// Longest wait of a move for the report of a node.
+/// How long a move waits for a node's report.
 pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
-/// The time limit of a comparison's calls in the background, where a request waits behind those of all other shards.
-pub(crate) const BACKGROUND_COMPARISON_WAIT: Duration = Duration::from_secs(300);
+/// The time limit of calls to coordinators and partition leaders. Their handlers give up sooner than this.
+const LEADER_CALL_WAIT: Duration = Duration::from_secs(8);
+/// The time limit of a background comparison's calls, which queue up behind those of all other shards.
+const COMPARISON_WAIT: Duration = Duration::from_secs(300);
 
-/// The byte behind a request that asks for a [`FullReport`]. Older binaries neither send nor accept it (decision 55).
-pub(crate) const WITH_WARNINGS: u8 = 1;
-
-/// A response, or an error with a message for people.
-pub(crate) type PeerResponse<T = Bytes> = Result<T, (ErrorCode, String)>;
-/// The report of a node, its warnings, and its tables. An older binary reports no tables.
-pub(crate) type FullReport = (NodeReport, Vec<Finding>, Vec<TableReport>);
-/// The replicas of a node, as two lists in the same order. A binary of level 6 reads only the first one.
-pub(crate) type SurvivingOffsets = (Vec<Extent>, Vec<SurvivingReplica>);
-/// The time of a backup, and the number of its overtaken partitions (rule K6).
+/// A node's report, with its warnings and the usage of its tables.
+pub(crate) type FullReport = (NodeReport, (Vec<Finding>, Vec<TableReport>));
+/// The time of a backup, and the number of partitions that retention overtook while it ran (rule K6).
 pub(crate) type MadeBackup = (i64, u32);
 
-/// A request to another node.
-pub(crate) trait PeerCall {
-    type Response;
-    const KIND: Call;
-    /// Longest wait for the response. If the caller must first find the receiver, the limit includes that time.
-    const TIME_LIMIT: Duration;
+/// Work that needs the type of a call, but knows only its number.
+pub(crate) trait CallVisitor {
+    type Output;
 
-    fn encode(&self) -> Vec<u8>;
-
-    fn decode_response(body: &Bytes) -> Result<Self::Response, DecodeError>;
-
-    fn encode_response(response: &Self::Response) -> Bytes
-    where
-        Self::Response: Field,
-    {
-        encode(response).into()
-    }
+    fn visit<C: PeerCall>(self) -> Self::Output;
 }
 
-/// Defines a type for each row: `Call(request) -> response, decoder of the response, lane, time limit;`.
+/// Defines a request type for each row: `number: Name { fields } -> response, lane, path, queue, time limit;`.
 macro_rules! calls {
     ($(
         $(#[$doc:meta])*
-        $name:ident $(($request:ty))? -> $response:ty, $decode:path, $lane:ident, $time_limit:expr;
+        $number:literal: $name:ident { $($field:ident: $type:ty),* } -> $response:ty,
+            $lane:ident, $path:ident, $queue:ident, $time_limit:expr;
     )*) => {
         $(
             $(#[$doc])*
-            pub(crate) struct $name $((pub(crate) $request))?;
+            #[derive(Clone)]
+            pub(crate) struct $name { $(pub(crate) $field: $type),* }
+
+            impl Field for $name {
+                const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
+
+                fn read(_reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
+                    Ok(Self { $($field: _reader.read(stringify!($field))?),* })
+                }
+
+                fn write(&self, _out: &mut Vec<u8>) {
+                    $(self.$field.write(_out);)*
+                }
+            }
+
+            impl ShardCall for $name {
+                type Output = CallResult<$response>;
+                const QUEUE: Queue = Queue::$queue;
+            }
 
             impl PeerCall for $name {
                 type Response = $response;
-                const KIND: Call = Call::$name;
+                const NUMBER: u8 = $number;
+                const LANE: Lane = Lane::$lane;
+                const PATH: Path = Path::$path;
                 const TIME_LIMIT: Duration = $time_limit;
-
-                fn encode(&self) -> Vec<u8> {
-                    calls!(@encode self $($request)?)
-                }
-
-                fn decode_response(body: &Bytes) -> Result<$response, DecodeError> {
-                    $decode(body)
-                }
             }
         )*
 
-        /// Returns the lane of a small request. A large one always takes the bulk lane.
-        pub(super) fn lane(call: Call) -> Lane {
-            match call {
-                $(Call::$name => Lane::$lane,)*
-                // The envelope of another call, with the response and the time limit of that call.
-                Call::RelayCall => Lane::Control,
-                Call::QueryShard => Lane::Bulk,
+        /// Passes the type of the call with this number to `visitor`. Returns `None` for an unknown number.
+        #[deny(unreachable_patterns, reason = "two calls must not share a number")]
+        pub(crate) fn visit<V: CallVisitor>(number: u8, visitor: V) -> Option<V::Output> {
+            match number {
+                $($number => Some(visitor.visit::<$name>()),)*
+                _ => None,
             }
         }
     };
-    (@encode $call:ident) => { Vec::new() };
-    (@encode $call:ident $request:ty) => { encode(&$call.0) };
 }
 
 calls! {
-    /// Commands for the leader of the metadata. `cluster/proposing.rs` reads their outcomes.
-    ProposeCommands(Vec<Command>) -> Bytes, raw, Control, Duration::from_secs(15);
-    /// A new member, whether records may be lost, and its limits. The response is a snapshot of the metadata.
-    JoinCluster(((NodeId, Registration), (bool, BatchLimits))) -> Bytes, raw, Bulk, Duration::from_secs(5);
-    /// A request for a snapshot with at least this version. A node may send it in place of a hello.
-    GetMetadata(MetadataVersion) -> Bytes, raw, Bulk, Duration::from_secs(5);
-    /// A request of transactions. The owner itself waits for less than the time limit.
-    CallOwner(OwnerCall) -> OwnerResponse, OwnerResponse::decode, Control, Duration::from_secs(8);
+    // The metadata.
+    /// Asks the metadata leader to commit commands. `cluster/proposing.rs` decodes their outcomes.
+    1: ProposeCommands { commands: Vec<Command> } -> Raw,
+        Control, Any, Requests, Duration::from_secs(15);
+    /// Asks a member to admit a new node, before the two have a link. The response is a metadata snapshot.
+    2: JoinCluster { node: NodeId, registration: Registration, may_lose: bool, limits: BatchLimits } -> Raw,
+        Bulk, Direct, Requests, Duration::from_secs(5);
+    /// Asks for a metadata snapshot. A node without usable metadata sends this instead of a hello.
+    3: GetMetadata { version_min: MetadataVersion } -> Raw,
+        Bulk, Direct, Requests, Duration::from_secs(5);
 
-    // Replicas that catch up. The caller reads raw responses in place, so that no record is copied.
-    GetManifest(ListRequest) -> Manifest, Manifest::decode, Bulk, UNLIMITED;
-    /// A request for a [`CopyResponse`](ouzel_protocol::peer::CopyResponse).
-    GetRecords(CopyRequest) -> Bytes, raw, Bulk, UNLIMITED;
-    /// The form below feature level 7, whose response has placeholder batches for the producers of a gap.
-    GetLegacyRecords(CopyRequest) -> Bytes, raw, Bulk, UNLIMITED;
-    GetProducers(ProducersRequest) -> Bytes, raw, Bulk, UNLIMITED;
-    /// A request for operations with the log starts that are higher.
-    GetLogStarts(LogStartsRequest) -> Bytes, raw, Bulk, UNLIMITED;
+    // Replicas that catch up.
+    /// Asks the leader of a replica set which records a follower must copy.
+    10: GetManifest { request: ListRequest } -> Manifest,
+        Bulk, Direct, Requests, UNLIMITED;
+    /// Asks for committed records. The response is a [`CopyResponse`](ouzel_protocol::peer::CopyResponse).
+    11: GetRecords { request: CopyRequest } -> Raw,
+        Bulk, Direct, Requests, UNLIMITED;
+    /// Asks for the producer state of partitions. `cluster/copy/producers.rs` decodes the response.
+    12: GetProducers { request: ProducersRequest } -> Raw,
+        Bulk, Direct, Requests, UNLIMITED;
+    /// Asks for the log starts that are higher than the caller's. The response is a list of operations.
+    13: GetLogStarts { request: LogStartsRequest } -> Raw,
+        Bulk, Direct, Requests, UNLIMITED;
 
     // Repair, compaction and comparison.
-    /// A request for records that are damaged here. The largest batch must pass a slow link within the time limit.
-    GetSoundBatches(RepairRequest) -> RepairResponse, RepairResponse::decode, Bulk, Duration::from_secs(60);
-    /// A request for which the compaction of the shard waits.
-    GetCompactedOffsets(CompactedRequest)
-        -> CompactedResponse, CompactedResponse::decode, Control, Duration::from_secs(2);
-    GetDigests(DigestRequest) -> DigestResponse, DigestResponse::decode, Bulk, Duration::from_secs(15);
-    /// The form below feature level 7, whose digests do not cover the leader epochs.
-    GetLegacyDigests(DigestRequest) -> DigestResponse, DigestResponse::decode, Bulk, GetDigests::TIME_LIMIT;
-    ApplyVerdict(Verdict) -> (), empty, Bulk, GetDigests::TIME_LIMIT;
+    /// Asks for records that are damaged on the caller's disk. The time limit lets the largest batch pass a slow link.
+    /// The response is a [`RepairResponse`](ouzel_protocol::peer::RepairResponse).
+    20: GetIntactBatches { request: RepairRequest } -> Raw,
+        Bulk, Direct, Requests, Duration::from_secs(60);
+    /// Asks how far a replica has compacted. The caller's compaction waits for the response.
+    21: GetCompactedOffsets { request: CompactedRequest } -> CompactedResponse,
+        Control, Any, Requests, Duration::from_secs(2);
+    /// Asks a replica for hashes of its records.
+    22: GetDigests { request: DigestRequest } -> DigestResponse,
+        Bulk, Any, Requests, COMPARISON_WAIT;
+    /// Tells a replica whether it differs from the others.
+    23: ApplyVerdict { verdict: Verdict } -> (),
+        Bulk, Any, Requests, COMPARISON_WAIT;
 
     // Moves.
-    GetExtents(MoveRequest) -> Vec<SizedExtent>, field, Control, UNLIMITED;
-    GetMoveProgress -> Vec<MoveProgress>, field, Control, MOVE_REPORT_WAIT;
-    GetFinalOffsets(MoveRequest) -> Vec<FrozenEnd>, field, Control, FREEZE_TIME_MAX;
-    AwaitRecords(ArriveRequest) -> (), empty, Control, FREEZE_TIME_MAX;
-    /// A request for sizes and traffic. An older binary sends only the sizes.
-    GetDiskUse -> (DiskUse, Option<TrafficReport>), with_optional_tail, Control, MOVE_REPORT_WAIT;
-    /// A request for offsets that include the entries which the receiver has stored but not applied.
-    GetSurvivingOffsets(MoveRequest) -> SurvivingOffsets, field, Control, MOVE_REPORT_WAIT;
+    /// Asks the source of a copy for the offsets and sizes of partitions.
+    30: GetExtents { request: MoveRequest } -> Vec<SizedExtent>,
+        Control, Direct, Requests, UNLIMITED;
+    /// Asks a node how far it has copied or verified the partitions that are moving.
+    31: GetMoveProgress {} -> Vec<MoveProgress>,
+        Control, Any, Requests, MOVE_REPORT_WAIT;
+    /// Asks the leader of frozen partitions where they end.
+    32: GetFinalOffsets { request: MoveRequest } -> Vec<FrozenEnd>,
+        Control, Any, Requests, FREEZE_TIME_MAX;
+    /// Waits until a node has frozen partitions on disk, up to their ends.
+    33: AwaitRecords { request: ArriveRequest } -> (),
+        Control, Any, Requests, FREEZE_TIME_MAX;
+    /// Asks a node for its largest partitions, and for its traffic once it has measured enough.
+    34: GetDiskUse {} -> (DiskUse, Option<TrafficReport>),
+        Control, Any, Requests, MOVE_REPORT_WAIT;
+    /// Asks a node where its replicas end, including the entries that it has stored but not applied.
+    35: GetSurvivingOffsets { request: MoveRequest } -> Vec<(PartitionId, SurvivingReplica)>,
+        Control, Any, Requests, MOVE_REPORT_WAIT;
+    /// Asks the metadata leader for the progress of all moves.
+    36: GetMoveEstimate {} -> MoveEstimate,
+        Control, Any, Requests, GetReport::TIME_LIMIT;
 
-    // Backups, from feature level 10 on.
-    /// A request to the leader of the metadata, which says whether the backup is a full one.
-    CreateBackup(bool) -> MadeBackup, field, Control, Duration::from_secs(12 * 60 * 60);
-    CutPartitions(CutRequest) -> Vec<PartitionCut>, field, Control, Duration::from_secs(5);
-    WritePack(PackRequest) -> Vec<PackOutcome>, field, Bulk, Duration::from_secs(5 * 60);
-    /// The status, and the number of overtaken partitions in the newest backup.
-    EndBackup((BackupStatus, u32)) -> (), empty, Control, Duration::from_secs(1);
+    // Backups.
+    /// Asks the metadata leader to make a backup.
+    40: CreateBackup { is_full: bool } -> MadeBackup,
+        Control, Any, Parked, Duration::from_secs(12 * 60 * 60);
+    /// Asks a node where the partitions that it leads end, and pins their records.
+    41: CutPartitions { request: CutRequest } -> Vec<PartitionCut>,
+        Control, Any, Requests, Duration::from_secs(5);
+    /// Asks a node to upload pinned records.
+    42: WritePack { request: PackRequest } -> Vec<PackOutcome>,
+        Bulk, Any, Requests, Duration::from_secs(5 * 60);
+    /// Tells a node how a backup ended, so that it releases its pins.
+    43: EndBackup { status: BackupStatus, overtaken_count: u32 } -> (),
+        Control, Any, Requests, Duration::from_secs(1);
 
-    // Health.
-    GetReport(ReportRequest) -> NodeReport, NodeReport::decode, Control, Duration::from_millis(1_500);
-    /// A request to the leader of the metadata.
-    GetMoveEstimate -> MoveEstimate, field, Control, GetReport::TIME_LIMIT;
-    /// A request with the seconds of a test of the new CA, or 0. A binary without feature level 7 sends an empty one.
-    GetSecurityReport(u32) -> (SecurityReport, SecurityDetails), with_optional_tail, Control, Duration::from_secs(2);
+    // Transactions. `coordinator` is a partition of `__transaction_state`, whose leader handles the call.
+    /// Asks whether a partition is part of a producer's transaction (rule X1).
+    50: VerifyTransaction { coordinator: PartitionId, request: VerifyRequest } -> Verified,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Asks which transaction owns a partition's open batches. The response is `None` if none does (rule X6).
+    51: ResolveTransaction { coordinator: PartitionId, request: ResolveRequest } -> Option<TransactionVerification>,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Asks the leader of some participants to write markers. The response lists those whose marker is not durable yet.
+    52: WriteMarkers { request: MarkersRequest } -> Vec<PartitionId>,
+        Control, Any, Markers, LEADER_CALL_WAIT;
+    /// Asks for the transactional id of a producer.
+    53: GetTransactionalId { coordinator: PartitionId, producer: ProducerId } -> String,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Aborts the open transaction of a producer.
+    54: AbortTransaction { coordinator: PartitionId, producer: ProducerIdentity } -> (),
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Pauses commits for a backup. The response arrives once all earlier commits have their markers (rule K1).
+    55: HoldCommits { coordinator: PartitionId, cut: CutId } -> (),
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Resumes commits. Fails if the pause did not last until now.
+    56: ReleaseCommits { coordinator: PartitionId, cut: CutId } -> (),
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+
+    // Queues. `coordinator` is a partition of `__consumer_offsets`.
+    /// Loads the state of a share partition. The response is `None` if the group has none there (rule S6).
+    60: LoadShare { coordinator: PartitionId, request: LoadShareRequest } -> Option<LoadedShare>,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Stores the state of a share partition. The response says whether the coordinator is short of memory (rule S13).
+    61: StoreShare { coordinator: PartitionId, request: StoreShareRequest } -> bool,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Looks up an offset at the leader of a partition.
+    62: FindOffset { partition: PartitionId, spec: OffsetSpec } -> FoundOffset,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Appends dead letters at the leader of a partition, and waits until they are durable.
+    63: AppendDeadLetters { partition: PartitionId, batch: DeadLetterBatch } -> (),
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
+
+    // Reports.
+    /// Asks a node about its health.
+    70: GetReport { request: ReportRequest } -> FullReport,
+        Control, Any, Requests, Duration::from_millis(1_500);
+    /// Asks a node about its security. Unless `ca_test_s` is 0, the node first starts a test of the new CA.
+    71: GetSecurityReport { ca_test_s: u32 } -> (SecurityReport, SecurityDetails),
+        Control, Any, Requests, Duration::from_secs(2);
+    /// Sends a query of the admin server to one shard. The query may wait for other nodes.
+    72: QueryShard { query: Query } -> Raw,
+        Bulk, Any, Parked, Duration::from_millis(1_800);
 }
 
-/// The form of [`GetReport`] that also asks for warnings and tables.
-pub(crate) struct GetFullReport(pub(crate) ReportRequest);
+/// An encoded query of the admin server.
+#[derive(Clone)]
+pub(crate) struct Query(pub(crate) Vec<u8>);
 
-impl PeerCall for GetFullReport {
-    type Response = FullReport;
-    const KIND: Call = GetReport::KIND;
-    const TIME_LIMIT: Duration = GetReport::TIME_LIMIT;
+impl Field for Query {
+    const BYTES_MIN: usize = usize::BYTES_MIN;
 
-    fn encode(&self) -> Vec<u8> {
-        encode(&(self.0, WITH_WARNINGS))
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let length = reader.read(what)?;
+        Ok(Self(reader.take(what, length)?.to_vec()))
     }
 
-    fn decode_response(body: &Bytes) -> Result<FullReport, DecodeError> {
-        let ((report, warnings), tables) = with_optional_tail(body)?;
-        Ok((report, warnings, tables))
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.len().write(out);
+        out.extend_from_slice(&self.0);
     }
-}
-
-/// An encoded query for one shard of the receiver (`shard/queries.rs`).
-pub(crate) struct QueryShard(pub(crate) ShardIndex, pub(crate) Bytes);
-
-impl PeerCall for QueryShard {
-    type Response = Bytes;
-    const KIND: Call = Call::QueryShard;
-    const TIME_LIMIT: Duration = Duration::from_millis(1_800);
-
-    fn encode(&self) -> Vec<u8> {
-        [&encode(&self.0)[..], &self.1].concat()
-    }
-
-    fn decode_response(body: &Bytes) -> Result<Bytes, DecodeError> {
-        raw(body)
-    }
-}
-
-pub(crate) fn malformed(error: DecodeError) -> (ErrorCode, String) {
-    (ErrorCode::InvalidRequest, error.to_string())
-}
-
-pub(crate) fn timed_out() -> (ErrorCode, String) {
-    (ErrorCode::RequestTimedOut, "no response".to_owned())
-}
-
-/// Reads a value, and ignores the bytes that a newer binary appends.
-pub(crate) fn field<T: Field>(body: &[u8]) -> Result<T, DecodeError> {
-    Reader::new("call between nodes", body).read("body")
-}
-
-/// Reads two values, of which an older binary sends only the first one.
-fn with_optional_tail<T: Field, U: Field + Default>(body: &[u8]) -> Result<(T, U), DecodeError> {
-    let mut reader = Reader::new("call between nodes", body);
-    Ok((reader.read("body")?, reader.read("tail").unwrap_or_default()))
-}
-
-fn raw(body: &Bytes) -> Result<Bytes, DecodeError> {
-    Ok(body.clone())
-}
-
-fn empty(_: &[u8]) -> Result<(), DecodeError> {
-    Ok(())
-}
-
-pub(crate) fn encode(value: &impl Field) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    value.write(&mut bytes);
-    bytes
 }

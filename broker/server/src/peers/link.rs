@@ -7,14 +7,15 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::{Either, select};
-use ouzel_protocol::native::{FRAME_BYTES_MAX, Field};
-use ouzel_protocol::peer::{Call, Message, Payload, RaftKind, Relay, Request, Response};
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, SetId};
+use ouzel_protocol::native::FRAME_BYTES_MAX;
+use ouzel_protocol::peer::{Destination, Hop, Message, Payload, RaftKind, Relay, Request, Response};
+use ouzel_protocol::{ErrorCode, NodeId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Notify, oneshot};
 use ouzel_runtime::{Instant, Shard, timeout_at};
 
-use crate::peers::calls::{self, PeerCall, PeerResponse, UNLIMITED, malformed, timed_out};
+use crate::peers::call::{Body, CallError, CallResult, PeerCall};
 use crate::peers::lane::{Lane, payload_bytes};
 use crate::peers::session::Session;
 use crate::peers::wire::Wire;
@@ -38,18 +39,16 @@ pub(crate) struct Link {
     /// Signals that the connections have ended.
     pub(crate) ended: Notify,
     /// The way of gossip and of the metadata's messages while the link is down.
-    pub(crate) relay_route: RefCell<Option<RelayRoute>>,
-    /// The highest feature level of the peer's binary, at the last connection.
-    pub(crate) level: Cell<Option<FeatureLevel>>,
+    pub(super) relay_route: RefCell<Option<RelayRoute>>,
     last_id: Cell<u64>,
 }
 
 /// The way to a peer through a third node.
-pub(crate) struct RelayRoute {
+pub(super) struct RelayRoute {
     /// The link to the third node.
-    pub(crate) via: Weak<Link>,
-    pub(crate) from: NodeId,
-    pub(crate) to: NodeId,
+    pub(super) via: Weak<Link>,
+    pub(super) from: NodeId,
+    pub(super) to: NodeId,
 }
 
 impl Link {
@@ -92,52 +91,25 @@ impl Link {
     }
 
     /// Sends the message of another link, unless too many bytes wait.
-    pub(crate) fn relay(&self, relay: Relay) {
+    pub(super) fn relay(&self, relay: Relay) {
         let mut message = Message::Relay(relay);
         let session = self.session_for(&mut message).filter(|session| session.waiting_bytes(None) < RELAYED_BYTES_MAX);
         session.inspect(|session| session.send(message));
     }
 
-    /// Sends a call and waits for its response, until its time limit or the end of the connection. Cancel-safe.
-    pub(crate) async fn call<C: PeerCall>(&self, shard: &Shard, call: &C) -> PeerResponse<C::Response> {
-        let response = self.call_encoded(C::KIND, call.encode());
-        let body = if C::TIME_LIMIT == UNLIMITED {
-            response.await?
-        } else {
-            timeout_at(shard, shard.now() + C::TIME_LIMIT, response).await.map_err(|_| timed_out())??
-        };
-        C::decode_response(&body).map_err(malformed)
-    }
+    /// Sends a request under a new id, and waits for its response. Returns `None` if the link is down or goes down.
+    /// A large request takes the bulk lane regardless of `lane`. Cancel-safe.
+    pub(crate) async fn call(&self, request: Request, lane: Lane) -> Option<CallResult<Bytes>> {
+        let is_large = request.body.bytes().len() > CONTROL_BYTES_MAX;
+        let session = self.session(if is_large { Lane::Bulk } else { lane })?;
 
-    /// Sends a request and waits for its response, or until the connection ends. Cancel-safe.
-    pub(crate) async fn call_encoded(&self, call: Call, body: Vec<u8>) -> PeerResponse {
-        let (sender, receiver) = oneshot::channel();
         let id = self.last_id.replace(self.last_id.get() + 1);
-        let mut request = Message::Request(Request { id, call, body: Payload::new(body) });
-        match self.session_for(&mut request) {
-            Some(session) => {
-                session.expect_response(id, sender);
-                session.send(request);
-            }
-            None => drop(sender),
-        }
-        let lost = |_| (ErrorCode::RequestTimedOut, "the connection to another node was closed".to_owned());
-        opened(receiver.await.map_err(lost)?)
-    }
-
-    /// Sends a call, through a third node if the link is down and has a relay route. The relayed call has the id of its
-    /// receiver (`u32`), the kind of the call, and then the body. The caller applies the time limit. Cancel-safe.
-    pub(crate) async fn call_by_any_way<C: PeerCall>(&self, call: &C) -> PeerResponse<C::Response> {
-        let relay = self.relay_route.borrow().as_ref().and_then(|relay| Some((relay.via.upgrade()?, relay.to)));
-        let body = if let Some((via, node)) = relay.filter(|_| !self.is_up()) {
-            let mut request = Vec::new();
-            (node, C::KIND).write(&mut request);
-            request.extend(call.encode());
-            via.call_encoded(Call::RelayCall, request).await?
-        } else {
-            self.call_encoded(C::KIND, call.encode()).await?
-        };
-        C::decode_response(&body).map_err(malformed)
+        let (sender, receiver) = oneshot::channel();
+        session.expect_response(id, sender);
+        session.send(Message::Request(Request { id, ..request }));
+        // The link must be able to drop the connection while the response is pending.
+        drop(session);
+        receiver.await.ok().map(result_of)
     }
 
     /// Makes a connection the present one of its lane, and ends an earlier one. A dialer begins with the control
@@ -208,7 +180,14 @@ impl Link {
 
     /// Returns the connection that carries a message, if the link is up.
     fn session_for(&self, message: &mut Message) -> Option<Rc<Session>> {
-        self.sessions.borrow()[lane_of(message) as usize].clone().filter(|_| self.is_up())
+        self.session(lane_of(message))
+    }
+
+    fn session(&self, lane: Lane) -> Option<Rc<Session>> {
+        if !self.is_up() {
+            return None;
+        }
+        self.sessions.borrow()[lane as usize].clone()
     }
 
     fn has(&self, session: &Rc<Session>) -> bool {
@@ -216,18 +195,34 @@ impl Link {
     }
 }
 
-/// Sends a call on a connection that belongs to no link. The caller applies the time limit.
-pub(crate) async fn call_once<C: PeerCall>(wire: &mut Wire, call: &C) -> io::Result<PeerResponse<C::Response>> {
-    wire.send(Message::Request(Request { id: 0, call: C::KIND, body: Payload::new(call.encode()) })).await?;
+/// Sends a call on a connection that is not part of a link yet. The caller applies the time limit.
+pub(crate) async fn call_once<C: PeerCall>(wire: &mut Wire, call: C) -> io::Result<CallResult<C::Response>> {
+    let destination = Destination::Shard(ShardIndex(0));
+    let request = Request { id: 0, call: C::NUMBER, destination, hop: Hop::Direct, body: Payload::new(call.encode()) };
+    wire.send(Message::Request(request)).await?;
+
     let Message::Response(response) = wire.receive(FRAME_BYTES_MAX).await? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
-    Ok(opened(response).and_then(|body| C::decode_response(&body).map_err(malformed)))
+    Ok(result_of(response).and_then(|body| Ok(C::Response::decode(body)?)))
+}
+
+/// Handles a request that [`call_once`] has sent, and sends the response.
+pub(crate) async fn respond_once<C: PeerCall>(
+    wire: &Wire,
+    request: Request,
+    handle: impl AsyncFnOnce(C) -> CallResult<C::Response>,
+) -> io::Result<()> {
+    let result = async { Ok(handle(C::decode(request.body.bytes().clone())?).await?.encode()) };
+    wire.send(response(request.id, result.await)).await
 }
 
 /// Returns the response to request `id`.
-pub(crate) fn response(id: u64, responded: PeerResponse) -> Message {
-    let (error, body) = responded.map_or_else(|(error, text)| (error, text.into()), |body| (ErrorCode::None, body));
+pub(crate) fn response(id: u64, result: CallResult<Bytes>) -> Message {
+    let (error, body) = match result {
+        Ok(body) => (ErrorCode::None, body),
+        Err(CallError { code, message }) => (code, message.into()),
+    };
     Message::Response(Response { id, error, body: Payload::new(body) })
 }
 
@@ -235,17 +230,16 @@ fn lane_of(message: &mut Message) -> Lane {
     let is_urgent = match message {
         Message::Raft(raft) if raft.kind == RaftKind::Append => raft.set == SetId::METADATA,
         Message::Raft(raft) => raft.kind != RaftKind::Snapshot,
-        Message::Request(request) => calls::lane(request.call) == Lane::Control,
         // Relayed messages keep their order, because their sender cannot see that one of them waits.
         _ => return Lane::Control,
     };
     if is_urgent && payload_bytes(message) <= CONTROL_BYTES_MAX { Lane::Control } else { Lane::Bulk }
 }
 
-fn opened(Response { error, body, .. }: Response) -> PeerResponse {
-    if error.is_none() {
-        Ok(body.bytes().clone())
-    } else {
-        Err((error, String::from_utf8_lossy(body.bytes()).into_owned()))
+fn result_of(response: Response) -> CallResult<Bytes> {
+    let body = response.body.bytes();
+    if response.error.is_none() {
+        return Ok(body.clone());
     }
+    Err(CallError::new(response.error, String::from_utf8_lossy(body)))
 }

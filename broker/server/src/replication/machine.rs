@@ -1,15 +1,11 @@
 //! The seam between a replica and the state that its log describes: partitions, or the metadata.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{SetStatus, Snapshot};
 use ouzel_protocol::{MetadataVersion, NodeId};
 use ouzel_storage::StorageError;
-
-use crate::peers::link::Link;
 
 /// The state of a replica set. One task calls `apply` and `restore`, one call at a time.
 pub(crate) trait Machine {
@@ -28,7 +24,7 @@ pub(crate) trait Machine {
     /// Adds the content of the leader's snapshot to the state. The leader is the first source.
     fn restore<'a>(
         &'a self,
-        sources: &'a [Source],
+        sources: &'a [NodeId],
         snapshot: &'a Snapshot,
     ) -> LocalBoxFuture<'a, Result<(), ApplyError>>;
 
@@ -39,19 +35,6 @@ pub(crate) trait Machine {
 
     /// Notes that this replica leads, has resigned, or has news of its followers. The machine fills in `changed`.
     fn announce(&self, status: SetStatus);
-}
-
-/// A node from which records can be copied.
-pub(crate) struct Source {
-    pub(crate) node: NodeId,
-    pub(crate) link: Rc<Link>,
-}
-
-impl Source {
-    /// Returns the error of a copy that this node has caused.
-    pub(crate) fn failed(&self, reason: impl std::fmt::Display) -> ApplyError {
-        ApplyError::Copy { node: self.node, reason: reason.to_string() }
-    }
 }
 
 /// Reason why an entry or a snapshot was not applied.
@@ -72,6 +55,16 @@ pub(crate) enum ApplyError {
 }
 
 impl ApplyError {
+    /// Returns the error of a copy that `node` has caused.
+    pub(crate) fn copy(node: NodeId, reason: impl std::fmt::Display) -> Self {
+        Self::Copy { node, reason: reason.to_string() }
+    }
+
+    /// Returns the error of a call to the source of a snapshot.
+    pub(crate) fn leader(reason: impl std::fmt::Display) -> Self {
+        Self::Leader(reason.to_string())
+    }
+
     /// Returns whether the state lacks the effects of entries that count as applied.
     pub(crate) fn is_state_behind(&self) -> bool {
         matches!(self, Self::MetadataBehind { .. } | Self::Storage(StorageError::OffsetOutOfRange { .. }))

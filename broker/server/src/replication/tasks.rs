@@ -13,7 +13,7 @@ use ouzel_runtime::{Shard, TaskHandle, timeout_at};
 use ouzel_storage::{Ack, StorageError, Store};
 
 use crate::replication::local::LocalReplica;
-use crate::replication::machine::{ApplyError, Machine, Source};
+use crate::replication::machine::{ApplyError, Machine};
 use crate::replication::pool::PoolShare;
 
 /// Pause before the next attempt to apply an entry or a snapshot.
@@ -143,9 +143,8 @@ async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage
     let begun = local.shard.now();
     let Some(snapshot) = offer.snapshot else { return false };
     // The leader comes first, but its copy may be damaged.
-    let mut links = local.links.borrow().clone();
-    let first = (leader, links.remove(&leader).unwrap_or_default());
-    let sources: Vec<_> = std::iter::once(first).chain(links).map(|(node, link)| Source { node, link }).collect();
+    let mut sources = vec![leader];
+    sources.extend(local.links.borrow().keys().filter(|node| **node != leader));
     let restored = machine.restore(&sources, &snapshot).await;
     local.failure.replace(restored.as_ref().err().map(|error| (error.to_string(), local.now_ms())));
     if let Err(error) = restored {

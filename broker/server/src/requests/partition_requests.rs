@@ -1,11 +1,7 @@
 //! Requests of shards to the owners of partitions, and their results. Holds no logic.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::peer::{OwnerCall, OwnerResponse};
 use ouzel_protocol::{
     AbortedRange, BatchHeader, Durability, ErrorCode, IsolationLevel, LeaderEpoch, NodeId, Offset, OffsetSpec,
     PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId,
@@ -34,15 +30,6 @@ impl PartitionRef {
     pub(crate) fn unknown_topic(self) -> ErrorCode {
         if self.topic_id == DENIED_TOPIC { ErrorCode::TopicAuthorizationFailed } else { ErrorCode::UnknownTopicId }
     }
-}
-
-/// The response of an owner, or the reason why there is none.
-pub(crate) type OwnerResult = Result<OwnerResponse, ErrorCode>;
-
-/// The handler of the calls that reach the owners on a shard, from any shard of any node.
-pub(crate) trait OwnerService {
-    /// Handles a call. The future is cancel-safe.
-    fn handle(self: Rc<Self>, call: OwnerCall) -> LocalBoxFuture<'static, OwnerResult>;
 }
 
 /// The way in which a partition becomes part of a transaction.

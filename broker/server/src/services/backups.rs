@@ -10,7 +10,6 @@
 //! | `pinning` | every node | Reports the ends, and keeps the records until they are packed. |
 //! | `packing` | every node | Reads records into a pack, and uploads it. |
 
-mod calls;
 mod cut;
 mod error;
 mod packing;
@@ -19,40 +18,64 @@ mod round;
 pub(crate) mod schedule;
 pub(crate) mod upkeep;
 
-use ouzel_protocol::native::DecodeError;
-use ouzel_protocol::peer::Call;
-use ouzel_protocol::{ErrorCode, FeatureLevel};
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use ouzel_protocol::MetadataVersion;
+use ouzel_protocol::peer::{Caller, PackOutcome, PartitionCut};
+use ouzel_remote::Bucket;
 
 use self::error::RoundError;
 use self::round::Trigger;
-use crate::peers::calls::{CreateBackup, MadeBackup, PeerResponse, encode, field};
+use crate::peers::call::CallResult;
+use crate::peers::calls::{CreateBackup, CutPartitions, EndBackup, MadeBackup, WritePack};
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
+
+pub(crate) fn add_routes(state: &Rc<ShardState>) {
+    state.routes.add(state, make_backup);
+    state.routes.add(state, cut_partitions);
+    state.routes.add(state, write_pack);
+    state.routes.add(state, end_backup);
+}
 
 /// Makes a backup with everything that was acknowledged before the call. A backup that `is_full` uses no earlier pack.
 /// Cancel-safe.
-pub(crate) async fn create(state: &ShardState, is_full: bool) -> PeerResponse<MadeBackup> {
+pub(crate) async fn create(state: &ShardState, is_full: bool) -> CallResult<MadeBackup> {
     state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
-    if state.topics.image().level() < FeatureLevel::TIERS {
-        return Err(RoundError::OldLevel.into());
-    }
-    match calls::metadata_leader(state) {
-        None => Err((ErrorCode::NotController, "there is no metadata leader; see `ouzel cluster status`".to_owned())),
-        Some(leader) if leader == state.node => Ok(Box::pin(round::run(state, Trigger::Operator { is_full })).await?),
-        Some(leader) => calls::send(state, leader, &CreateBackup(is_full)).await,
+    Ok(state.rpc().call(Target::MetadataLeader, CreateBackup { is_full }).await?)
+}
+
+async fn make_backup(state: Rc<ShardState>, call: CreateBackup, _: Caller) -> CallResult<MadeBackup> {
+    Ok(round::run(&state, Trigger::Operator { is_full: call.is_full }).await?)
+}
+
+async fn cut_partitions(state: Rc<ShardState>, call: CutPartitions, _: Caller) -> CallResult<Vec<PartitionCut>> {
+    Ok(pinning::cut(&state, call.request).await?)
+}
+
+async fn write_pack(state: Rc<ShardState>, call: WritePack, _: Caller) -> CallResult<Vec<PackOutcome>> {
+    Ok(packing::write(&state, call.request).await?)
+}
+
+async fn end_backup(state: Rc<ShardState>, call: EndBackup, _: Caller) -> CallResult<()> {
+    Ok(pinning::end(&state, (call.status, call.overtaken_count)).await?)
+}
+
+fn writable_bucket(state: &ShardState) -> Result<&dyn Bucket, RoundError> {
+    match &state.bucket {
+        None => Err(RoundError::NoBucket),
+        Some(bucket) if bucket.may_write() => Ok(&**bucket),
+        Some(_) => Err(RoundError::ReadOnly),
     }
 }
 
-/// Handles the call of another node.
-pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let response = match call {
-        Call::CreateBackup => {
-            let trigger = Trigger::Operator { is_full: field(body)? };
-            Box::pin(round::run(state, trigger)).await.map(|made| encode(&made))
-        }
-        Call::CutPartitions => pinning::cut(state, field(body)?).await.map(|cuts| encode(&cuts)),
-        Call::WritePack => packing::write(state, field(body)?).await.map(|outcomes| encode(&outcomes)),
-        Call::EndBackup => pinning::end(state, field(body)?).await.map(|()| Vec::new()),
-        other => unreachable!("{other:?} is no call of backups"),
-    };
-    Ok(response.map(Into::into).map_err(Into::into))
+/// Runs short work on all shards of this node.
+async fn on_all_shards(
+    state: &ShardState,
+    work: impl FnOnce(&ShardState) + Copy + Send + 'static,
+) -> Result<(), RoundError> {
+    let work = move |there: Rc<ShardState>| async move { work(&there) };
+    let results = join_all(state.links.iter().map(|link| link.requests.call(MetadataVersion(0), work))).await;
+    Ok(results.into_iter().collect::<Result<(), _>>()?)
 }

@@ -14,15 +14,18 @@ use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::comparison::{Comparison, Progress, Question};
 use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
-use ouzel_protocol::{FeatureLevel, NodeId, Offset, SetId};
-use ouzel_runtime::timeout_at;
+use ouzel_protocol::{ErrorCode, NodeId, Offset, SetId};
 
-use crate::peers::calls::{ApplyVerdict, BACKGROUND_COMPARISON_WAIT, GetDigests, GetLegacyDigests, PeerCall};
+use crate::peers::call::{PeerCall, RpcError};
+use crate::peers::calls::{ApplyVerdict, GetDigests};
 use crate::requests::partition_requests::PartitionRef;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time without progress after which a comparison gives up. A follower gets a commit, or mends damage, meanwhile.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The longest wait for a response, unless the comparison runs in the background.
+const RESPONSE_WAIT: Duration = Duration::from_secs(15);
 /// Pause before a question is repeated.
 const RETRY: Duration = Duration::from_millis(25);
 /// A comparison takes this part of the memory that a compaction has for its keys.
@@ -193,42 +196,28 @@ impl Replicas {
         let is_background = self.is_background;
         let request =
             DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
-        let has_epochs = self.state.topics.image().level() >= FeatureLevel::HISTORY;
-        let ask = async |node: &NodeId| {
-            if has_epochs {
-                self.call(*node, &GetDigests(request)).await
-            } else {
-                self.call(*node, &GetLegacyDigests(request)).await
-            }
-        };
         // All calls end before the next question, so that a replica never has more than one.
-        join_all(self.nodes.iter().map(ask)).await.into_iter().collect()
+        join_all(self.nodes.iter().map(|node| self.call(*node, GetDigests { request }))).await.into_iter().collect()
     }
 
     async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), StopReason> {
         let PartitionRef { topic_id, partition } = self.at;
-        self.call(node, &ApplyVerdict(Verdict { topic_id, partition, difference, repairs })).await
+        self.call(node, ApplyVerdict { verdict: Verdict { topic_id, partition, difference, repairs } }).await
     }
 
-    /// Sends a request to a replica, over the link of its set or else over that of the metadata.
-    async fn call<C: PeerCall>(&self, node: NodeId, call: &C) -> Result<C::Response, StopReason> {
-        let state = &self.state;
-        let link =
-            [self.set, SetId::METADATA].iter().find_map(|set| state.replica(*set)?.links.borrow().get(&node).cloned());
-        let responded = async {
-            let refused = |(_, reason)| StopReason::Unreadable(node, reason);
-            if node == state.node {
-                return replica::handle(state, C::KIND, &call.encode()).await.map_err(refused);
-            }
-            let link = link.ok_or(StopReason::Unreachable(node))?;
-            let response = link.call_encoded(C::KIND, call.encode()).await;
-            response.map_err(|error| if link.is_up() { refused(error) } else { StopReason::Unreachable(node) })
-        };
+    /// Calls the replica on a node.
+    async fn call<C: PeerCall>(&self, node: NodeId, call: C) -> Result<C::Response, StopReason> {
+        let rpc = self.state.rpc();
+        // Shard 0 passes the call on if the partition is not part of a replica set.
+        let target = rpc.replica(self.set, node).map_or(Target::Node(node), Target::Shard);
+        let limit = if self.is_background { C::TIME_LIMIT } else { RESPONSE_WAIT };
 
-        let wait = if self.is_background { BACKGROUND_COMPARISON_WAIT } else { C::TIME_LIMIT };
-        let response = timeout_at(&state.shard, state.shard.now() + wait, responded).await;
-        let body = response.map_err(|_| StopReason::Silent(node))??;
-        C::decode_response(&body).map_err(|error| StopReason::Unreadable(node, error.to_string()))
+        rpc.call_within(target, call, limit).await.map_err(|error| match error {
+            RpcError::TimedOut => StopReason::Silent(node),
+            // This includes a relay that has lost its own link to the node.
+            error if error.code() == ErrorCode::RequestTimedOut => StopReason::Unreachable(node),
+            error => StopReason::Unreadable(node, error.to_string()),
+        })
     }
 }
 

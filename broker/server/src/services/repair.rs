@@ -23,7 +23,8 @@ use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex};
 use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
 use crate::cluster::member::ShardPeers;
-use crate::peers::calls::{GetSoundBatches, PeerCall};
+use crate::peers::call::PeerCall;
+use crate::peers::calls::GetIntactBatches;
 use crate::services::moves::copier;
 use crate::shard::loss_batch::loss_batch;
 use crate::shard::remains::remove_group_snapshots;
@@ -184,22 +185,23 @@ async fn ask(member: &Rc<ShardPeers>, extent: Extent) -> Found {
     let request = |end| RepairRequest { bytes_max: COPY_BYTES, extent: Extent { end, ..extent } };
     let Some((.., partition)) = image.locate(extent.partition) else { return Found::NotYet };
     if !image.replicas(partition).contains(&state.node) {
-        let links = Vec::from_iter(copier::sources(member, &image, partition).into_iter().map(|source| source.link));
-        let copied = replica_reads::ask_in_turn(state, &links, request(extent.end), GetSoundBatches::TIME_LIMIT).await;
+        let sources = copier::sources(member, &image, partition);
+        let copied =
+            replica_reads::ask_in_turn(state, &sources, request(extent.end), GetIntactBatches::TIME_LIMIT).await;
         return copied.map_or(Found::NotYet, Found::Proven);
     }
 
     let found = match partition.set {
-        Some(set) => replica_reads::ask(state, set, request(extent.end), GetSoundBatches::TIME_LIMIT).await,
+        Some(set) => replica_reads::ask(state, set, request(extent.end), GetIntactBatches::TIME_LIMIT).await,
         None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
         // Newer metadata may have further replicas.
         None => Found::NotYet,
     };
     let Found::Nowhere { end } = found else { return found };
-    let link = |node| copier::source(member, &image, partition, node).map(|source| source.link).unwrap_or_default();
-    let links: Vec<_> =
-        image.assigned(partition).filter(|node| image.is_arriving(partition, *node)).map(link).collect();
-    replica_reads::ask_all(state, &links, request(end), GetSoundBatches::TIME_LIMIT).await
+    let arriving = image.assigned(partition).filter(|node| image.is_arriving(partition, *node));
+    let peers: Option<Vec<_>> = arriving.map(|node| copier::holder(member, &image, partition, node)).collect();
+    let Some(peers) = peers else { return Found::NotYet };
+    replica_reads::ask_all(state, &peers, request(end), GetIntactBatches::TIME_LIMIT).await
 }
 
 impl StopReason {

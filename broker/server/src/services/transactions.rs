@@ -13,9 +13,11 @@ use ouzel_protocol::{ErrorCode, ProducerId, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
 
+use crate::peers::calls::AbortTransaction;
 use crate::services::coordinators::{CoordinatorRef, Coordinators};
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::metadata_changes::{create_with_defaults, refresh};
+use crate::shard::metadata_changes::{create_with_defaults, refresh, transaction_coordinator};
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 pub(crate) use machine::SharedByTransactions;
@@ -143,4 +145,10 @@ pub(crate) async fn ensure_topic(state: &ShardState) -> Result<(), ErrorCode> {
         return Ok(());
     }
     create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(drop)
+}
+
+/// Aborts the open transaction of a producer, on whichever node coordinates it.
+pub(crate) async fn abort(state: &ShardState, producer: ProducerIdentity) -> Result<(), ErrorCode> {
+    let coordinator = transaction_coordinator(state, producer.id).await?;
+    Ok(state.rpc().call(Target::LeaderOf(coordinator), AbortTransaction { coordinator, producer }).await?)
 }

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use ouzel_broker_core::limits::TIER_CHANGE_COUNT_MAX;
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, TierChange, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
+use ouzel_protocol::{PartitionId, ProducerId};
 
 use crate::requests::change_log::{self, Requester};
 use crate::requests::error_map;
@@ -167,4 +169,18 @@ pub(crate) async fn refresh(state: &ShardState) {
 pub(crate) async fn catch_up(state: &ShardState) -> bool {
     // A command without an effect writes nothing, but its response waits for the leader's version.
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()
+}
+
+/// Returns the partition of `__transaction_state` whose leader coordinates a producer's transactions.
+pub(crate) async fn transaction_coordinator(
+    state: &ShardState,
+    producer: ProducerId,
+) -> Result<PartitionId, ErrorCode> {
+    let index = producer.coordinator().ok_or(ErrorCode::InvalidProducerIdMapping)?;
+    let find = || Some(state.topics.image().topic_named(TRANSACTIONS_TOPIC)?.partition(index)?.partition_id);
+    // Only up-to-date metadata can say that there is no such coordinator (rule G13).
+    if find().is_none() && !catch_up(state).await {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
+    find().ok_or(ErrorCode::InvalidProducerIdMapping)
 }

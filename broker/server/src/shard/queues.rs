@@ -23,6 +23,7 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Inbox, Mailbox, Shard};
 
 use crate::limits;
+use crate::peers::call::Queue;
 use crate::requests::partition_requests::{AppendOutcome, AppendRequest};
 use crate::shard::calls::{Call, CallLink, ShardGone};
 use crate::shard::controller_messages::{ControllerMessage, Shortfall};
@@ -65,7 +66,7 @@ pub(crate) struct ShardAddress {
     /// Calls that write markers. They may wait for calls of the next queue.
     pub(crate) markers: Mailbox<Call<ShardState>>,
     /// Calls of participants to their coordinators.
-    pub(crate) verify_calls: Mailbox<Call<ShardState>>,
+    pub(crate) coordinators: Mailbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
@@ -79,7 +80,7 @@ pub(crate) struct ShardInboxes {
     pub(crate) requests: Inbox<Call<ShardState>>,
     pub(crate) parked: Inbox<Call<ShardState>>,
     pub(crate) markers: Inbox<Call<ShardState>>,
-    pub(crate) verify_calls: Inbox<Call<ShardState>>,
+    pub(crate) coordinators: Inbox<Call<ShardState>>,
     /// New versions of the metadata.
     pub(crate) publish: Inbox<MetadataUpdate>,
     /// Requests to the controller.
@@ -94,17 +95,17 @@ pub(crate) fn open(shard: &Shard, shards: u16) -> (ShardAddress, ShardInboxes) {
     let (requests, requests_inbox) = shard.mailbox(limits::REQUEST_CREDIT_COUNT * shard_count);
     let (parked, parked_inbox) = shard.mailbox(limits::PARKED_CREDIT_COUNT * shard_count);
     let (markers, markers_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
-    let (verify_calls, verify_calls_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
+    let (coordinators, coordinators_inbox) = shard.mailbox(limits::OWNER_CREDIT_COUNT * shard_count);
     let (publish, publish_inbox) = shard.mailbox(limits::PUBLISH_COUNT_MAX);
     let (controller, controller_inbox) = shard.mailbox(limits::CONTROLLER_QUEUE_COUNT_MAX);
     (
-        ShardAddress { produce, requests, parked, markers, verify_calls, publish, controller },
+        ShardAddress { produce, requests, parked, markers, coordinators, publish, controller },
         ShardInboxes {
             produce: produce_inbox,
             requests: requests_inbox,
             parked: parked_inbox,
             markers: markers_inbox,
-            verify_calls: verify_calls_inbox,
+            coordinators: coordinators_inbox,
             publish: publish_inbox,
             controller: controller_inbox,
         },
@@ -118,9 +119,8 @@ pub(crate) struct ShardLink {
     pub(crate) requests: CallLink<ShardState>,
     /// Queue for long polls. A call ends when a partition has new records, or at the deadline of a fetch.
     pub(crate) parked: CallLink<ShardState>,
-    /// Queues for transactions (`owner_calls.rs`).
-    pub(crate) markers: CallLink<ShardState>,
-    pub(crate) verify_calls: CallLink<ShardState>,
+    markers: CallLink<ShardState>,
+    coordinators: CallLink<ShardState>,
     produce: Mailbox<ProduceMessage>,
     publish: Mailbox<MetadataUpdate>,
     controller: Mailbox<ControllerMessage>,
@@ -136,13 +136,22 @@ impl ShardLink {
             requests: CallLink::new(address.requests, limits::REQUEST_CREDIT_COUNT),
             parked: CallLink::new(address.parked, limits::PARKED_CREDIT_COUNT),
             markers: CallLink::new(address.markers, limits::OWNER_CREDIT_COUNT),
-            verify_calls: CallLink::new(address.verify_calls, limits::OWNER_CREDIT_COUNT),
+            coordinators: CallLink::new(address.coordinators, limits::OWNER_CREDIT_COUNT),
             produce: address.produce,
             publish: address.publish,
             controller: address.controller,
             outbox: RefCell::default(),
             is_gone: Cell::new(false),
             outbox_filled: Notify::new(),
+        }
+    }
+
+    pub(crate) fn queue(&self, queue: Queue) -> &CallLink<ShardState> {
+        match queue {
+            Queue::Requests => &self.requests,
+            Queue::Parked => &self.parked,
+            Queue::Markers => &self.markers,
+            Queue::Coordinators => &self.coordinators,
         }
     }
 

@@ -36,9 +36,11 @@ use crate::net::addresses::Addresses;
 use crate::net::connection_table::{ConnectionId, ConnectionTable};
 use crate::net::join_list::JoinList;
 use crate::partitions::tiered::reads::RemoteReads;
+use crate::peers::links::PeerLinks;
+use crate::peers::routes::Routes;
 use crate::replication::local::LocalReplica;
 use crate::replication::pool::ReplicaPools;
-use crate::requests::partition_requests::{OwnerService, PartitionRef};
+use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::{Security, SecurityMode};
 use crate::shard::backups::Backups;
@@ -95,6 +97,10 @@ pub(crate) struct ShardState {
     pub(crate) published: Cell<MetadataVersion>,
     /// The links to all shards of this node, by index.
     pub(crate) links: Rc<[ShardLink]>,
+    /// The links to shards of other nodes. Features use them through [`Self::rpc`].
+    pub(crate) peer_links: PeerLinks,
+    /// The handlers of calls to this shard.
+    pub(crate) routes: Routes,
     /// The listeners of this node.
     pub(crate) addresses: Arc<Addresses>,
     /// The keys of this node, and its checks of authentications and permissions.
@@ -110,8 +116,6 @@ pub(crate) struct ShardState {
     pub(crate) participants: Participants,
     /// The partitions of this shard that share sessions use.
     pub(crate) share_partitions: SharePartitions,
-    /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
-    pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
     /// The handler of queries for the admin server, which needs the coordinators too.
     pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
@@ -189,6 +193,8 @@ impl ShardState {
             published: Cell::new(image.version()),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
+            peer_links: PeerLinks::default(),
+            routes: Routes::default(),
             nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
             security: Arc::clone(&setup.security),
@@ -201,7 +207,6 @@ impl ShardState {
             refusals: RefCell::new(Refusals::new(setup.store.producers_max / 2)),
             participants: Participants::default(),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
-            owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             limits: setup.limits,
             connection_table: Arc::clone(&setup.connections),

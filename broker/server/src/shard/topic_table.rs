@@ -128,6 +128,13 @@ impl TopicTable {
         if self.short_logs.contains(partition.partition_id) { Partition { leader: None, ..present } } else { present }
     }
 
+    /// Looks up a partition by its id, and returns it with its current leader.
+    pub(crate) fn locate(&self, id: PartitionId) -> Result<(PartitionRef, Partition), ErrorCode> {
+        let image = self.image();
+        let (topic, index, partition) = image.locate(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok((PartitionRef { topic_id: topic.topic_id, partition: index }, self.resolve(partition)))
+    }
+
     /// Returns whether this shard leads a partition of the metadata.
     pub(crate) fn leads(&self, partition: &Partition) -> bool {
         self.stores(partition) && self.resolve(partition).leader == Some(self.node)

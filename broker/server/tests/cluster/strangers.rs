@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use ouzel_broker::StartError;
 use ouzel_broker_core::history::History;
 use ouzel_protocol::peer::{
-    Call, Hello, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
+    Destination, Hello, Hop, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
 };
 use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, ReplicaId, ShardIndex};
 
@@ -21,7 +21,8 @@ fn a_program_that_is_no_member_gets_no_link() {
     let hello = hello_for(address);
     for id in [ReplicaId::first(NodeId(77)), ReplicaId::first(NodeId(1)).next()] {
         let mut stream = support::raw(address);
-        let request = Request { id: 1, call: Call::GetLegacyRecords, body: Payload::default() };
+        let destination = Destination::Shard(ShardIndex(0));
+        let request = Request { id: 1, call: 11, destination, hop: Hop::Direct, body: Payload::default() };
         let greeting = Message::Hello(Hello { replica: Some(id), ..hello });
         send(&mut stream, [greeting, testimony(id), Message::Ping, Message::Request(request)]);
         assert!(matches!(receive(&mut stream), Some(Message::Hello(_))));

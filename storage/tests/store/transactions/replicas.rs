@@ -319,7 +319,7 @@ impl Replicas {
     async fn digests(&self, id: PartitionId, mut offsets: Range<Offset>) -> Vec<Digest> {
         let mut digests = Vec::new();
         while !offsets.is_empty() {
-            let scope = DigestScope { is_by_record: true, has_epoch: true, has_placeholders: false };
+            let scope = DigestScope { is_by_record: true, has_placeholders: false };
             let response = self.store().digests(id, offsets.clone(), scope).await.expect("readable");
             assert!(response.reached > offsets.start, "{offsets:?} of partition {id}: {response:?}");
             offsets.start = response.reached;

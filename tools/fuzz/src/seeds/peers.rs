@@ -102,7 +102,13 @@ fn messages() -> Vec<Message> {
         Message::HistoryReport(History::default().testify(REPLICA, MetadataVersion(4), REPLICA)),
         Message::Step(Default::default()),
         Message::Relay(Relay::of(NodeId(1), NodeId(2), Message::Ping)),
-        Message::Request(Request { id: 1, call: Call::GetLegacyRecords, body: body.clone() }),
+        Message::Request(Request {
+            id: 1,
+            call: 11,
+            destination: Destination::LeaderOf(PartitionId(1)),
+            hop: Hop::FromRelay(Caller { node: NodeId(2), is_plain: true }),
+            body: body.clone(),
+        }),
         Message::Response(Response { id: 1, error: ErrorCode::NotLeader, body }),
     ]
 }

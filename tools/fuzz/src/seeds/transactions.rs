@@ -8,6 +8,7 @@ use ouzel_storage::ProducerLimits;
 use ouzel_storage::producers::ProducerState;
 use ouzel_transactions::{Ending, EpochEndReason, Transaction, TransactionRecord, TransactionState};
 
+use crate::targets::calls::{TransactionCalls, TransactionResponses};
 use crate::targets::write_record;
 
 const PRODUCER: ProducerIdentity = ProducerIdentity { id: ProducerId(2), epoch: ProducerEpoch(4) };
@@ -16,8 +17,10 @@ const MARKER: Marker = Marker { producer: PRODUCER, outcome: Outcome::Abort, num
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     Some(match target {
-        "peer-owner-call" => written(&[&calls()[..], &super::shares::calls()].concat(), Field::write),
-        "peer-owner-response" => written(&[&responses()[..], &super::shares::responses()].concat(), Field::write),
+        "peer-transaction-calls" => written(&[calls()], Field::write),
+        "peer-transaction-responses" => written(&[responses()], Field::write),
+        "peer-share-calls" => written(&[super::shares::calls()], Field::write),
+        "peer-share-responses" => written(&[super::shares::responses()], Field::write),
         "transaction-record" => written(&records(), write_record),
         "producer-snapshot" => snapshots(),
         _ => return None,
@@ -30,30 +33,20 @@ fn written<T>(values: &[T], write: fn(&T, &mut Vec<u8>)) -> Vec<Vec<u8>> {
     seeds
 }
 
-fn calls() -> [OwnerCall; 5] {
-    let (producer, partition) = (PRODUCER, PartitionId(1));
+fn calls() -> TransactionCalls {
+    let producer = PRODUCER;
+    let partition = PartitionId(1);
+    let verify = VerifyRequest { producer, partition, joins: true, waits: false, is_stranger: true };
+    let resolve = ResolveRequest { producer, partition, last_number: Some(NUMBER) };
     let partitions = vec![partition];
     let markers =
         MarkersRequest { marker: MARKER, epoch: producer.epoch, coordinator_epoch: LeaderEpoch(6), partitions };
-    let requests = [
-        OwnerRequest::Verify(VerifyRequest { producer, partition, joins: true, waits: false, is_stranger: true }),
-        OwnerRequest::Resolve(ResolveRequest { producer, partition, last_number: Some(NUMBER) }),
-        OwnerRequest::WriteMarkers(markers),
-        OwnerRequest::Name(producer.id),
-        OwnerRequest::Abort(producer),
-    ];
-    requests.map(|request| OwnerCall { to: partition, request })
+    ((verify, resolve), (markers, producer))
 }
 
-fn responses() -> [OwnerResponse; 5] {
+fn responses() -> TransactionResponses {
     let verification = TransactionVerification { epoch: PRODUCER.epoch, number: NUMBER };
-    [
-        OwnerResponse::Verified(Verified { verification, is_durable: true }),
-        OwnerResponse::Resolved(Some(verification)),
-        OwnerResponse::Unmarked(vec![PartitionId(1)]),
-        OwnerResponse::Named("billing".to_owned()),
-        OwnerResponse::Aborted,
-    ]
+    ((Verified { verification, is_durable: true }, Some(verification)), (vec![PartitionId(1)], "billing".to_owned()))
 }
 
 fn records() -> [TransactionRecord; 2] {

@@ -1,7 +1,7 @@
 //! The queries with which any node shows the whole cluster (decision 78). Each shard reports only the partitions that
 //! it leads, the groups that it coordinates, and its own clients, so sums count nothing twice. Runs on every shard.
 //!
-//! A query begins with a byte for its kind. `reports.rs` has the encodings, and `shard/queries.rs` carries them.
+//! A query begins with a byte for its kind. `reports.rs` has the encodings.
 
 mod cache;
 mod groups;
@@ -18,6 +18,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
 use ouzel_protocol::native::{DecodeError, Finding, Reader};
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{NodeId, ShardIndex};
 
 use self::cache::ResponseCache;
@@ -26,11 +27,19 @@ use self::reports::{
 };
 use self::timestamps::Timestamps;
 use crate::connection::connections::Connections;
-use crate::peers::calls::{PeerCall, QueryShard, encode, field};
+use crate::peers::call::{Body, CallResult, Raw};
+use crate::peers::calls::{Query, QueryShard};
+use crate::peers::links::Peer;
 use crate::requests::query_service::QueryService;
 use crate::services::groups::Groups;
-use crate::shard::queries::ask;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
+
+fn encode(value: &impl ouzel_protocol::native::Field) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.write(&mut bytes);
+    bytes
+}
 
 /// The nodes that a query asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +58,7 @@ impl<R: Report> Responses<R> {
     pub fn read(self, mut each: impl FnMut(NodeId, R)) -> BTreeSet<NodeId> {
         let mut silent = BTreeSet::new();
         for (node, response) in self.0 {
-            match response.and_then(|bytes| field(&bytes).ok()) {
+            match response.and_then(|bytes| R::decode(bytes).ok()) {
                 Some(report) => each(node, report),
                 None => _ = silent.insert(node),
             }
@@ -64,9 +73,12 @@ pub(crate) async fn gather<R: Report>(state: &ShardState, scope: Scope) -> Respo
     let peers = image.members().iter().filter(|(node, _)| scope == Scope::Cluster && **node != state.node);
     let peers = peers.map(|(node, member)| (*node, member.registration.shards()));
     let nodes = peers.chain([(state.node, state.links.len() as u16)]);
-    let shards = nodes.flat_map(|(node, count)| (0..count).map(move |shard| (node, ShardIndex(shard))));
+    let shards = nodes.flat_map(|(node, count)| (0..count).map(move |shard| Peer { node, shard: ShardIndex(shard) }));
 
-    let responses = shards.map(async |at| (at.0, ask(state, at, vec![R::KIND].into(), QueryShard::TIME_LIMIT).await));
+    let responses = shards.map(async |peer| {
+        let response = state.rpc().call(Target::Shard(peer), QueryShard { query: Query(vec![R::KIND]) }).await;
+        (peer.node, response.ok().map(|Raw(body)| body))
+    });
     Responses(join_all(responses).await, PhantomData)
 }
 
@@ -85,7 +97,7 @@ pub(crate) struct Queries {
 impl Queries {
     /// Handles the queries of a shard until the result is dropped.
     pub(crate) fn start(groups: &Rc<Groups>, connections: &Rc<Connections>) -> Rc<dyn QueryService> {
-        let service: Rc<dyn QueryService> = Rc::new(Self {
+        let queries = Rc::new(Self {
             groups: Rc::clone(groups),
             connections: Rc::clone(connections),
             timestamps: Timestamps::default(),
@@ -95,8 +107,16 @@ impl Queries {
             locks_cache: ResponseCache::new(),
             warnings_cache: ResponseCache::new(),
         });
+        groups.state.routes.add(&queries, Self::respond);
+        let service: Rc<dyn QueryService> = queries;
         groups.state.query_service.get_or_init(|| Rc::downgrade(&service));
         service
+    }
+
+    /// Responds to a query. The work runs to its end, so that the cache has the response for the next caller.
+    async fn respond(self: Rc<Self>, call: QueryShard, _: Caller) -> CallResult<Raw> {
+        let state = Rc::clone(&self.groups.state);
+        Ok(Raw(state.to_the_end(self.handle(call.query.0.into())).await??))
     }
 }
 
@@ -136,9 +156,9 @@ impl QueryService for Queries {
                 return Vec::new();
             }
 
-            let fresh = async { encode(&queues::warnings(&self.groups).await).into() };
+            let fresh = async { queues::warnings(&self.groups).await.encode() };
             let kept = self.warnings_cache.get(&self.groups.state.shard, groups::row_count(&self.groups), fresh).await;
-            field(&kept).unwrap_or_default()
+            Body::decode(kept).unwrap_or_default()
         })
     }
 }

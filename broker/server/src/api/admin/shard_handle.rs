@@ -72,13 +72,13 @@ impl ShardHandle {
 
     /// Returns the name of each queue into the shard, and the number of messages that wait in it.
     pub fn queue_lengths(&self) -> [(&'static str, usize); 8] {
-        let ShardAddress { produce, requests, parked, markers, verify_calls, publish, controller } = &self.queues;
+        let ShardAddress { produce, requests, parked, markers, coordinators, publish, controller } = &self.queues;
         [
             ("produce", produce.queued()),
             ("requests", requests.queued()),
             ("parked", parked.queued()),
             ("groups", self.groups.queued()),
-            ("transactions", self.transactions.queued() + markers.queued() + verify_calls.queued()),
+            ("transactions", self.transactions.queued() + markers.queued() + coordinators.queued()),
             ("admin", self.admin.queued()),
             ("publish", publish.queued()),
             ("plane", controller.queued()),
@@ -226,7 +226,7 @@ impl ShardHandle {
     /// Makes a backup. The result is its time and the number of its overtaken partitions. Call it on shard 0.
     pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<(i64, u32), String>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
-            backups::create(&here.state, is_full).await.map_err(|(_, reason)| reason)
+            backups::create(&here.state, is_full).await.map_err(|error| error.message)
         }))
     }
 

@@ -9,12 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ouzel_broker_core::replica::Role;
-use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{Extent, ListRequest, Manifest, operations};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, Offset, PartitionId, SetId};
 use ouzel_runtime::Instant;
 
-use crate::peers::calls::{GetManifest, PeerCall, PeerResponse};
+use crate::peers::call::{CallError, CallResult};
 use crate::shard::state::ShardState;
 
 /// Time after a manifest for which changes are noted. Beside a longer round, a whole manifest costs little.
@@ -48,14 +47,14 @@ impl Changes {
         self.0.borrow_mut().remove(&set);
     }
 
-    /// Handles the request of a node for a manifest.
-    pub(crate) fn handle(&self, state: &ShardState, node: NodeId, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-        let ListRequest { set, index, copied } = ListRequest::decode(request)?;
+    /// Returns the next manifest for a node.
+    pub(crate) fn manifest(&self, state: &ShardState, node: NodeId, request: ListRequest) -> CallResult<Manifest> {
+        let ListRequest { set, index, copied } = request;
         // A leader applies entries before its own flush, so a restart can take it back behind its snapshot.
         if state.replica(set).is_none_or(|replica| replica.role() == Role::Damaged || replica.state().applied() < index)
         {
             let text = format!("node {} has not applied entry {index} of replica set {set}", state.node);
-            return Ok(Err((ErrorCode::NotLeader, text)));
+            return Err(CallError::new(ErrorCode::NotLeader, text));
         }
         let token = state.shard.random() as u64;
         let watch = Watch {
@@ -79,6 +78,6 @@ impl Changes {
             Some(Extent { partition, from: store.log_start(partition).ok()?, end: store.end_offset(partition).ok()? })
         };
         let partitions = listed.into_iter().filter_map(extent).filter(|extent| extent.end > Offset::ZERO).collect();
-        Ok(Ok(GetManifest::encode_response(&Manifest { version: image.version(), token, partitions })))
+        Ok(Manifest { version: image.version(), token, partitions })
     }
 }

@@ -2,16 +2,20 @@
 //! replica stores a gap only if its disk has the producers as of an offset behind that gap (rule G30).
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use ouzel_protocol::native::{DecodeError, FRAME_BYTES_MAX, Field, Reader};
-use ouzel_protocol::peer::{Operation, ProducersRequest, operations};
+use ouzel_protocol::native::{FRAME_BYTES_MAX, Field, Reader};
+use ouzel_protocol::peer::{Caller, Operation, ProducersRequest, operations};
 use ouzel_protocol::{MetadataVersion, Offset, PartitionId};
 use ouzel_storage::Store;
 use ouzel_storage::format::producers::{PRODUCER_BYTES_MAX, ProducerSnapshot};
 
 use super::source::await_metadata;
-use crate::peers::calls::{GetProducers, PeerResponse};
-use crate::replication::machine::{ApplyError, Source};
+use crate::peers::call::{CallResult, Raw};
+use crate::peers::calls::GetProducers;
+use crate::peers::links::Peer;
+use crate::replication::machine::ApplyError;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Size at which a response takes no further partition.
@@ -24,7 +28,7 @@ const PARTITION_COUNT_MAX: usize = 1024;
 /// Asks a source for the producers of partitions, and saves them with one checkpoint. Cancel-safe.
 pub(super) async fn copy(
     state: &ShardState,
-    source: &Source,
+    source: Peer,
     version: MetadataVersion,
     mut ids: &[PartitionId],
 ) -> Result<(), ApplyError> {
@@ -34,15 +38,16 @@ pub(super) async fn copy(
     let mut states = state.store.copy_states()?;
     while !ids.is_empty() {
         let partitions = ids.iter().copied().take(PARTITION_COUNT_MAX).collect();
-        let call = GetProducers(ProducersRequest { version, count_max: states.count_max(), partitions });
-        let response = source.link.call(&state.shard, &call).await.map_err(|(_, text)| source.failed(text))?;
+        let call = GetProducers { request: ProducersRequest { version, count_max: states.count_max(), partitions } };
+        let response = state.rpc().call(Target::Shard(source), call).await;
+        let Raw(response) = response.map_err(|error| ApplyError::copy(source.node, error))?;
 
         let mut reader = Reader::new("producers of a copy", &response);
         while let Some(id) = ids.split_off_first() {
             let length = reader.read("length")?;
             let bytes = reader.take("snapshot", length)?;
             if !bytes.is_empty() {
-                states.add(*id, ProducerSnapshot::decode(bytes).map_err(|error| source.failed(error))?);
+                states.add(*id, ProducerSnapshot::decode(bytes).map_err(|error| ApplyError::copy(source.node, error))?);
             }
             if reader.location().1 == response.len() {
                 break;
@@ -74,11 +79,9 @@ pub(super) fn uncovered(store: &Store, body: &[u8]) -> Vec<PartitionId> {
 }
 
 /// Handles the request of a node for producers.
-pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let ProducersRequest { version, count_max, partitions } = ProducersRequest::decode(request)?;
-    if let Err(refusal) = await_metadata(state, version).await {
-        return Ok(Err(refusal));
-    }
+pub(crate) async fn handle(state: Rc<ShardState>, call: GetProducers, _: Caller) -> CallResult<Raw> {
+    let ProducersRequest { version, count_max, partitions } = call.request;
+    await_metadata(&state, version).await?;
 
     let mut response = Vec::new();
     for id in partitions {
@@ -90,5 +93,5 @@ pub(crate) async fn handle(state: &ShardState, request: &[u8]) -> Result<PeerRes
             break;
         }
     }
-    Ok(Ok(response.into()))
+    Ok(Raw(response.into()))
 }

@@ -12,16 +12,19 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Call, CopyRequest, CopyResponse, Extent, Operation, operations};
-use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, Offset, PartitionId};
+use ouzel_protocol::peer::{CopyRequest, CopyResponse, Extent, Operation, operations};
+use ouzel_protocol::{MetadataVersion, NodeId, Offset, PartitionId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{StorageError, Store};
 
 use super::producers;
 use super::source::{COPY_BYTES_MIN, await_metadata, copy_bytes_max};
-use crate::peers::calls::{GetLegacyRecords, GetRecords};
-use crate::replication::machine::{ApplyError, Source};
+use crate::peers::call::Raw;
+use crate::peers::calls::GetRecords;
+use crate::peers::links::Peer;
+use crate::replication::machine::ApplyError;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time that a response should take beyond the shortest one.
@@ -52,8 +55,6 @@ pub(crate) struct CopyOptions<'a> {
 /// The state of one call of [`Puller::pull`].
 struct Pull<'a> {
     terms: CopyOptions<'a>,
-    /// The call for records. Below feature level 7, their gaps bring the producers.
-    call: Call,
     /// The size of the next response.
     bytes_max: usize,
     /// The time of the fastest response.
@@ -70,7 +71,7 @@ impl Puller {
     /// a later source only if the first one is reachable, but sends nothing of use. Cancel-safe.
     pub(crate) async fn pull(
         &self,
-        sources: &[Source],
+        sources: &[Peer],
         extents: &[Extent],
         terms: CopyOptions<'_>,
     ) -> Result<(), ApplyError> {
@@ -80,12 +81,7 @@ impl Puller {
             |extent: &Extent| Some((extent.partition, extent.from.min(store.end_offset(extent.partition).ok()?)));
         raise_log_starts(store, extents.iter().filter_map(reachable).collect()).await?;
 
-        let call = if self.state.topics.image().level() >= FeatureLevel::HISTORY {
-            Call::GetRecords
-        } else {
-            Call::GetLegacyRecords
-        };
-        if let Some(first) = sources.first().filter(|_| call == Call::GetRecords) {
+        if let Some(&first) = sources.first() {
             // Later rounds are short, and must stay cheap. Their batches give the state, unless they have a gap.
             let is_new = |id: &PartitionId| store.copied_state_end(*id).is_ok_and(|end| end == Offset::ZERO);
             let missing = extents.iter().filter_map(|extent| Some(self.missing(*extent)?.partition));
@@ -93,7 +89,7 @@ impl Puller {
         }
 
         let mut pull =
-            Pull { terms, call, bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
+            Pull { terms, bytes_max: COPY_BYTES_MIN, shortest: Duration::MAX, has_forgotten_producers: false };
         let copied = self.copy(&mut pull, sources, extents).await;
         if pull.has_forgotten_producers {
             store.save_producers().await?;
@@ -102,7 +98,7 @@ impl Puller {
         raise_log_starts(store, extents.iter().map(|extent| (extent.partition, extent.from)).collect()).await
     }
 
-    async fn copy(&self, pull: &mut Pull<'_>, sources: &[Source], extents: &[Extent]) -> Result<(), ApplyError> {
+    async fn copy(&self, pull: &mut Pull<'_>, sources: &[Peer], extents: &[Extent]) -> Result<(), ApplyError> {
         let mut waiting = VecDeque::from(extents.to_vec());
         let mut asked = Vec::new();
         loop {
@@ -112,10 +108,15 @@ impl Puller {
             {
                 asked.extend(self.missing(extent));
             }
-            let Some((first, others)) = sources.split_first().filter(|_| !asked.is_empty()) else { return Ok(()) };
+            if asked.is_empty() {
+                return Ok(());
+            }
+
+            let (&first, others) =
+                sources.split_first().ok_or_else(|| ApplyError::leader("it is no longer a replica"))?;
             let mut outcome = self.ask(pull, first, &asked).await;
-            for other in others {
-                if outcome.is_err() && first.link.is_up() && !self.state.store.refuses_appends() {
+            for &other in others {
+                if outcome.is_err() && self.state.peer_links.is_up(first) && !self.state.store.refuses_appends() {
                     outcome = self.ask(pull, other, &asked).await.or(outcome);
                 }
             }
@@ -130,7 +131,7 @@ impl Puller {
     }
 
     /// Sends one request, and stores the response. Fails unless a partition has grown or is gone.
-    async fn ask(&self, pull: &mut Pull<'_>, source: &Source, extents: &[Extent]) -> Result<(), ApplyError> {
+    async fn ask(&self, pull: &mut Pull<'_>, source: Peer, extents: &[Extent]) -> Result<(), ApplyError> {
         let new_turns = || Rc::new(Semaphore::new(RESPONSE_COUNT_MAX));
         let turns = Rc::clone(self.turns.borrow_mut().entry(source.node).or_insert_with(new_turns));
         let shard = &self.state.shard;
@@ -145,12 +146,8 @@ impl Puller {
         let request = CopyRequest { version: pull.terms.version, bytes_max, partitions: extents.to_vec() };
 
         let begun = shard.now();
-        let response = if pull.call == Call::GetRecords {
-            source.link.call(shard, &GetRecords(request)).await
-        } else {
-            source.link.call(shard, &GetLegacyRecords(request)).await
-        };
-        let response = response.map_err(|(_, text)| source.failed(text))?;
+        let response = self.state.rpc().call(Target::Shard(source), GetRecords { request }).await;
+        let Raw(response) = response.map_err(|error| ApplyError::copy(source.node, error))?;
         let took = self.state.shard.now() - begun;
         // The rate may have changed meanwhile.
         if let Some(rate) = rate.and((pull.terms.rate)()) {
@@ -163,12 +160,10 @@ impl Puller {
         pull.bytes_max = fitting.clamp(COPY_BYTES_MIN, copy_bytes_max(&self.state));
 
         let response = CopyResponse::decode(&response)?;
-        if pull.call == Call::GetRecords {
-            self.prepare_gaps(pull, source, extents, response.operations).await?;
-        }
+        self.prepare_gaps(pull, source, extents, response.operations).await?;
         let imported = self.import(pull, response).await;
         if extents.iter().all(|extent| self.missing(*extent) == Some(*extent)) {
-            return imported.and(Err(source.failed("its response contained no new data")));
+            return imported.and(Err(ApplyError::copy(source.node, "its response contained no new data")));
         }
         Ok(())
     }
@@ -177,7 +172,7 @@ impl Puller {
     async fn prepare_gaps(
         &self,
         pull: &Pull<'_>,
-        source: &Source,
+        source: Peer,
         extents: &[Extent],
         body: &[u8],
     ) -> Result<(), ApplyError> {
@@ -193,7 +188,7 @@ impl Puller {
             let due = Vec::from_iter(extents.iter().filter(is_due).map(|extent| extent.partition));
             producers::copy(&self.state, source, pull.terms.version, &due).await?;
             if let Some(id) = producers::uncovered(store, body).first() {
-                return Err(source.failed(format!("the producer state of partition {id} is missing")));
+                return Err(ApplyError::copy(source.node, format!("the producer state of partition {id} is missing")));
             }
         }
 
@@ -239,7 +234,7 @@ fn fitting_bytes(bytes: usize, took: Duration, shortest: Duration) -> usize {
 pub(crate) async fn await_barriers(state: &ShardState, body: &[u8]) -> Result<(), ApplyError> {
     for (_, operation) in operations(body).map_while(Result::ok) {
         if let Operation::Barrier(version) = operation {
-            await_metadata(state, version).await.map_err(|(_, text)| ApplyError::Leader(text))?;
+            await_metadata(state, version).await.map_err(ApplyError::leader)?;
         }
     }
     Ok(())

@@ -1,25 +1,22 @@
 //! The responding side of a copy: reads the records that another node asks for.
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_protocol::native::DecodeError;
 use ouzel_protocol::peer::{
-    Call, CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_deletion,
+    Caller, CopyRequest, CopyResponse, Extent, LiveProducer, Operation, operations, write_batch, write_deletion,
     write_log_start,
 };
-use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, batches};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, PartitionId, batches};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::{LogOffsets, StorageError, Store};
 
-use super::level_6;
 use crate::cluster::member::ShardPeers;
-use crate::peers::calls::PeerResponse;
+use crate::peers::call::{CallError, CallResult, Raw};
+use crate::peers::calls::GetRecords;
 use crate::replication::local::LocalReplica;
-use crate::requests::error_map;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
@@ -39,34 +36,27 @@ pub(super) fn copy_bytes_max(state: &ShardState) -> usize {
 }
 
 /// Handles the request of a node for records. Any replica can, because its partitions have only committed records.
-pub(crate) async fn handle(
-    member: &ShardPeers,
-    node: NodeId,
-    call: Call,
-    request: &[u8],
-) -> Result<PeerResponse, DecodeError> {
-    let CopyRequest { version, bytes_max, partitions } = CopyRequest::decode(request)?;
-    if let Err(refusal) = await_metadata(&member.state, version).await {
-        return Ok(Err(refusal));
+pub(crate) async fn handle(member: Rc<ShardPeers>, call: GetRecords, caller: Caller) -> CallResult<Raw> {
+    let state = &member.state;
+    let CopyRequest { version, bytes_max, partitions } = call.request;
+    await_metadata(state, version).await?;
+
+    let bytes_max = bytes_max.min(response_bytes_max(&member, caller.node));
+    let mut response = read_all(state, &partitions, bytes_max).await?;
+    CopyResponse::finish(live_producers(&state.store, &response), &mut response);
+
+    if let Some(replica) = partitions.first().and_then(|extent| replica_of(state, extent.partition)) {
+        replica.event(|replica| replica.note_copy_sent(caller.node, response.len() as u64));
     }
-    let bytes_max = bytes_max.min(response_bytes_max(member, node));
-    Ok(match read_all(&member.state, call, &partitions, bytes_max).await {
-        Ok(mut response) => {
-            CopyResponse::finish(live_producers(&member.state.store, &response), &mut response);
-            if let Some(replica) = partitions.first().and_then(|extent| replica_of(&member.state, extent.partition)) {
-                replica.event(|replica| replica.note_copy_sent(node, response.len() as u64));
-            }
-            Ok(response.into())
-        }
-        Err(error) => Err((error_map::of_storage(&error), error.to_string())),
-    })
+    Ok(Raw(response.into()))
 }
 
-/// Waits a while until this shard has the version of the metadata that another node relies on. Cancel-safe.
-pub(crate) async fn await_metadata(state: &ShardState, version: MetadataVersion) -> Result<(), (ErrorCode, String)> {
+/// Waits briefly until this shard has the metadata version that another node relies on. Cancel-safe.
+pub(crate) async fn await_metadata(state: &ShardState, version: MetadataVersion) -> CallResult<()> {
     let reached = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(version)).await;
     reached.map_err(|_| {
-        (ErrorCode::RequestTimedOut, format!("node {} does not have metadata version {version} yet", state.node))
+        let message = format!("node {} does not have metadata version {version} yet", state.node);
+        CallError::new(ErrorCode::RequestTimedOut, message)
     })
 }
 
@@ -89,12 +79,7 @@ fn response_bytes_max(member: &ShardPeers, node: NodeId) -> usize {
 ///
 /// The size of an extent is unknown before its read. So the first one is read alone, and the largest one so far decides
 /// how many are read at once. Only the first batch of the response may exceed its part of `bytes_max`.
-async fn read_all(
-    state: &ShardState,
-    call: Call,
-    mut extents: &[Extent],
-    bytes_max: usize,
-) -> Result<Vec<u8>, StorageError> {
+async fn read_all(state: &ShardState, mut extents: &[Extent], bytes_max: usize) -> Result<Vec<u8>, StorageError> {
     let mut response = Vec::new();
     let mut failure = None;
     let mut largest = 0;
@@ -108,7 +93,7 @@ async fn read_all(
         let count = if is_first { 1 } else { (left / (2 * largest)).clamp(1, READ_COUNT_MAX).min(extents.len()) };
         let (now, later) = extents.split_at(count);
         extents = later;
-        for part in join_all(now.iter().map(|extent| read_one(state, call, *extent, left / count, is_first))).await {
+        for part in join_all(now.iter().map(|extent| read_one(state, *extent, left / count, is_first))).await {
             match part {
                 // The next batch of that partition exceeds its part.
                 Ok(part) if part.is_empty() && !is_first => largest = largest.max(left / count + 1),
@@ -126,7 +111,6 @@ async fn read_all(
 
 async fn read_one(
     state: &ShardState,
-    call: Call,
     extent: Extent,
     bytes_max: usize,
     at_least_one: bool,
@@ -135,7 +119,7 @@ async fn read_one(
     let from = extent.from.max(state.store.log_start(extent.partition)?);
     let _loan = if at_least_one { LargeReadPermit::take(state, extent.partition, from).await } else { None };
     let mut out = Vec::new();
-    read(state, call, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
+    read(state, extent, bytes_max, at_least_one, &mut out).await.map(|()| out)
 }
 
 /// Returns the producers of the batches in `body` that their partitions remember.
@@ -152,7 +136,6 @@ fn live_producers(store: &Store, body: &[u8]) -> Vec<LiveProducer> {
 /// Appends the next batches of a partition, or its log start if it has no records.
 async fn read(
     state: &ShardState,
-    call: Call,
     extent: Extent,
     bytes_max: usize,
     at_least_one: bool,
@@ -167,24 +150,15 @@ async fn read(
     let bytes = proven.batches;
     out.reserve(bytes.len() + bytes.len() / 8);
     // The asker may have batches whose markers are deleted. It must not serve them.
-    if call == Call::GetRecords && next < log_start && (log_start == end || proven.end > log_start) {
+    if next < log_start && (log_start == end || proven.end > log_start) {
         state.topics.write_tier_barrier(id, out);
         write_deletion(id, log_start, LeaderEpoch(0), out);
     }
-    let placeholders = LazyCell::new(|| level_6::placeholders(store, id));
-    let write_gap = |from: Offset, end: Offset, out: &mut Vec<u8>| {
-        if from < end && call == Call::GetLegacyRecords {
-            let at = |offset| placeholders.partition_point(|(header, _)| header.base_offset < offset);
-            placeholders[at(from)..at(end)].iter().for_each(|(header, batch)| write_batch(id, header, batch, out));
-        }
-    };
     for (header, batch) in batches(&bytes).flatten() {
-        write_gap(next, header.base_offset, out);
         write_batch(id, &header, batch, out);
         next = header.end_offset();
     }
     if log_start == end || proven.end > next.max(log_start) {
-        write_gap(next, proven.end, out);
         write_log_start(id, proven.end, out);
     }
     Ok(())

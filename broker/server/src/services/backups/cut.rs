@@ -9,17 +9,16 @@ use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{CutId, CutRequest, OwnerCall, OwnerRequest, PartitionCut};
+use ouzel_protocol::peer::{CutId, CutRequest, PartitionCut};
 use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionId, SetId};
 
-use super::calls::ask;
 use super::error::{RoundError, name_of};
-use super::pinning;
-use crate::peers::calls::CutPartitions;
+use crate::peers::call::PeerCall;
+use crate::peers::calls::{CutPartitions, HoldCommits, ReleaseCommits};
 use crate::requests::paced::pace_at;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::refresh;
-use crate::shard::owner_calls;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// The topic of Confluent's schema registry.
@@ -66,7 +65,7 @@ pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, R
     let begun = state.shard.now();
     let log = |step: &str| tracing::debug!(step, after = ?(state.shard.now() - begun), "a cut has made a step");
     let held = async {
-        tell_coordinators(state, &before, OwnerRequest::Hold(id)).await?;
+        tell_coordinators(state, &before, |coordinator| HoldCommits { coordinator, cut: id }).await?;
         log("hold");
         let mut cut = Cut { id, time_ms: 0, image: Arc::clone(&before), partitions: BTreeMap::new() };
         cut.add(state, Stage::Groups).await?;
@@ -81,7 +80,7 @@ pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, R
         Ok::<_, RoundError>(cut)
     };
     let cut = Box::pin(held).await;
-    let released = tell_coordinators(state, &before, OwnerRequest::Release(id)).await;
+    let released = tell_coordinators(state, &before, |coordinator| ReleaseCommits { coordinator, cut: id }).await;
     log("release");
     let cut = cut?;
     released?;
@@ -124,8 +123,12 @@ impl Cut {
     async fn add(&mut self, state: &ShardState, stage: Stage) -> Result<(), RoundError> {
         let led = by_leader(state, &self.image, |topic| Stage::of(topic) == Some(stage)).await?;
         let calls = led.into_iter().map(|(node, partitions)| {
-            let call = CutPartitions(CutRequest { cut: self.id, version: self.image.version(), partitions });
-            async move { ask(state, node, call, |call| pinning::cut(state, call.0)).await.map(|cuts| (node, cuts)) }
+            let call =
+                CutPartitions { request: CutRequest { cut: self.id, version: self.image.version(), partitions } };
+            async move {
+                let cuts = state.rpc().call(Target::Node(node), call).await;
+                cuts.map(|cuts| (node, cuts)).map_err(|source| RoundError::Node { node, source })
+            }
         });
         for (node, cuts) in try_join_all(calls).await? {
             self.partitions.entry(node).or_default().extend(cuts);
@@ -157,13 +160,17 @@ async fn by_leader(
 }
 
 /// Sends a request to each coordinator of transactions, also if another one fails.
-async fn tell_coordinators(state: &ShardState, image: &MetadataImage, request: OwnerRequest) -> Result<(), RoundError> {
+async fn tell_coordinators<C: PeerCall<Response = ()>>(
+    state: &ShardState,
+    image: &MetadataImage,
+    call: impl Fn(PartitionId) -> C,
+) -> Result<(), RoundError> {
     if Mutation::CutWithoutHold.is_active() {
         return Ok(());
     }
     let tell = async |to| {
-        let told = owner_calls::call(state, OwnerCall { to, request: request.clone() }).await;
-        told.map(drop).map_err(|code| RoundError::NotHeld { partition: name_of(image, to), code })
+        let told = state.rpc().call(Target::LeaderOf(to), call(to)).await;
+        told.map_err(|error| RoundError::NotHeld { partition: name_of(image, to), code: error.code() })
     };
     join_all(partition_ids(image, TRANSACTIONS_TOPIC).into_iter().map(tell)).await.into_iter().collect()
 }

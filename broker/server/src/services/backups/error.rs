@@ -1,18 +1,17 @@
 //! The reasons why a round makes no backup.
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
 use ouzel_storage::StorageError;
 
+use crate::peers::call::{CallError, RpcError};
 use crate::shard::calls::ShardGone;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
     #[error("no bucket is configured; set remote.storage.url on every node")]
     NoBucket,
-    #[error("backups need feature level {}; run `ouzel cluster upgrade`", FeatureLevel::TIERS)]
-    OldLevel,
     #[error("the node is not allowed to write to the bucket; run `ouzel cluster status` to see why")]
     ReadOnly,
     #[error(transparent)]
@@ -44,8 +43,8 @@ pub(super) enum RoundError {
         "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
     )]
     LacksChunk { partition: String, time_ms: i64 },
-    #[error("node {node}: {text}")]
-    Node { node: NodeId, code: ErrorCode, text: String },
+    #[error("node {node}: {source}")]
+    Node { node: NodeId, source: RpcError },
 }
 
 impl RoundError {
@@ -56,14 +55,14 @@ impl RoundError {
 
     fn code(&self) -> ErrorCode {
         match self {
-            Self::NoBucket | Self::OldLevel | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
+            Self::NoBucket | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
             Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::LacksChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,
             // A node may not write until it has read the object `owner`.
             Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
-            Self::Node { code, .. } => *code,
+            Self::Node { source, .. } => source.code(),
         }
     }
 }
@@ -74,9 +73,9 @@ impl From<ShardGone> for RoundError {
     }
 }
 
-impl From<RoundError> for (ErrorCode, String) {
+impl From<RoundError> for CallError {
     fn from(error: RoundError) -> Self {
-        (error.code(), error.to_string())
+        Self::new(error.code(), error)
     }
 }
 

@@ -11,8 +11,8 @@ use ouzel_remote::{ObjectName, PackWriter, has_every_offset};
 use ouzel_runtime::pace;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use super::calls::{on_all_shards, writable_bucket};
 use super::error::{RoundError, name_of};
+use super::{on_all_shards, writable_bucket};
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 

@@ -10,15 +10,15 @@ use ouzel_protocol::peer::{BackupStatus, CutId, CutRequest, PartitionCut};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{pace, timeout_at};
 
-use super::calls::on_all_shards;
 use super::error::{RoundError, name_of};
-use crate::peers::calls::{CutPartitions, PeerCall, WritePack};
+use super::on_all_shards;
+use crate::peers::call::PeerCall;
+use crate::peers::calls::{CutPartitions, WritePack};
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::backups::Pin;
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::owner_calls::locate;
 use crate::shard::state::ShardState;
 
 /// Time without a call of their round after which pins end. The round has failed by then.
@@ -47,7 +47,7 @@ pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<P
 
     let mut by_shard = BTreeMap::<ShardIndex, Vec<_>>::new();
     for (index, (id, tier_end)) in partitions.into_iter().enumerate() {
-        let Ok((at, _)) = locate(state, id) else { continue };
+        let Ok((at, _)) = state.topics.locate(id) else { continue };
         let shard = state.topics.route(at).map_err(|code| unavailable(state, id, code))?.shard;
         by_shard.entry(shard).or_default().push(WantedPartition { id, at, tier_end });
         pace_at(index).await;
@@ -91,7 +91,7 @@ async fn cut_at_owner(
             state.backups.pin(cut, one.id, pin, state.shard.now());
             Ok(Some(end))
         }
-        Err(_) if locate(state, one.id).is_err() => Ok(None),
+        Err(_) if state.topics.locate(one.id).is_err() => Ok(None),
         Err(code) => Err(unavailable(state, one.id, code)),
     };
     let mut cuts = Vec::with_capacity(wanted.len());

@@ -14,13 +14,14 @@ use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan, ReusedPa
 use ouzel_runtime::timeout_at;
 use ouzel_transactions::limits::HOLD_MS_MAX;
 
-use super::calls::{ask, writable_bucket};
 use super::cut::{self, Cut};
 use super::error::{RoundError, name_of};
-use super::{packing, pinning};
-use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, PeerCall, WritePack};
+use super::writable_bucket;
+use crate::peers::call::PeerCall;
+use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
 use crate::shard::backups::Plans;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Age of the oldest pack at which a round packs everything anew. So a damaged pack spoils no backup after that time.
@@ -195,8 +196,9 @@ impl Round<'_> {
 
         while let Some(first) = waiting.front().map(|range| range.partition) {
             let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
-            let call = WritePack(PackRequest { cut: cut.id, ranges });
-            let outcomes = ask(state, node, call, |call| packing::write(state, call.0)).await?;
+            let call = WritePack { request: PackRequest { cut: cut.id, ranges } };
+            let outcomes = state.rpc().call(Target::Node(node), call).await;
+            let outcomes = outcomes.map_err(|source| RoundError::Node { node, source })?;
             if !(1..=waiting.len()).contains(&outcomes.len()) {
                 return Err(RoundError::Changed(name_of(&cut.image, first)));
             }
@@ -264,9 +266,6 @@ async fn announce(state: &ShardState, made: &Result<MadeBackup, RoundError>) {
     }
 
     // A node that misses this call hears of the next round, and its pins expire.
-    let image = state.topics.image();
-    let nodes = image.members().keys().copied().filter(|node| *node != state.node).chain([state.node]);
     let overtaken_count = made.as_ref().map_or(state.backups.overtaken_count.get(), |(_, count)| *count);
-    let end = || EndBackup((status.clone(), overtaken_count));
-    join_all(nodes.map(|node| ask(state, node, end(), |call| pinning::end(state, call.0)))).await;
+    state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
 }

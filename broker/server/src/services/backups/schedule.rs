@@ -10,7 +10,6 @@ use ouzel_protocol::peer::BackupStatus;
 use ouzel_remote::{Bucket, BucketError, list_backups};
 use ouzel_runtime::Instant;
 
-use super::calls::metadata_leader;
 use super::{pinning, round};
 use crate::shard::state::ShardState;
 
@@ -41,7 +40,7 @@ pub(crate) async fn make_backups(state: Rc<ShardState>) {
         let has_rested = has_passed(rest, ended_at) && has_passed(interval, made_at);
         let is_due = interval_ms > 0 && has_rested && backups.status().newest_ms.is_none_or(is_old);
         let is_able = backups.is_listed.get() && bucket.may_write() && backups.turn.available() > 0;
-        if metadata_leader(&state) != Some(state.node) {
+        if state.rpc().metadata_leader() != Some(state.node) {
             backups.plans.take();
         } else if is_due && is_able && state.topics.image().level() >= FeatureLevel::TIERS {
             if Box::pin(round::run(&state, round::Trigger::Schedule)).await.is_ok() {

@@ -12,9 +12,9 @@ use ouzel_protocol::PartitionId;
 use ouzel_remote::{BackupNeeds, Bucket, ListedBackup, Mark, SweepCounts, SweepError, Sweeper, TierTable, take_over};
 use ouzel_runtime::pace;
 
-use super::calls::{metadata_leader, writable_bucket};
 use super::cut;
 use super::error::{RoundError, name_of};
+use super::writable_bucket;
 use crate::requests::paced::Paced;
 use crate::shard::lost_chunk;
 use crate::shard::metadata_changes::propose;
@@ -148,7 +148,7 @@ async fn leads_for(state: &ShardState, time_max: Duration) -> bool {
 }
 
 fn bucket_of_leader(state: &ShardState) -> Option<&dyn Bucket> {
-    writable_bucket(state).ok().filter(|_| metadata_leader(state) == Some(state.node))
+    writable_bucket(state).ok().filter(|_| state.rpc().metadata_leader() == Some(state.node))
 }
 
 fn interval(state: &ShardState) -> Duration {

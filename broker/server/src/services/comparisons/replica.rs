@@ -4,69 +4,67 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{Call, Difference, DigestRequest, Verdict};
+use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_storage::{DigestScope, StorageError};
 
 use super::marks;
 use crate::limits;
-use crate::peers::calls::{GetDigests, PeerCall, PeerResponse, malformed};
-use crate::requests::error_map;
+use crate::peers::call::{CallError, CallResult};
+use crate::peers::calls::{ApplyVerdict, GetDigests};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
 /// Shortest pause after a response in the background.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// Handles a request for digests, or a verdict.
-pub(crate) async fn handle(state: &Rc<ShardState>, call: Call, body: &[u8]) -> PeerResponse {
-    if call == Call::ApplyVerdict {
-        let verdict = Verdict::decode(body).map_err(malformed)?;
+pub(crate) fn add_routes(state: &Rc<ShardState>) {
+    state.routes.add(state, async |state, GetDigests { request }, _| {
+        let at = PartitionRef { topic_id: request.topic_id, partition: request.partition };
+        at_owner(&state, at, move |owner, id| digests(owner, id, request)).await
+    });
+    state.routes.add(state, async |state, ApplyVerdict { verdict }, _| {
         let at = PartitionRef { topic_id: verdict.topic_id, partition: verdict.partition };
-        return at_owner(state, at, move |owner, id| take_verdict(owner, id, verdict)).await;
-    }
-    let request = DigestRequest::decode(body).map_err(malformed)?;
-    let at = PartitionRef { topic_id: request.topic_id, partition: request.partition };
-    at_owner(state, at, move |owner, id| digests(owner, id, call, request)).await
+        at_owner(&state, at, move |owner, id| take_verdict(owner, id, verdict)).await
+    });
 }
 
 /// Runs `work` on the shard that has a replica of a partition, or the new copy of a move.
-async fn at_owner<F: Future<Output = PeerResponse> + 'static>(
+async fn at_owner<T: Send + 'static, F: Future<Output = CallResult<T>> + 'static>(
     state: &Rc<ShardState>,
     at: PartitionRef,
     work: impl FnOnce(Rc<ShardState>, PartitionId) -> F + Send + 'static,
-) -> PeerResponse {
+) -> CallResult<T> {
     let image = state.topics.image();
     let partition = image.partition(at.topic_id, at.partition);
     let owner = partition.and_then(|partition| image.holding_shard(partition, state.node, state.links.len() as u16));
     let (Some(partition), Some(owner)) = (partition, owner) else {
-        return Err((ErrorCode::UnknownTopicOrPartition, "it does not know the partition".to_owned()));
+        return Err(CallError::new(ErrorCode::UnknownTopicOrPartition, "it does not know the partition"));
     };
     let id = partition.partition_id;
     if owner == state.index {
         return work(Rc::clone(state), id).await;
     }
     let responded = state.link(owner).requests.call(image.version(), move |there| work(there, id)).await;
-    responded.map_err(|_| (ErrorCode::ShuttingDown, format!("its shard {owner} has stopped")))?
+    responded.map_err(|_| CallError::new(ErrorCode::ShuttingDown, format!("its shard {owner} has stopped")))?
 }
 
 /// Makes digests. In the background, all requests together read as slowly as the scrub does.
-async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: DigestRequest) -> PeerResponse {
+async fn digests(state: Rc<ShardState>, id: PartitionId, request: DigestRequest) -> CallResult<DigestResponse> {
     let DigestRequest { from, end, is_by_record, is_background, .. } = request;
     let comparisons = &state.comparisons;
     let permit = if is_background { Some(comparisons.background.acquire(1).await) } else { None };
     // In the background, the scrub checks the files.
     if !is_background {
-        check_files(&state, id, from..end).await.map_err(unreadable)?;
+        check_files(&state, id, from..end).await?;
     }
 
     // Each replica of a compacted partition has its own placeholders, which say nothing about lost records.
     let image = state.topics.image();
     let is_compacted = image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
     let has_placeholders = !is_compacted || image.has_chunks(id);
-    let scope = DigestScope { is_by_record, has_epoch: call == Call::GetDigests, has_placeholders };
+    let scope = DigestScope { is_by_record, has_placeholders };
     let read = state.store.digests(id, from..end, scope).await;
     let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
     if let Some(permit) = permit {
@@ -77,15 +75,15 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, call: Call, request: Di
             drop(permit);
         });
     }
-    let mut response = read.map_err(unreadable)?;
+    let mut response = read?;
     // Not all damage makes a read fail. A removed file, for example, stays readable for as long as it is open.
     let is_last = from < end && response.reached >= end;
     if is_last && !is_background && state.store.damaged_ranges().iter().any(|damage| damage.partition == id) {
-        return Err((ErrorCode::StorageError, "a segment is damaged or missing".to_owned()));
+        return Err(CallError::new(ErrorCode::StorageError, "a segment is damaged or missing"));
     }
     comparisons.read_bytes.update(|bytes| bytes + read_bytes);
     response.is_marked = comparisons.marked.borrow().contains_key(&id);
-    Ok(GetDigests::encode_response(&response))
+    Ok(response)
 }
 
 /// Makes sure that the files have the records that a request is about to read, and looks for missing files.
@@ -103,11 +101,7 @@ async fn check_files(state: &ShardState, id: PartitionId, offsets: Range<Offset>
     Ok(())
 }
 
-fn unreadable(error: StorageError) -> (ErrorCode, String) {
-    (error_map::of_storage(&error), error.to_string())
-}
-
-async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) -> PeerResponse {
+async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) -> CallResult<()> {
     let Verdict { topic_id, partition: index, difference, repairs } = verdict;
     let topic = state.topics.image().topic(topic_id).map(|topic| topic.name.clone()).unwrap_or_default();
     let partition = index.0;
@@ -117,7 +111,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
             tracing::info!(%topic, partition, "this node's replica agrees with the others again");
         }
         marks::remove(&state, id).await;
-        return Ok(Bytes::new());
+        return Ok(());
     };
     if marked.borrow_mut().insert(id, PartitionRef { topic_id, partition: index }).is_none() {
         tracing::error!(
@@ -135,7 +129,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
         // A repair replaces whole batches.
         let first = state.store.header_at(id, from).await.ok().flatten();
         let from = first.map_or(from, |header| header.base_offset.min(from));
-        state.store.distrust(id, from..end).map_err(unreadable)?;
+        state.store.distrust(id, from..end)?;
     }
-    Ok(Bytes::new())
+    Ok(())
 }

@@ -2,6 +2,8 @@
 
 use ouzel_protocol::ErrorCode;
 
+use crate::peers::call::CallError;
+
 /// Reason why a coordinator is not available. All of these states pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CoordinatorError {
@@ -31,5 +33,11 @@ impl CoordinatorError {
             Self::Loading => "its coordinator is still loading",
             Self::Failed => "its coordinator cannot read or write its log",
         }
+    }
+}
+
+impl From<CoordinatorError> for CallError {
+    fn from(error: CoordinatorError) -> Self {
+        ErrorCode::from(error).into()
     }
 }

@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use ouzel_groups::{Effects, GroupCoordinator, TicketError, TopicPartition};
-use ouzel_protocol::peer::{FoundOffset, LoadShareRequest, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
+use ouzel_protocol::peer::{Caller, FoundOffset, LoadedShare};
 use ouzel_protocol::{ErrorCode, IsolationLevel, MetadataVersion, OffsetSpec, PartitionId};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
 use super::{Groups, errors};
 use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::partitions::owner;
-use crate::requests::partition_requests::{LogPoint, OwnerResult};
+use crate::peers::call::CallResult;
+use crate::peers::calls::{FindOffset, LoadShare, StoreShare};
+use crate::requests::partition_requests::LogPoint;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{catch_up, refresh};
-use crate::shard::owner_calls::{self, locate};
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Longest wait of one request for its lookups.
@@ -25,15 +27,20 @@ const LOOKUP_WAIT: Duration = Duration::from_secs(3);
 /// Longest wait of a heartbeat for the leader of the metadata.
 const METADATA_WAIT: Duration = Duration::from_secs(1);
 
-/// Handles a leader's load at the coordinator of the partition `to`.
-pub(crate) async fn load(groups: &Rc<Groups>, to: PartitionId, request: LoadShareRequest) -> OwnerResult {
-    let drawn = groups.state.shard.random() as u64;
-    decide(groups, to, |groups| groups.load_share(&request, drawn)).await.map(OwnerResponse::ShareLoaded)
+pub(crate) fn add_routes(groups: &Rc<Groups>) {
+    let state = &groups.state;
+    state.routes.add(groups, load);
+    state.routes.add(groups, store);
+    state.routes.add(state, find_offset);
 }
 
-/// Handles a leader's store at the coordinator of the partition `to`.
-pub(crate) async fn store(groups: &Rc<Groups>, to: PartitionId, request: StoreShareRequest) -> OwnerResult {
-    decide(groups, to, |groups| groups.store_share(&request)).await.map(OwnerResponse::ShareStored)
+async fn load(groups: Rc<Groups>, call: LoadShare, _: Caller) -> CallResult<Option<LoadedShare>> {
+    let drawn = groups.state.shard.random() as u64;
+    Ok(decide(&groups, call.coordinator, |groups| groups.load_share(&call.request, drawn)).await?)
+}
+
+async fn store(groups: Rc<Groups>, call: StoreShare, _: Caller) -> CallResult<bool> {
+    Ok(decide(&groups, call.coordinator, |groups| groups.store_share(&call.request)).await?)
 }
 
 /// Returns a version of the metadata that has every earlier change, if the cluster confirms one in time.
@@ -54,11 +61,9 @@ pub(crate) async fn look_up(
     let state = &groups.state;
     let lookups = wanted.into_iter().map(|(at, spec)| async move {
         let _turn = groups.shared.lookups.acquire(1).await;
-        let to = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
-        match owner_calls::call(state, OwnerCall { to, request: OwnerRequest::FindOffset(spec) }).await {
-            Ok(OwnerResponse::OffsetFound(found)) => Some((at, found)),
-            _ => None,
-        }
+        let partition = state.topics.image().partition(at.topic_id, at.partition)?.partition_id;
+        let found = state.rpc().call(Target::LeaderOf(partition), FindOffset { partition, spec }).await.ok()?;
+        Some((at, found))
     });
 
     let mut lookups = stream::iter(lookups).buffer_unordered(OFFSET_LOOKUP_COUNT_MAX / 2);
@@ -73,9 +78,11 @@ pub(crate) async fn look_up(
     found
 }
 
-/// Handles a lookup at the leader of the partition `to`. If no record is young enough, the result is the log's end.
-pub(crate) async fn find_offset(state: &ShardState, to: PartitionId, spec: OffsetSpec) -> OwnerResult {
-    let (at, _) = locate(state, to)?;
+/// Handles a lookup at the leader of a partition. If no record is young enough, the result is the log's end.
+async fn find_offset(state: Rc<ShardState>, call: FindOffset, _: Caller) -> CallResult<FoundOffset> {
+    let state = &*state;
+    let FindOffset { partition, spec } = call;
+    let (at, _) = state.topics.locate(partition)?;
     let leader_wait = LeaderWait::begin(state);
     let find = async |spec| {
         let request = [(at, LogPoint::Spec(spec))];
@@ -87,7 +94,7 @@ pub(crate) async fn find_offset(state: &ShardState, to: PartitionId, spec: Offse
     // The end is read first. A later one would skip the records that arrive during the search.
     let end = find(OffsetSpec::Latest).await?;
     let found = if spec == OffsetSpec::Latest { None } else { find(spec).await? };
-    Ok(OwnerResponse::OffsetFound(found.or(end).expect("a log has an end")))
+    Ok(found.or(end).expect("a log has an end"))
 }
 
 /// Handles the event of a leader's call, and returns its outcome when no other coordinator can contradict it.
@@ -97,7 +104,7 @@ async fn decide<R>(
     event: impl FnOnce(&mut GroupCoordinator) -> (Result<R, TicketError>, Effects),
 ) -> Result<R, ErrorCode> {
     let leader_wait = LeaderWait::begin(&groups.state);
-    let coordinator = groups.open(leader_wait, locate(&groups.state, to)?.0).await?;
+    let coordinator = groups.open(leader_wait, groups.state.topics.locate(to)?.0).await?;
     let decided = coordinator.commit(|groups, _| {
         let (outcome, effects) = event(groups);
         ((outcome, !effects.records.is_empty()), effects)

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use ouzel_broker_core::estimate::CopyProgress;
 use ouzel_broker_core::planner::Usage;
@@ -14,60 +13,55 @@ use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{Cause, Partition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{
-    ArriveRequest, Call, DiskUse, Extent, FrozenEnd, MoveProgress, MoveRequest, NodeReport, ReportRequest, SizedExtent,
+    ArriveRequest, DiskUse, Extent, FrozenEnd, MoveProgress, MoveRequest, NodeReport, ReportRequest, SizedExtent,
     write_barrier,
 };
-use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId, SetId};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, MetadataVersion, NodeId, Offset, PartitionId};
 use ouzel_runtime::timeout_at;
 use ouzel_storage::Store;
 
 use crate::cluster::copy::pull::raise_log_starts;
 use crate::cluster::copy::source::await_metadata;
+use crate::peers::call::{CallError, CallResult};
 use crate::peers::calls::{
-    FREEZE_TIME_MAX, GetDiskUse, GetExtents, GetFinalOffsets, GetMoveEstimate, GetMoveProgress, GetReport,
-    GetSurvivingOffsets, MOVE_REPORT_WAIT, PeerCall, PeerResponse, SurvivingOffsets, field, malformed, timed_out,
+    AwaitRecords, FREEZE_TIME_MAX, GetDiskUse, GetExtents, GetFinalOffsets, GetMoveEstimate, GetMoveProgress,
+    GetReport, GetSurvivingOffsets, MOVE_REPORT_WAIT,
 };
-use crate::services::reports;
 use crate::shard::remains;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Partitions whose sizes a node reports.
 const LARGEST_COUNT_MAX: usize = 1_024;
 
-/// Handles a call about moves.
-pub(crate) async fn handle(state: &ShardState, call: Call, body: &[u8]) -> PeerResponse {
-    match call {
-        Call::GetExtents => {
-            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
-            await_metadata(state, version).await?;
-            let sized =
-                |id| Some(SizedExtent { extent: extent(&state.store, id)?, bytes: state.store.stored_bytes(id).ok()? });
-            Ok(GetExtents::encode_response(&Vec::from_iter(partitions.into_iter().filter_map(sized))))
-        }
-        Call::GetFinalOffsets => {
-            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
-            let first = partitions.first().copied();
-            let ends = at_holder(state, version, first, async move |there| end(&there, version, &partitions).await);
-            Ok(GetFinalOffsets::encode_response(&ends.await?))
-        }
-        Call::AwaitRecords => {
-            let ArriveRequest { freeze, partitions } = field(body).map_err(malformed)?;
-            let first = partitions.first().map(|extent| extent.partition);
-            at_holder(state, freeze, first, async move |there| arrive(&there, freeze, &partitions).await).await?;
-            Ok(Bytes::new())
-        }
-        Call::GetSurvivingOffsets => {
-            let MoveRequest { version, partitions } = field(body).map_err(malformed)?;
-            await_metadata(state, version).await?;
-            Ok(GetSurvivingOffsets::encode_response(&own_remains(state, &partitions).await?))
-        }
-        Call::GetMoveEstimate => Ok(GetMoveEstimate::encode_response(&state.estimate.borrow())),
-        Call::GetDiskUse => {
-            let sizes = own_sizes(state).await?;
-            Ok(GetDiskUse::encode_response(&(sizes, state.traffic_report.borrow().clone())))
-        }
-        _ => Ok(GetMoveProgress::encode_response(&own_progress(state).await)),
-    }
+pub(crate) fn add_routes(state: &Rc<ShardState>) {
+    let routes = &state.routes;
+    routes.add(state, async |state, GetExtents { request }, _| {
+        await_metadata(&state, request.version).await?;
+        let sized =
+            |id| Some(SizedExtent { extent: extent(&state.store, id)?, bytes: state.store.stored_bytes(id).ok()? });
+        Ok(request.partitions.into_iter().filter_map(sized).collect())
+    });
+    routes.add(state, async |state, GetFinalOffsets { request }, _| {
+        let MoveRequest { version, partitions } = request;
+        let first = partitions.first().copied();
+        at_holder(&state, version, first, async move |there| end(&there, version, &partitions).await).await
+    });
+    routes.add(state, async |state, AwaitRecords { request }, _| {
+        let ArriveRequest { freeze, partitions } = request;
+        let first = partitions.first().map(|extent| extent.partition);
+        at_holder(&state, freeze, first, async move |there| arrive(&there, freeze, &partitions).await).await
+    });
+    routes.add(state, async |state, GetSurvivingOffsets { request }, _| {
+        await_metadata(&state, request.version).await?;
+        own_remains(&state, &request.partitions).await
+    });
+    routes.add(state, async |state, GetMoveEstimate {}, _| Ok(state.estimate.borrow().clone()));
+    routes.add(state, async |state, GetDiskUse {}, _| {
+        let sizes = own_sizes(&state).await?;
+        Ok((sizes, state.traffic_report.borrow().clone()))
+    });
+    routes.add(state, async |state, GetMoveProgress {}, _| Ok(own_progress(&state).await));
 }
 
 /// Returns the progress of the moves on all nodes that get a replica or give one up. Runs on shard 0.
@@ -77,14 +71,14 @@ pub(crate) async fn progress(state: &ShardState) -> CopyProgress {
     for (id, moving) in image.begun_moves() {
         nodes.extend(moving.nodes.iter().copied().chain(image.leaving(id)));
     }
-    let responses = join_all(nodes.iter().map(|node| ask(state, *node, &GetMoveProgress))).await;
+    let responses = join_all(nodes.iter().map(|node| state.rpc().call(Target::Node(*node), GetMoveProgress {}))).await;
 
     let mut copies = CopyProgress::new();
     for (node, response) in nodes.into_iter().zip(responses) {
         match response {
             Ok(all) => copies.extend(all.into_iter().map(|progress| ((progress.partition, node), progress))),
             // A node that is merely slow to respond may still be verifying.
-            Err(_) if state.topics.leaders().linked.contains(&node) => {
+            Err(_) if state.topics.leaders().reached().any(|reached| *reached == node) => {
                 for (partition, _) in image.begun_moves().filter(|(id, _)| image.leaving(*id).any(|one| one == node)) {
                     copies.insert((partition, node), MoveProgress { partition, ..MoveProgress::default() });
                 }
@@ -99,7 +93,7 @@ pub(crate) async fn progress(state: &ShardState) -> CopyProgress {
 /// partitions. Runs on shard 0.
 pub(crate) async fn usage(state: &ShardState) -> Usage {
     let image = state.topics.image();
-    let of_node = async |node| Some((node, ask(state, node, &GetDiskUse).await.ok()?));
+    let of_node = async |node| Some((node, state.rpc().call(Target::Node(node), GetDiskUse {}).await.ok()?));
     let responses = join_all(image.members().keys().copied().map(of_node)).await;
 
     let mut usage = Usage { reports: reports(state).await, ..Usage::default() };
@@ -114,30 +108,11 @@ pub(crate) async fn usage(state: &ShardState) -> Usage {
 pub(super) async fn reports(state: &ShardState) -> BTreeMap<NodeId, NodeReport> {
     let image = state.topics.image();
     let request = ReportRequest { version: MetadataVersion(0), probe_age_ms_max: u64::MAX };
-    let of_node = async |node| {
-        if node == state.node {
-            return Some((node, reports::node::report(state, request).await.0));
-        }
-        Some((node, ask(state, node, &GetReport(request)).await.ok()?))
-    };
-    join_all(image.staying().map(of_node)).await.into_iter().flatten().collect()
-}
-
-/// Calls a node for a report, and waits a short while for it. Runs on shard 0. Cancel-safe.
-pub(super) async fn ask<C: PeerCall>(state: &ShardState, node: NodeId, request: &C) -> PeerResponse<C::Response> {
-    let deadline = state.shard.now() + C::TIME_LIMIT.min(MOVE_REPORT_WAIT);
-    timeout_at(&state.shard, deadline, call(state, node, request)).await.map_err(|_| timed_out())?
-}
-
-/// Calls shard 0 of a node, which may be this one. The caller applies the time limit. Runs on shard 0. Cancel-safe.
-pub(super) async fn call<C: PeerCall>(state: &ShardState, node: NodeId, call: &C) -> PeerResponse<C::Response> {
-    let body = if node == state.node {
-        Box::pin(handle(state, C::KIND, &call.encode())).await?
-    } else {
-        let link = state.replica(SetId::METADATA).and_then(|metadata| metadata.links.borrow().get(&node).cloned());
-        link.unwrap_or_default().call_encoded(C::KIND, call.encode()).await?
-    };
-    C::decode_response(&body).map_err(malformed)
+    let responses = join_all(image.staying().map(async |node| {
+        let response = state.rpc().call_within(Target::Node(node), GetReport { request }, MOVE_REPORT_WAIT).await;
+        Some((node, response.ok()?.0))
+    }));
+    responses.await.into_iter().flatten().collect()
 }
 
 async fn own_progress(state: &ShardState) -> Vec<MoveProgress> {
@@ -150,7 +125,7 @@ async fn own_progress(state: &ShardState) -> Vec<MoveProgress> {
     of_all_shards(state, of_shard).await.unwrap_or_default()
 }
 
-async fn own_sizes(state: &ShardState) -> PeerResponse<DiskUse> {
+async fn own_sizes(state: &ShardState) -> CallResult<DiskUse> {
     let of_shard = |there: &ShardState| {
         let image = there.topics.image();
         let ids = image.partitions().map(|(.., partition)| partition.partition_id);
@@ -163,7 +138,7 @@ async fn own_sizes(state: &ShardState) -> PeerResponse<DiskUse> {
     Ok(DiskUse { stored_bytes, largest })
 }
 
-async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> PeerResponse<SurvivingOffsets> {
+async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> CallResult<Vec<(PartitionId, SurvivingReplica)>> {
     let ids: Arc<[_]> = ids.into();
     let of_shard = move |there: &ShardState| {
         let store = &there.store;
@@ -180,29 +155,28 @@ async fn own_remains(state: &ShardState, ids: &[PartitionId]) -> PeerResponse<Su
         remains::add_stored(&mut copies, &store.stored_sets(), &there.topics.image());
         Vec::from_iter(copies)
     };
-    let copies = of_all_shards(state, of_shard).await?.into_iter();
-    Ok(copies.map(|(partition, copy)| (Extent { partition, from: copy.log_start, end: copy.end }, copy)).unzip())
+    of_all_shards(state, of_shard).await
 }
 
 /// Joins the lists of all shards.
 pub(super) async fn of_all_shards<T: Send + 'static>(
     state: &ShardState,
     list: impl Fn(&ShardState) -> Vec<T> + Clone + Send + 'static,
-) -> PeerResponse<Vec<T>> {
+) -> CallResult<Vec<T>> {
     let calls = state.links.iter().map(|link| {
         let list = list.clone();
         link.requests.call(MetadataVersion(0), async move |there: Rc<ShardState>| list(&there))
     });
-    Ok(try_join_all(calls).await.map_err(|_| stopped())?.into_iter().flatten().collect())
+    Ok(try_join_all(calls).await?.into_iter().flatten().collect())
 }
 
 /// Runs `work` on the shard that holds a partition, once that shard knows the freeze.
-async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'static>(
+async fn at_holder<T: Send + 'static, F: Future<Output = CallResult<T>> + 'static>(
     state: &ShardState,
     freeze: MetadataVersion,
     id: Option<PartitionId>,
     work: impl FnOnce(Rc<ShardState>) -> F + Send + 'static,
-) -> PeerResponse<T> {
+) -> CallResult<T> {
     await_metadata(state, freeze).await?;
     let image = state.topics.image();
     let shards = state.links.len() as u16;
@@ -210,14 +184,15 @@ async fn at_holder<T: Send + 'static, F: Future<Output = PeerResponse<T>> + 'sta
     let in_time = async move |there: Rc<ShardState>| {
         let shard = there.shard.clone();
         let outcome = timeout_at(&shard, shard.now() + FREEZE_TIME_MAX, work(there)).await;
-        outcome.unwrap_or_else(|_| Err((ErrorCode::RequestTimedOut, "timed out waiting for the records".to_owned())))
+        outcome.unwrap_or_else(|_| Err(CallError::new(ErrorCode::RequestTimedOut, "timed out waiting for the records")))
     };
-    state.link(shard).requests.call(freeze, in_time).await.map_err(|_| stopped())?
+    state.link(shard).requests.call(freeze, in_time).await?
 }
 
 /// Returns the final ends of frozen partitions of one assignment that this shard leads (rule V2).
-async fn end(state: &ShardState, freeze: MetadataVersion, ids: &[PartitionId]) -> PeerResponse<Vec<FrozenEnd>> {
-    let not_leader = || (ErrorCode::NotLeader, format!("node {} does not lead the partitions", state.node));
+async fn end(state: &ShardState, freeze: MetadataVersion, ids: &[PartitionId]) -> CallResult<Vec<FrozenEnd>> {
+    let not_leader =
+        || CallError::new(ErrorCode::NotLeader, format!("node {} does not lead the partitions", state.node));
     let first = frozen(state, freeze, ids.iter().copied())?[0];
     if ids.iter().any(|id| state.topics.short_logs.contains(*id)) {
         return Err(not_leader());
@@ -253,7 +228,7 @@ async fn end(state: &ShardState, freeze: MetadataVersion, ids: &[PartitionId]) -
 }
 
 /// Waits until this shard has frozen partitions on its disk, up to their ends (rule V3).
-async fn arrive(state: &ShardState, freeze: MetadataVersion, extents: &[Extent]) -> PeerResponse<()> {
+async fn arrive(state: &ShardState, freeze: MetadataVersion, extents: &[Extent]) -> CallResult<()> {
     let store = &state.store;
     let ids = || extents.iter().map(|extent| extent.partition);
     let partitions = frozen(state, freeze, ids())?;
@@ -299,7 +274,7 @@ fn frozen(
     state: &ShardState,
     freeze: MetadataVersion,
     ids: impl Iterator<Item = PartitionId>,
-) -> PeerResponse<Vec<Partition>> {
+) -> CallResult<Vec<Partition>> {
     let image = state.topics.image();
     let partition =
         |id| image.locate(id).filter(|_| image.freeze(id) == Some(freeze)).map(|(.., partition)| *partition);
@@ -311,14 +286,10 @@ fn extent(store: &Store, partition: PartitionId) -> Option<Extent> {
     Some(Extent { partition, from: offsets.log_start, end: offsets.high_watermark })
 }
 
-fn stopped() -> (ErrorCode, String) {
-    (ErrorCode::ShardUnavailable, ErrorCode::ShardUnavailable.to_string())
+fn unfrozen() -> CallError {
+    CallError::new(ErrorCode::NotLeader, "the partitions are no longer paused for the cutover")
 }
 
-fn unfrozen() -> (ErrorCode, String) {
-    (ErrorCode::NotLeader, "the partitions are no longer paused for the cutover".to_owned())
-}
-
-fn failed(error: impl std::fmt::Display) -> (ErrorCode, String) {
-    (ErrorCode::StorageError, error.to_string())
+fn failed(error: impl std::fmt::Display) -> CallError {
+    CallError::new(ErrorCode::StorageError, error)
 }

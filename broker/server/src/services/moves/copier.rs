@@ -20,11 +20,12 @@ use ouzel_protocol::peer::{MoveProgress, MoveRequest, SizedExtent};
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::timeout_at;
 
-use crate::cluster::connect::kept_link;
+use crate::cluster::connect::keep_connected;
 use crate::cluster::copy::pull::{CopyOptions, Puller};
 use crate::cluster::member::ShardPeers;
 use crate::peers::calls::GetExtents;
-use crate::replication::machine::Source;
+use crate::peers::links::Peer;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// A round that takes at most this long, or copies at most this much, makes its partitions ready for a freeze.
@@ -133,8 +134,8 @@ async fn round(
     let begun = state.shard.now();
     let sources = sources(member, image, arriving(state, image, ids[0]).expect("the batch is up to date"));
     let source = sources.first().ok_or("no node with a replica can be reached")?;
-    let request = GetExtents(MoveRequest { version: image.version(), partitions: ids.to_vec() });
-    let mut sized = source.link.call(&state.shard, &request).await.map_err(|(_, text)| text)?;
+    let request = GetExtents { request: MoveRequest { version: image.version(), partitions: ids.to_vec() } };
+    let mut sized = state.rpc().call(Target::Shard(*source), request).await.map_err(|error| error.to_string())?;
     sized.retain(|one| ids.binary_search(&one.extent.partition).is_ok());
     let is_short = |one: &SizedExtent| store.end_offset(one.extent.partition).is_ok_and(|end| end < one.extent.end);
     let lacking = |one: &SizedExtent| one.bytes.saturating_sub(store.stored_bytes(one.extent.partition).unwrap_or(0));
@@ -160,23 +161,26 @@ async fn round(
 }
 
 /// Returns the nodes of the assignment that have a link: the leader, then those in sync, then the others.
-pub(crate) fn sources(member: &Rc<ShardPeers>, image: &MetadataImage, partition: &Partition) -> Vec<Source> {
+pub(crate) fn sources(member: &Rc<ShardPeers>, image: &MetadataImage, partition: &Partition) -> Vec<Peer> {
     let leaders = member.state.topics.leaders();
     let leader = partition.set.and_then(|set| leaders.leader(set));
     let mut nodes = image.replicas(partition).to_vec();
     nodes.sort_by_key(|node| (Some(*node) != leader, !leaders.in_sync(image, partition).any(|other| other == *node)));
-    nodes.into_iter().filter_map(|node| source(member, image, partition, node)).collect()
+    let holders = nodes.into_iter().filter_map(|node| holder(member, image, partition, node));
+    holders.filter(|peer| member.state.peer_links.is_up(*peer)).collect()
 }
 
-/// Returns a node that holds a partition as a source, if it has a link.
-pub(crate) fn source(
+/// Returns the shard of a node that holds a partition, and keeps this shard connected to it from now on.
+pub(crate) fn holder(
     member: &Rc<ShardPeers>,
     image: &MetadataImage,
     partition: &Partition,
     node: NodeId,
-) -> Option<Source> {
+) -> Option<Peer> {
     let shard = image.holding_shard(partition, node, image.members().get(&node)?.registration.shards())?;
-    Some(Source { node, link: kept_link(member, (node, shard)) }).filter(|source| source.link.is_up())
+    let peer = Peer { node, shard };
+    keep_connected(member, peer);
+    Some(peer)
 }
 
 /// Returns the lowest limit for a batch, in bytes per second. Nothing limits the copy under a freeze, or the

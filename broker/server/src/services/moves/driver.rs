@@ -20,10 +20,12 @@ use ouzel_runtime::{Instant, timeout_at};
 
 use super::{calls, measuring};
 use crate::cluster::member::ShardPeers;
+use crate::peers::call::RpcError;
 use crate::peers::calls::{AwaitRecords, FREEZE_TIME_MAX, GetFinalOffsets};
 use crate::requests::paced::offload_if;
 use crate::shard::leaders::Leaders;
 use crate::shard::metadata_changes::propose;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Pause between two looks at moves that run.
@@ -353,11 +355,11 @@ async fn arrive(
     ids: &[PartitionId],
 ) -> Result<Vec<(PartitionId, LeaderEpoch)>, String> {
     let image = &known.image;
-    let failed = |node: NodeId, (_, text): (_, String)| format!("node {node}: {text}");
+    let failed = |node: NodeId, error: RpcError| format!("node {node}: {error}");
     let leader = image.locate(ids[0]).and_then(|(.., partition)| known.situation().leader(partition));
     let leader = leader.ok_or("their replica set has no leader")?;
-    let request = GetFinalOffsets(MoveRequest { version: freeze, partitions: ids.to_vec() });
-    let ends = calls::call(state, leader, &request).await.map_err(|error| failed(leader, error))?;
+    let request = GetFinalOffsets { request: MoveRequest { version: freeze, partitions: ids.to_vec() } };
+    let ends = state.rpc().call(Target::Node(leader), request).await.map_err(|error| failed(leader, error))?;
 
     let mut wanted = BTreeMap::<NodeId, Vec<_>>::new();
     for FrozenEnd { extent, .. } in &ends {
@@ -366,8 +368,8 @@ async fn arrive(
     }
 
     let ask = async |(node, partitions)| {
-        let request = AwaitRecords(ArriveRequest { freeze, partitions });
-        calls::call(state, node, &request).await.map_err(|error| failed(node, error))
+        let request = AwaitRecords { request: ArriveRequest { freeze, partitions } };
+        state.rpc().call(Target::Node(node), request).await.map_err(|error| failed(node, error))
     };
     let needed = if Mutation::MajorityArrives.is_active() { wanted.len() / 2 + 1 } else { wanted.len() };
     FuturesUnordered::from_iter(wanted.into_iter().map(ask)).take(needed).try_for_each(async |_| Ok(())).await?;

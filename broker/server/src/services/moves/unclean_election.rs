@@ -10,10 +10,10 @@ use ouzel_broker_core::{MetadataImage, ReplicaAssignment};
 use ouzel_protocol::peer::MoveRequest;
 use ouzel_protocol::{ErrorCode, NodeId, SetId};
 
-use super::calls::ask;
-use crate::peers::calls::{GetSurvivingOffsets, PeerResponse};
+use crate::peers::calls::GetSurvivingOffsets;
 use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time for which an assignment must have no leader. An election takes less.
@@ -24,7 +24,7 @@ pub(crate) async fn run(
     state: &ShardState,
     lost: &BTreeSet<NodeId>,
     accepted: Option<(Requester, String)>,
-) -> PeerResponse<(UncleanElection, ElectionScope)> {
+) -> Result<(UncleanElection, ElectionScope), (ErrorCode, String)> {
     let earlier = leaderless(state)?;
     if !earlier.is_empty() {
         state.shard.sleep(LEADERLESS_TIME).await;
@@ -49,7 +49,7 @@ pub(crate) async fn run(
 }
 
 /// Checks that the lost nodes are members that are down.
-fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> PeerResponse<()> {
+fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> Result<(), (ErrorCode, String)> {
     let Some(node) = lost.difference(&state.topics.nodes_down()).next().copied() else { return Ok(()) };
     Err(if state.topics.leaders().is_live(node) {
         (
@@ -62,7 +62,7 @@ fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> PeerResponse<()> {
 }
 
 /// Returns the assignments without a leader, also the empty sets.
-fn leaderless(state: &ShardState) -> PeerResponse<BTreeSet<ReplicaAssignment>> {
+fn leaderless(state: &ShardState) -> Result<BTreeSet<ReplicaAssignment>, (ErrorCode, String)> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     if image.members().is_empty() {
@@ -82,23 +82,22 @@ async fn plan(
     state: &ShardState,
     image: &MetadataImage,
     assignments: &BTreeSet<ReplicaAssignment>,
-) -> PeerResponse<UncleanElection> {
+) -> Result<UncleanElection, (ErrorCode, String)> {
     let stranded = image
         .partitions()
         .filter(|(.., one)| image.assignment(one).is_some_and(|assignment| assignments.contains(&assignment)));
     let partitions = stranded.map(|(.., partition)| partition.partition_id).collect();
-    let request = GetSurvivingOffsets(MoveRequest { version: image.version(), partitions });
+    let request = GetSurvivingOffsets { request: MoveRequest { version: image.version(), partitions } };
     let is_live = |node: &NodeId| state.topics.leaders().is_live(*node) && image.node(*node).is_some();
     let live: Vec<NodeId> = image.members().keys().copied().filter(is_live).collect();
-    let responses = join_all(live.iter().map(|node| ask(state, *node, &request)));
+    let responses = join_all(live.iter().map(|node| state.rpc().call(Target::Node(*node), request.clone())));
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
         // That node may have the longest replica.
-        let remedy = "upgrade it if it runs an older version than this node, then try again";
-        let silent =
-            |(code, why)| (code, format!("node {node} is running but did not report its replicas: {why}; {remedy}"));
-        let (extents, copies) = response.map_err(silent)?;
-        surviving.extend(extents.iter().map(|extent| (extent.partition, *node)).zip(copies));
+        let replicas = response.map_err(|error| {
+            (error.code(), format!("node {node} is running but did not report its replicas: {error}; try again"))
+        })?;
+        surviving.extend(replicas.into_iter().map(|(partition, replica)| ((partition, *node), replica)));
     }
     let staying: Vec<_> = image.staying().filter(is_live).collect();
     Ok(UncleanElection::plan(image, assignments, &surviving, if staying.is_empty() { &live } else { &staying }))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ouzel_groups::queue::SharePartition;
 use ouzel_protocol::batch::parse_header;
-use ouzel_protocol::peer::{DeadLetterBatch, OwnerCall, OwnerRequest, OwnerResponse};
+use ouzel_protocol::peer::{Caller, DeadLetterBatch};
 use ouzel_protocol::{Codec, ErrorCode, IsolationLevel, PartitionId};
 use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
@@ -20,11 +20,13 @@ use self::letter::{COPIED_BYTES, Letter, Origin};
 use crate::limits::QUOTA_CHECK_PAUSE;
 use crate::partitions::owner_reads::{Viewer, read_in};
 use crate::partitions::produce::{append_durably, batch_bytes_max};
+use crate::peers::call::CallResult;
+use crate::peers::calls::AppendDeadLetters;
 use crate::requests::batch_walk::Walk;
-use crate::requests::partition_requests::{OwnerResult, ReadRequest};
+use crate::requests::partition_requests::ReadRequest;
 use crate::security::bucket::BucketUser;
 use crate::shard::client_rack::ClientRack;
-use crate::shard::owner_calls::{call, locate};
+use crate::shard::rpc::Target;
 use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
@@ -77,13 +79,13 @@ pub(super) async fn run(state: &Rc<ShardState>, share: &LedShare) {
 }
 
 /// Appends dead letters to a partition of this shard, and waits until they are durable.
-pub(crate) async fn append(state: &Rc<ShardState>, to: PartitionId, batch: DeadLetterBatch) -> OwnerResult {
-    let (at, _) = locate(state, to)?;
+pub(crate) async fn append(state: Rc<ShardState>, call: AppendDeadLetters, _: Caller) -> CallResult<()> {
+    let (at, _) = state.topics.locate(call.partition)?;
     let (_, topic) = state.topics.owned_with_topic(at)?;
     if !topic.config.rules().takes_dead_letters {
-        return Err(ErrorCode::InvalidTopic);
+        return Err(ErrorCode::InvalidTopic.into());
     }
-    append_durably(state, &topic, at, batch.0.into()).await.map(|()| OwnerResponse::Done)
+    Ok(append_durably(&state, &topic, at, call.batch.0.into()).await?)
 }
 
 /// Writes the first letters, and finishes their records.
@@ -109,8 +111,9 @@ async fn write_batch(state: &Rc<ShardState>, share: &LedShare) -> Result<(), Obs
     let batch = compressed(state, batch, codec).await;
 
     let bytes = batch.0.len();
-    let request = OwnerRequest::AppendDeadLetters(batch);
-    call(state, OwnerCall { to: destination.partition, request }).await.map_err(Obstacle::Append)?;
+    let partition = destination.partition;
+    let appended = state.rpc().call(Target::LeaderOf(partition), AppendDeadLetters { partition, batch }).await;
+    appended.map_err(|error| Obstacle::Append(error.code()))?;
     if let Some(payer) = payer {
         payer.add_debt(bytes);
     }

@@ -11,7 +11,7 @@ use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::limits::TIGHT_LOCK_COUNT_MAX;
 use ouzel_groups::queue::{Receipt, SharePartition, ShareStore};
-use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
+use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::share::ShareKey;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset};
 use ouzel_runtime::{Account, Instant, timeout_at};
@@ -21,13 +21,15 @@ use super::dead_letters;
 use super::worker::Worker;
 use crate::memory::state_memory::EntryCharge;
 use crate::partitions::epoch_ends;
+use crate::peers::calls::{LoadShare, StoreShare};
 use crate::requests::error_map;
-use crate::requests::partition_requests::{OwnerResult, PartitionRef};
+use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::{now, partition_of};
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::owner_calls;
+use crate::shard::rpc::Target;
 use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
+use ouzel_protocol::PartitionId;
 
 /// Time between two loads of a share partition that has no stored state, or no coordinator.
 const LOAD_PAUSE: Duration = Duration::from_millis(250);
@@ -111,11 +113,10 @@ async fn serve(state: &Rc<ShardState>, share: &LedShare) {
 async fn load(state: &ShardState, share: &LedShare) -> Result<(), ErrorCode> {
     let _one_of_few = state.share_partitions.loads.acquire(1).await;
     let leader_epoch = share.partition.leader_epoch;
-    let request = OwnerRequest::LoadShare(LoadShareRequest { key: key_of(share), leader_epoch });
-    let OwnerResponse::ShareLoaded(Some(loaded)) = call_coordinator(state, share, request).await? else {
-        return Err(ErrorCode::GroupIdNotFound);
-    };
-    let LoadedShare { ticket, state: stored, is_tight } = loaded;
+    let coordinator = coordinator_of(state, share)?;
+    let call = LoadShare { coordinator, request: LoadShareRequest { key: key_of(share), leader_epoch } };
+    let loaded = state.rpc().call(Target::LeaderOf(coordinator), call).await?;
+    let LoadedShare { ticket, state: stored, is_tight } = loaded.ok_or(ErrorCode::GroupIdNotFound)?;
     if !stored.is_sound() {
         return Err(ErrorCode::CorruptMessage);
     }
@@ -150,15 +151,17 @@ async fn store_changes(state: &ShardState, share: &LedShare) {
 
         let ShareStore { ticket, sequence, state: stored } = store;
         let request = StoreShareRequest { key: key_of(share), ticket, sequence, state: stored };
-        match call_coordinator(state, share, OwnerRequest::StoreShare(request)).await {
-            Ok(OwnerResponse::ShareStored(is_tight)) => {
+        let Ok(coordinator) = coordinator_of(state, share) else { return };
+        let stored = state.rpc().call(Target::LeaderOf(coordinator), StoreShare { coordinator, request }).await;
+        match stored.map_err(ErrorCode::from) {
+            Ok(is_tight) => {
                 share.note_stored();
                 note_response(state, share, is_tight);
             }
             Err(ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) => return,
-            other => {
+            Err(error) => {
                 share.update(|machine| machine.store_failed(now(state)));
-                note_stall(state, share, "stored", other.err().unwrap_or(ErrorCode::CorruptMessage));
+                note_stall(state, share, "stored", error);
             }
         }
     }
@@ -197,12 +200,13 @@ fn instant_of(state: &ShardState, deadline: MonotonicMs) -> Instant {
     (state.serving_since + Duration::from_millis(deadline.0)).min(state.shard.now() + SLEEP_MAX)
 }
 
-async fn call_coordinator(state: &ShardState, share: &LedShare, request: OwnerRequest) -> OwnerResult {
-    let to = state.topics.image().topic_named(OFFSETS_TOPIC).and_then(|topic| {
+/// Returns the partition of `__consumer_offsets` whose leader coordinates the group.
+fn coordinator_of(state: &ShardState, share: &LedShare) -> Result<PartitionId, ErrorCode> {
+    let coordinator = state.topics.image().topic_named(OFFSETS_TOPIC).and_then(|topic| {
         topic.partition(partition_of(topic, share.group.as_str()).partition).map(|partition| partition.partition_id)
     });
     // Without that topic, no group has a state or a ticket.
-    owner_calls::call(state, OwnerCall { to: to.ok_or(ErrorCode::GroupIdNotFound)?, request }).await
+    coordinator.ok_or(ErrorCode::GroupIdNotFound)
 }
 
 fn key_of(share: &LedShare) -> ShareKey {

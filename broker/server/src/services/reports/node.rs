@@ -1,18 +1,19 @@
 //! The report of this node: its disk, and the reports of all its shards. Runs on shard 0.
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use ouzel_broker_core::tables::{TableReport, TableUsage};
+use ouzel_protocol::native::Finding;
 use ouzel_protocol::native::limits::PARTITIONS_MAX;
-use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
-use ouzel_protocol::peer::{Fault, NodeReport, ReportRequest};
+use ouzel_protocol::peer::{Caller, Fault, NodeReport, ReportRequest};
 use ouzel_protocol::{MetadataVersion, ShardIndex};
 use ouzel_runtime::timeout_at;
 
 use super::{set_aside, shard};
-use crate::peers::calls::{FullReport, PeerResponse, WITH_WARNINGS};
+use crate::peers::call::CallResult;
+use crate::peers::calls::{FullReport, GetReport};
 use crate::security::node_security::CertificateExpiry;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -20,21 +21,8 @@ use crate::shard::state::ShardState;
 /// Time in which a shard must report.
 pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from_millis(250));
 
-/// Handles the request of another node.
-pub(crate) async fn handle(state: &ShardState, body: &[u8]) -> Result<PeerResponse, DecodeError> {
-    let mut reader = Reader::new("report request", body);
-    let request = reader.read("request")?;
-    let wants_warnings = reader.read::<u8>("form").is_ok_and(|form| form == WITH_WARNINGS);
-    reader.finish()?;
-
-    let (mut report, warnings, tables) = report(state, request).await;
-    report.faults.retain(|fault| wants_warnings || *fault != Fault::CertificateExpired);
-    let mut encoded = Vec::new();
-    report.encode(&mut encoded);
-    if wants_warnings {
-        (warnings, tables).write(&mut encoded);
-    }
-    Ok(Ok(Bytes::from(encoded)))
+pub(crate) async fn handle(state: Rc<ShardState>, call: GetReport, _: Caller) -> CallResult<FullReport> {
+    Ok(report(&state, call.request).await)
 }
 
 /// Returns the report of this node, within [`SHARD_WAIT`].
@@ -83,5 +71,5 @@ pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
     let tables = TableUsage::of_node(tables);
     warnings.extend(tables.iter().filter_map(|usage| usage.warning(Some(state.node))));
     warnings.extend(set_aside::warnings(state.node, directories));
-    (report, warnings, tables.into_iter().map(TableReport::from).collect())
+    (report, (warnings, tables.into_iter().map(TableReport::from).collect()))
 }

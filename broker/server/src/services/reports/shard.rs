@@ -16,6 +16,7 @@ use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
 use super::{bucket, tables, waits};
+use crate::peers::links::Peer;
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
@@ -95,7 +96,7 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     }
     for (id, set) in sets_here(state, &image) {
         faults.extend(replica_fault(state, id).filter(|_| votes(state, &image, id)));
-        faults.extend(unlinked(state, &image, (id, set)).into_iter().map(Fault::Unreachable));
+        faults.extend(unlinked(state, &image, set).into_iter().map(Fault::Unreachable));
     }
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
@@ -128,13 +129,10 @@ fn replica_fault(state: &ShardState, set: SetId) -> Option<Fault> {
 }
 
 /// Returns the other replicas of a set to which this shard has no link.
-fn unlinked(state: &ShardState, image: &MetadataImage, (id, set): (SetId, &ReplicaSet)) -> Vec<(NodeId, ShardIndex)> {
-    let replica = state.replica(id);
-    let is_linked = |node| {
-        replica.as_ref().is_some_and(|replica| replica.links.borrow().get(node).is_some_and(|link| link.is_up()))
-    };
-    let others = set.nodes.iter().filter(|node| **node != state.node && !is_linked(*node));
-    others.map(|node| (*node, set.shard(image.members()[node].registration.shards()))).collect()
+fn unlinked(state: &ShardState, image: &MetadataImage, set: &ReplicaSet) -> Vec<(NodeId, ShardIndex)> {
+    let others = set.nodes.iter().filter(|node| **node != state.node);
+    let peers = others.map(|&node| Peer { node, shard: set.shard(image.members()[&node].registration.shards()) });
+    peers.filter(|peer| !state.peer_links.is_up(*peer)).map(|peer| (peer.node, peer.shard)).collect()
 }
 
 /// Returns the replica sets that this shard leads.

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_protocol::PartitionId;
-use ouzel_protocol::peer::{MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse};
+use ouzel_protocol::peer::MarkersRequest;
 use ouzel_runtime::timeout_at;
 use ouzel_transactions::{Ending, TransactionCoordinator, TransactionalId};
 
+use crate::peers::calls::WriteMarkers;
 use crate::services::coordinators::CoordinatorRef;
-use crate::shard::owner_calls::{call, locate};
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Participants in one call. Such a call is small enough for the control lane.
@@ -48,7 +49,7 @@ fn by_owner(state: &ShardState, partitions: &[PartitionId]) -> impl Iterator<Ite
     let unseen_from = state.topics.image().next_partition_id();
     let mut groups: BTreeMap<_, Vec<PartitionId>> = BTreeMap::new();
     for id in partitions {
-        let owner = locate(state, *id).ok().map(|(_, partition)| (partition.leader, partition.shard));
+        let owner = state.topics.locate(*id).ok().map(|(_, partition)| (partition.leader, partition.shard));
         if owner.is_some() || *id >= unseen_from {
             groups.entry(owner).or_default().push(*id);
         }
@@ -59,8 +60,5 @@ fn by_owner(state: &ShardState, partitions: &[PartitionId]) -> impl Iterator<Ite
 /// Sends the markers for one owner. Returns the partitions that may lack theirs.
 async fn send(state: &ShardState, request: MarkersRequest) -> Vec<PartitionId> {
     let partitions = request.partitions.clone();
-    match call(state, OwnerCall { to: partitions[0], request: OwnerRequest::WriteMarkers(request) }).await {
-        Ok(OwnerResponse::Unmarked(unmarked)) => unmarked,
-        _ => partitions,
-    }
+    state.rpc().call(Target::LeaderOf(partitions[0]), WriteMarkers { request }).await.unwrap_or(partitions)
 }

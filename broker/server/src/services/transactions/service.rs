@@ -1,26 +1,27 @@
 //! The calls that the owners of partitions handle for transactions, and the watch over ongoing transactions (rule X6).
-//! Passes the calls about share groups on. Lives on every shard.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::join_all;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{CutId, MarkersRequest, OwnerCall, OwnerRequest, OwnerResponse, Verified, VerifyRequest};
+use ouzel_protocol::peer::{Caller, CutId, MarkersRequest, TransactionVerification, Verified, VerifyRequest};
 use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
 use ouzel_transactions::{Response, TransactionCoordinator};
 
 use super::group_log::GroupLog;
 use crate::partitions::log::ongoing_transactions;
 use crate::partitions::owner::parked::RecordLog;
-use crate::requests::partition_requests::{OwnerResult, OwnerService};
+use crate::peers::call::CallResult;
+use crate::peers::calls::{
+    AbortTransaction, GetTransactionalId, HoldCommits, ReleaseCommits, ResolveTransaction, VerifyTransaction,
+    WriteMarkers,
+};
 use crate::services::coordinators::{CoordinatorRef, Coordinators};
-use crate::services::groups::{Groups, share_calls};
-use crate::services::queues::dead_letters;
+use crate::services::groups::Groups;
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::owner_calls::locate;
 use crate::shard::state::ShardState;
 
 /// Time between two looks at the ongoing transactions.
@@ -43,34 +44,34 @@ enum ParticipantWork<'a> {
     Resolve,
 }
 
-impl OwnerService for ShardCoordinators {
-    fn handle(self: Rc<Self>, OwnerCall { to, request }: OwnerCall) -> LocalBoxFuture<'static, OwnerResult> {
-        Box::pin(async move {
-            match request {
-                OwnerRequest::WriteMarkers(request) => {
-                    let state = Rc::clone(self.state());
-                    state.to_the_end(async move { self.write_markers(&request).await }).await
-                }
-                OwnerRequest::LoadShare(request) => share_calls::load(&self.groups, to, request).await,
-                OwnerRequest::StoreShare(request) => share_calls::store(&self.groups, to, request).await,
-                OwnerRequest::FindOffset(spec) => Box::pin(share_calls::find_offset(self.state(), to, spec)).await,
-                OwnerRequest::AppendDeadLetters(batch) => Box::pin(dead_letters::append(self.state(), to, batch)).await,
-                request => self.coordinate(to, request).await,
-            }
-        })
-    }
-}
-
 impl ShardCoordinators {
     pub(crate) fn state(&self) -> &Rc<ShardState> {
         &self.groups.state
     }
 
-    async fn write_markers(&self, request: &MarkersRequest) -> OwnerResponse {
-        let mark = |id: &PartitionId| self.participate(*id, request.marker.producer.id, ParticipantWork::Mark(request));
-        let results = join_all(request.partitions.iter().map(mark)).await;
-        let unmarked = request.partitions.iter().zip(results).filter(|(_, result)| result.is_err());
-        OwnerResponse::Unmarked(unmarked.map(|(id, _)| *id).collect())
+    pub(crate) fn add_routes(self: &Rc<Self>) {
+        let routes = &self.state().routes;
+        routes.add(self, Self::write_markers);
+        routes.add(self, Self::verify);
+        routes.add(self, Self::resolve);
+        routes.add(self, Self::transactional_id);
+        routes.add(self, Self::abort);
+        routes.add(self, Self::hold_commits);
+        routes.add(self, Self::release_commits);
+    }
+
+    /// Writes markers, even if the caller stops waiting. Returns the partitions that may not have theirs.
+    async fn write_markers(self: Rc<Self>, call: WriteMarkers, _: Caller) -> CallResult<Vec<PartitionId>> {
+        let state = Rc::clone(self.state());
+        let request = call.request;
+        let work = async move {
+            let producer = request.marker.producer.id;
+            let marks =
+                request.partitions.iter().map(|id| self.participate(*id, producer, ParticipantWork::Mark(&request)));
+            let results = join_all(marks).await;
+            request.partitions.iter().zip(results).filter(|(_, result)| result.is_err()).map(|(id, _)| *id).collect()
+        };
+        Ok(state.to_the_end(work).await?)
     }
 
     /// Does the work of a partition that this shard leads, through the log that the partition has.
@@ -81,7 +82,7 @@ impl ShardCoordinators {
         duty: ParticipantWork<'_>,
     ) -> Result<(), ErrorCode> {
         let state = self.state();
-        let (at, _) = locate(state, id)?;
+        let (at, _) = state.topics.locate(id)?;
         let (partition, topic) = state.topics.owned_with_topic(at)?;
         if topic.name == OFFSETS_TOPIC {
             let log = GroupLog::new(self.groups.open(LeaderWait::begin(state), at).await?, producer)?;
@@ -97,62 +98,101 @@ impl ShardCoordinators {
         }
     }
 
-    /// Handles a call to the coordinator of a partition of `__transaction_state`.
-    async fn coordinate(&self, to: PartitionId, request: OwnerRequest) -> OwnerResult {
-        let leader_wait = LeaderWait::begin(self.state());
-        let coordinator = self.transactions.open(leader_wait, locate(self.state(), to)?.0).await?;
-        let responded = match request {
-            OwnerRequest::Verify(request) => verify(&coordinator, request).await,
-            OwnerRequest::Resolve(request) => {
-                let verification = coordinator.submit(|ids, now| ids.resolve(now, request))?;
-                coordinator.read(|_| OwnerResponse::Resolved(verification)).await.map_err(ErrorCode::from)
-            }
-            OwnerRequest::Name(producer) => {
-                let id = coordinator.look(|ids| ids.id_of(producer).as_ref().map(ToString::to_string))?;
-                id.map(OwnerResponse::Named).ok_or(ErrorCode::InvalidProducerIdMapping)
-            }
-            OwnerRequest::Abort(producer) => {
-                match coordinator.ask(|ids, now, waiter| ids.abort(now, waiter, producer)).await? {
-                    Response::Refused(error) => Err(error),
-                    _ => Ok(OwnerResponse::Aborted),
-                }
-            }
-            OwnerRequest::Hold(cut) => hold(&coordinator, cut).await,
-            OwnerRequest::Release(cut) => {
-                let has_held = coordinator.direct(|ids, now| ids.release(now, cut))?;
-                // A successor knows nothing of the hold.
-                coordinator.confirm(leader_wait).await?;
-                if has_held { Ok(OwnerResponse::Held) } else { Err(ErrorCode::RequestTimedOut) }
-            }
-            OwnerRequest::WriteMarkers(_)
-            | OwnerRequest::LoadShare(_)
-            | OwnerRequest::StoreShare(_)
-            | OwnerRequest::FindOffset(_)
-            | OwnerRequest::AppendDeadLetters(_) => unreachable!("these calls have other receivers"),
-        };
-        // Such a response ends a transaction, and a successor may know better (rule G22).
-        if responded
-            .as_ref()
-            .map_or_else(|error| !error.is_retriable(), |found| *found == OwnerResponse::Resolved(None))
-        {
-            coordinator.confirm(leader_wait).await?;
-            coordinator.read(|_| ()).await?;
+    async fn verify(self: Rc<Self>, call: VerifyTransaction, _: Caller) -> CallResult<Verified> {
+        let called = self.open(call.coordinator).await?;
+        let verified = verify(&called.coordinator, call.request).await;
+        called.confirm_rejection(verified).await
+    }
+
+    async fn resolve(
+        self: Rc<Self>,
+        call: ResolveTransaction,
+        _: Caller,
+    ) -> CallResult<Option<TransactionVerification>> {
+        let called = self.open(call.coordinator).await?;
+        let verification = called.coordinator.submit(|ids, now| ids.resolve(now, call.request))?;
+        let durable = called.coordinator.read(|_| ()).await.map_err(ErrorCode::from);
+        called.confirm_rejection(durable).await?;
+
+        // Without a transaction, the caller aborts the batches.
+        if verification.is_none() {
+            called.confirm().await?;
         }
-        responded
+        Ok(verification)
+    }
+
+    async fn transactional_id(self: Rc<Self>, call: GetTransactionalId, _: Caller) -> CallResult<String> {
+        let called = self.open(call.coordinator).await?;
+        let id = called.coordinator.look(|ids| ids.id_of(call.producer).as_ref().map(ToString::to_string))?;
+        called.confirm_rejection(id.ok_or(ErrorCode::InvalidProducerIdMapping)).await
+    }
+
+    async fn abort(self: Rc<Self>, call: AbortTransaction, _: Caller) -> CallResult<()> {
+        let called = self.open(call.coordinator).await?;
+        match called.coordinator.ask(|ids, now, waiter| ids.abort(now, waiter, call.producer)).await? {
+            Response::Refused(error) => called.confirm_rejection(Err(error)).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn hold_commits(self: Rc<Self>, call: HoldCommits, _: Caller) -> CallResult<()> {
+        let called = self.open(call.coordinator).await?;
+        let held = hold(&called.coordinator, call.cut).await;
+        called.confirm_rejection(held).await
+    }
+
+    async fn release_commits(self: Rc<Self>, call: ReleaseCommits, _: Caller) -> CallResult<()> {
+        let called = self.open(call.coordinator).await?;
+        let has_held = called.coordinator.direct(|ids, now| ids.release(now, call.cut))?;
+        // A successor knows nothing of the hold.
+        called.coordinator.confirm(called.leader_wait).await?;
+        if has_held { Ok(()) } else { Err(ErrorCode::RequestTimedOut.into()) }
+    }
+
+    /// Opens the coordinator of a partition of `__transaction_state`.
+    async fn open(&self, partition: PartitionId) -> Result<CalledCoordinator, ErrorCode> {
+        let leader_wait = LeaderWait::begin(self.state());
+        let (at, _) = self.state().topics.locate(partition)?;
+        Ok(CalledCoordinator { coordinator: self.transactions.open(leader_wait, at).await?, leader_wait })
     }
 }
 
-async fn verify(coordinator: &CoordinatorRef<TransactionCoordinator>, request: VerifyRequest) -> OwnerResult {
+/// A coordinator for the duration of one call.
+struct CalledCoordinator {
+    coordinator: CoordinatorRef<TransactionCoordinator>,
+    leader_wait: LeaderWait,
+}
+
+impl CalledCoordinator {
+    /// Passes a result on. An error that the caller will not retry ends a transaction, so it is confirmed first.
+    async fn confirm_rejection<T>(&self, result: Result<T, ErrorCode>) -> CallResult<T> {
+        if result.as_ref().is_err_and(|error| !error.is_retriable()) {
+            self.confirm().await?;
+        }
+        Ok(result?)
+    }
+
+    /// Makes sure that this coordinator's state is durable, and that it has no successor that knows better (rule G22).
+    async fn confirm(&self) -> Result<(), ErrorCode> {
+        self.coordinator.confirm(self.leader_wait).await?;
+        Ok(self.coordinator.read(|_| ()).await?)
+    }
+}
+
+async fn verify(
+    coordinator: &CoordinatorRef<TransactionCoordinator>,
+    request: VerifyRequest,
+) -> Result<Verified, ErrorCode> {
     let verification = coordinator.submit(|ids, now| ids.verify(now, request))??;
     let waits = request.waits || request.is_stranger;
     if waits {
         coordinator.read(|_| ()).await?;
     }
-    Ok(OwnerResponse::Verified(Verified { verification, is_durable: waits || coordinator.is_settled() }))
+    Ok(Verified { verification, is_durable: waits || coordinator.is_settled() })
 }
 
 /// Begins a hold, and waits until every committed transaction has its markers (rule K1).
-async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) -> OwnerResult {
+async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) -> Result<(), ErrorCode> {
     let shard = &coordinator.state().shard;
     let hold_ms = coordinator.direct(|ids, now| ids.hold(now, cut))?;
     // The cut needs the other half.
@@ -163,7 +203,7 @@ async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) 
         }
         shard.sleep(HOLD_PAUSE).await;
     }
-    Ok(OwnerResponse::Held)
+    Ok(())
 }
 
 /// Lets every ongoing transaction that this shard leads ask its coordinator: at once under a new leader, and then every
@@ -174,7 +214,7 @@ pub(crate) async fn watch_ongoing_transactions(coordinators: Rc<ShardCoordinator
         let now = state.shard.now();
         let mut open = BTreeSet::new();
         for range in ongoing_transactions(state) {
-            let led = locate(state, range.partition).and_then(|(at, _)| Ok((at, state.topics.owned(at)?)));
+            let led = state.topics.locate(range.partition).and_then(|(at, _)| Ok((at, state.topics.owned(at)?)));
             let Ok((at, partition)) = led else { continue };
             open.insert((range.partition, range.producer));
             let participant = state.participants.of(at, &partition, range.producer, now);

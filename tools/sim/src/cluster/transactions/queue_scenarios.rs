@@ -3,10 +3,11 @@
 
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{Cause, Command};
-use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, OwnerCall, OwnerRequest, OwnerResponse, StoreShareRequest};
+use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::share::AcknowledgeType::{self, Accept, Reject, Release};
 use ouzel_protocol::share::{ShareKey, ShareSequence};
 use ouzel_protocol::{ErrorCode, NodeId, Outcome, PartitionId, PartitionIndex};
+use ouzel_runtime::sync::oneshot;
 
 use super::fixture::{COORDINATOR, Fixture};
 use super::queues::{DEAD_LETTERS_ID, GROUP, Queue, Settings, Worker};
@@ -192,15 +193,18 @@ impl QueueFixture {
         let key = self.key();
         let partition = *self.fixture.image().partition(key.topic_id, key.partition).expect("the topic stays");
         let leader_epoch = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].epoch(&partition);
-        match self.call_coordinator(OwnerRequest::LoadShare(LoadShareRequest { key, leader_epoch })) {
-            Ok(OwnerResponse::ShareLoaded(Some(loaded))) => loaded,
+        let request = LoadShareRequest { key, leader_epoch };
+        let loaded = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].load_share(self.coordinator, request);
+        match self.finish_call(loaded) {
+            Ok(Some(loaded)) => loaded,
             other => panic!("a load gets {other:?}"),
         }
     }
 
-    fn store(&mut self, loaded: LoadedShare, sequence: ShareSequence) -> Result<OwnerResponse, ErrorCode> {
+    fn store(&mut self, loaded: LoadedShare, sequence: ShareSequence) -> Result<bool, ErrorCode> {
         let request = StoreShareRequest { key: self.key(), ticket: loaded.ticket, sequence, state: loaded.state };
-        self.call_coordinator(OwnerRequest::StoreShare(request))
+        let stored = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].store_share(self.coordinator, request);
+        self.finish_call(stored)
     }
 
     fn key(&self) -> ShareKey {
@@ -208,10 +212,8 @@ impl QueueFixture {
         ShareKey { group: GROUP.to_owned(), topic_id: place.topic_id, partition: place.index }
     }
 
-    fn call_coordinator(&mut self, request: OwnerRequest) -> Result<OwnerResponse, ErrorCode> {
-        let cluster = &mut self.fixture.cluster;
-        let called = cluster.nodes.of(COORDINATOR).shards()[0].call_owner(OwnerCall { to: self.coordinator, request });
-        cluster.run("a call does not end".to_owned(), async move |_| called.await.expect("the node runs"))
+    fn finish_call<T: 'static>(&mut self, called: oneshot::Receiver<T>) -> T {
+        self.fixture.cluster.run("a call does not end".to_owned(), async move |_| called.await.expect("the node runs"))
     }
 
     fn kill(&mut self, node: usize) {

@@ -9,11 +9,11 @@ use futures_util::future::join;
 use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, timeout_at};
 
+use super::encode;
 use super::logs::{self, LEADER_WAIT, LogSource};
 use super::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag};
 use crate::api::admin::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::peers::calls::encode;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::partition_of;

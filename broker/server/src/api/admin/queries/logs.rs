@@ -15,10 +15,12 @@ use super::reports::{LOGS_KIND, LogQuery, PartitionLog};
 use super::timestamps::Timestamps;
 use crate::api::admin::view::View;
 use crate::partitions::owner::status_of;
-use crate::peers::calls::{PeerCall, QueryShard};
+use crate::peers::call::{PeerCall, Raw};
+use crate::peers::calls::{Query, QueryShard};
+use crate::peers::links::Peer;
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::PartitionStatus;
-use crate::shard::queries::{NodeShard, ask};
+use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 
@@ -50,10 +52,10 @@ pub(crate) async fn gather(
     state: &ShardState,
     source: LogSource,
     rows: &[LogQuery],
-    silent: &mut BTreeSet<NodeShard>,
+    silent: &mut BTreeSet<Peer>,
 ) -> Vec<Option<PartitionLog>> {
     let view = View::of(state);
-    let mut of_shards: BTreeMap<NodeShard, Vec<usize>> = BTreeMap::new();
+    let mut of_shards: BTreeMap<Peer, Vec<usize>> = BTreeMap::new();
     let mut logs = Vec::with_capacity(rows.len());
     for (index, row) in rows.iter().enumerate() {
         if let Some(at) = locate(&view, source, row).filter(|at| !silent.contains(at)) {
@@ -68,12 +70,12 @@ pub(crate) async fn gather(
         let mut query = vec![LOGS_KIND];
         indices.len().write(&mut query);
         indices.iter().for_each(|index| rows[*index].write(&mut query));
-        calls.push(ask(state, *at, query.into(), LEADER_WAIT));
+        calls.push(state.rpc().call_within(Target::Shard(*at), QueryShard { query: Query(query) }, LEADER_WAIT));
         pace().await;
     }
 
     for ((at, indices), response) in of_shards.into_iter().zip(join_all(calls).await) {
-        let Some(response) = response else {
+        let Ok(Raw(response)) = response else {
             silent.insert(at);
             continue;
         };
@@ -112,13 +114,13 @@ pub(super) async fn handle(
     Ok(response.into())
 }
 
-fn locate(view: &View, source: LogSource, row: &LogQuery) -> Option<NodeShard> {
+fn locate(view: &View, source: LogSource, row: &LogQuery) -> Option<Peer> {
     let partition = view.image.partition(row.topic_id, row.partition)?;
     match source {
-        LogSource::Local => Some((view.node, view.shard_here(partition)?)),
+        LogSource::Local => Some(Peer { node: view.node, shard: view.shard_here(partition)? }),
         LogSource::Leader => {
             let led = view.resolve(partition);
-            Some((led.leader?, led.shard))
+            Some(Peer { node: led.leader?, shard: led.shard })
         }
     }
 }

@@ -17,12 +17,12 @@ use ouzel_protocol::{Offset, TopicId};
 use ouzel_runtime::pace;
 
 use self::hazards::Hazard;
+use super::encode;
 use super::groups::{Ages, OFFSET_COUNT_MAX, for_each_log, keep_smallest};
 use super::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs};
 use crate::api::admin::share_progress::{ShareProgress, retried_count, unfinished_count};
 use crate::api::admin::snapshots::{GroupSnapshot, some_groups};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::peers::calls::encode;
 use crate::requests::paced::Paced;
 use crate::services::groups::Groups;
 use crate::services::reports::waits::WARNING_COUNT_MAX;

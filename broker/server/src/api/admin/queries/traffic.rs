@@ -6,10 +6,10 @@ use bytes::Bytes;
 use ouzel_protocol::native::Field;
 use ouzel_runtime::HistogramCounts;
 
+use super::encode;
 use super::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart};
 use crate::api::admin::snapshots::{Steps, topic_totals};
 use crate::connection::connections::Connections;
-use crate::peers::calls::encode;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 

@@ -14,7 +14,6 @@ use ouzel_protocol::kafka::{
     ListTransactionsRequest, ListTransactionsResponse, ListedTransaction, TransactionTopic, WritableMarker,
     WritableMarkerResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
-use ouzel_protocol::peer::{OwnerRequest, OwnerResponse};
 use ouzel_protocol::{ErrorCode, ProducerId, ShardIndex, TransactionPhase};
 use ouzel_runtime::pace;
 use ouzel_transactions::{IdCursor, TransactionCoordinator, TransactionState, TransactionalId};
@@ -24,12 +23,13 @@ use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::refused_response::refuse;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::api::kafka::row_response::RowResponse;
+use crate::connection::transactional_ids;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::{CoordinatorError, CoordinatorRef};
+use crate::services::transactions;
 use crate::services::transactions::{Transactions, is_any_id_kept};
-use crate::shard::owner_calls::call_coordinator;
 use crate::shard::work_memory::OverBudget;
 
 /// Work memory of a described participant, in bytes. It may be the only one of its topic.
@@ -302,14 +302,14 @@ async fn abort_one(
         return Err(KafkaError::INVALID_REQUEST);
     }
     let producer = identity(marker.producer_id, marker.producer_epoch)?;
-    let call = |request| call_coordinator(&connection.state, producer.id, request);
-    let change = match call(OwnerRequest::Name(producer.id)).await {
-        Ok(OwnerResponse::Named(id)) => format!("abort the transaction of {}", id.escape_debug()),
-        _ => format!("abort the transaction of producer {}", producer.id),
+    let state = &connection.state;
+    let change = match transactional_ids::look_up(state, producer.id).await {
+        Ok(id) => format!("abort the transaction of {}", id.escape_debug()),
+        Err(_) => format!("abort the transaction of producer {}", producer.id),
     };
-    let aborted = call(OwnerRequest::Abort(producer)).await;
+    let aborted = transactions::abort(state, producer).await;
     request.requester(connection).log_outcome(change, aborted.as_ref().err().copied());
     // Kafka's tools try again only at a few codes.
     let for_tool = |error: ErrorCode| if error.is_retriable() { ErrorCode::NotLeader } else { error };
-    aborted.map(drop).map_err(|error| error_map::kafka(for_tool(error)))
+    aborted.map_err(|error| error_map::kafka(for_tool(error)))
 }
