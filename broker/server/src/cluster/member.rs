@@ -7,18 +7,15 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId, ShardIndex};
+use ouzel_protocol::{ClusterId, FeatureLevel, MetadataVersion, NodeId, ReplicaId, SetId};
 use ouzel_runtime::sync::{Event, Notify, Semaphore};
 use ouzel_runtime::{Instant, TaskHandle};
 
 use crate::cluster::copy::changes::Changes;
 use crate::config::setup::{Exit, ShardSetup, SharedHistory};
 use crate::net::join_list::JoinList;
-use crate::peers::link::Link;
+use crate::peers::links::Peer;
 use crate::shard::state::ShardState;
-
-/// A shard of another node.
-pub(crate) type Peer = (NodeId, ShardIndex);
 
 pub(crate) const REPLACED: &str =
     "another data directory has joined the cluster with this node id; only an empty one, or --restored, can replace it";
@@ -42,7 +39,6 @@ pub(crate) struct ShardPeers {
     pub(crate) appended_at_copy: Cell<u64>,
     /// As [`ShardSetup::throttled_until_ns`].
     pub(crate) throttled_until_ns: Arc<AtomicU64>,
-    pub(crate) links: RefCell<BTreeMap<Peer, Rc<Link>>>,
     /// The peers to which a task keeps the link connected.
     pub(crate) dialed: RefCell<BTreeSet<Peer>>,
     /// The highest feature level that each other node has named in its last hello.
@@ -83,7 +79,6 @@ impl ShardPeers {
             changes: Rc::default(),
             appended_at_copy: Cell::new(0),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
-            links: RefCell::default(),
             dialed: RefCell::default(),
             levels: RefCell::default(),
             versions: RefCell::default(),
@@ -120,10 +115,6 @@ impl ShardPeers {
         self.tasks.take().iter().for_each(TaskHandle::cancel);
         self.replica_tasks.take().values().flatten().for_each(TaskHandle::cancel);
         self.state.replicas.take();
-    }
-
-    pub(crate) fn link(&self, peer: Peer) -> Rc<Link> {
-        Rc::clone(self.links.borrow_mut().entry(peer).or_default())
     }
 
     /// Returns the reason why this process is not the node that `image` knows.

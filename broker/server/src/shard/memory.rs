@@ -61,8 +61,8 @@ impl ShardMemory {
         }
     }
 
-    /// Gives the log's cache the memory that all other users leave. `bucket_bytes` is the size of the caches for
-    /// tiered reads. The node's state and the codecs count against all shards equally.
+    /// Gives the log's cache the memory that all other users leave. `bucket_bytes` is the memory of uploads
+    /// and tiered reads. The node's state and the codecs count against all shards equally.
     pub(crate) fn rebalance(&self, bucket_bytes: usize) {
         let state_bytes = self.node_state.used_bytes() / self.shard_count;
         let scale = MemoryScale::beside_state(state_bytes / self.budget.part_bytes);

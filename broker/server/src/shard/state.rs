@@ -25,8 +25,10 @@ use crate::log_limit::ConnectionLines;
 use crate::memory::fair_semaphore::FairSemaphore;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
+use crate::peers::links::PeerLinks;
+use crate::peers::routes::Routes;
 use crate::replication::local::LocalReplica;
-use crate::requests::partition_requests::{OwnerService, PartitionRef};
+use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
 use crate::shard::backups::Backups;
@@ -71,6 +73,10 @@ pub(crate) struct ShardState {
     pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
     /// The links to all shards of this node, by index.
     pub(crate) links: Rc<[ShardLink]>,
+    /// The links to shards of other nodes. Features use them through [`Self::rpc`].
+    pub(crate) peer_links: PeerLinks,
+    /// The handlers of calls to this shard.
+    pub(crate) routes: Routes,
     /// The listeners of this node.
     pub(crate) addresses: Arc<Addresses>,
     /// The keys of this node, and its checks of authentications and permissions.
@@ -79,8 +85,6 @@ pub(crate) struct ShardState {
     pub(crate) partitions: PartitionState,
     /// The partitions of this shard that share sessions use.
     pub(crate) share_partitions: SharePartitions,
-    /// The handler of calls to the owners on this shard. It needs the coordinators, which are created after this state.
-    pub(crate) owner_service: OnceCell<Weak<dyn OwnerService>>,
     /// The handler of queries for the admin server, which needs the coordinators too.
     pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
@@ -125,13 +129,14 @@ impl ShardState {
             traffic_report: RefCell::default(),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
+            peer_links: PeerLinks::default(),
+            routes: Routes::default(),
             nodes_due: JoinList::new(&setup.cluster.join, &addresses).node_count(),
             addresses,
             security: Arc::clone(&setup.security),
             declared_topics: DeclaredTopics::new(setup),
             partitions: PartitionState::new(setup.store.producers_max),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
-            owner_service: OnceCell::new(),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),

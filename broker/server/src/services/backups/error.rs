@@ -5,6 +5,7 @@ use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
 use ouzel_storage::StorageError;
 
+use crate::peers::call::{CallError, RpcError};
 use crate::shard::calls::ShardGone;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +43,8 @@ pub(super) enum RoundError {
         "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
     )]
     LacksChunk { partition: String, time_ms: i64 },
-    #[error("node {node}: {text}")]
-    Node { node: NodeId, code: ErrorCode, text: String },
+    #[error("node {node}: {source}")]
+    Node { node: NodeId, source: RpcError },
 }
 
 impl RoundError {
@@ -61,7 +62,7 @@ impl RoundError {
             // A node may not write until it has read the object `owner`.
             Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
-            Self::Node { code, .. } => *code,
+            Self::Node { source, .. } => source.code(),
         }
     }
 }
@@ -72,9 +73,9 @@ impl From<ShardGone> for RoundError {
     }
 }
 
-impl From<RoundError> for (ErrorCode, String) {
+impl From<RoundError> for CallError {
     fn from(error: RoundError) -> Self {
-        (error.code(), error.to_string())
+        Self::new(error.code(), error)
     }
 }
 
