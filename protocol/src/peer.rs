@@ -35,5 +35,3 @@ pub use repair::{RepairRequest, RepairResponse};
 pub use report::{Fault, NodeReport, Reason, ReportRequest};
 pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};
 pub use share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
-
-pub(crate) use message::choices;

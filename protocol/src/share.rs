@@ -4,9 +4,7 @@
 pub use crate::ids::{ShareSequence, ShareTicket};
 
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
-use crate::native::table::structures;
-use crate::native::{DecodeError, Field, Reader};
-use crate::peer::choices;
+use crate::native::table::{choices, structures};
 
 /// The highest limit of a group for the unfinished records of a share partition (rule S8).
 pub const UNFINISHED_COUNT_MAX: u32 = 4000;

@@ -11,6 +11,7 @@ use ouzel_broker_core::Command;
 use ouzel_broker_core::access::Resource;
 use ouzel_client::{Client, ClientError, OffsetReset, ProducerConfig, Record, ResetTo, TopicPartition};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, TopicId};
 
 use super::Admin;
@@ -34,6 +35,7 @@ pub(super) async fn create(
         partitions,
         replication_factor: 0,
         configs: configs.into_iter().collect(),
+        holder: Holder::UNKNOWN,
     };
     let shortfall = propose(&admin, &client, command, &topic, "created").await?;
     let warnings = warnings(&admin, &client, &topic).await;

@@ -8,6 +8,7 @@ use ouzel_admin_api as api;
 use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{Command, GroupSetting, MetadataImage};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::holders::Holder;
 
 use super::Admin;
 use super::changes::propose_about;
@@ -51,7 +52,7 @@ pub(super) async fn change(
 ) -> HandlerResult<api::GroupChanged> {
     let changes = Vec::from_iter(body.parse("change a group")?.configs);
     client.authorizer.check_group_settings(&changes)?;
-    let command = Command::AlterGroupSettings { group: group.clone(), changes };
+    let command = Command::AlterGroupSettings { group: group.clone(), changes, holder: Holder::UNKNOWN };
     let shortfall = propose_about(&admin, &client, command, &format!("group {group}"), "changed").await?;
 
     let sees_settings = client.authorizer.allows(Operation::DescribeConfigs, Resource::group(&group));

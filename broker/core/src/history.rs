@@ -6,10 +6,9 @@
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::{HistoryMark, HistoryReport, HistoryStatus, Members, ObservedMark};
-use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, ReplicaId};
+use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, ReplicaId, structures};
 
 use crate::limits::NODE_COUNT_MAX;
-use crate::tagged::fields;
 
 /// Starts that a history keeps. A peer that has missed more of them cannot check the history.
 const START_COUNT_MAX: usize = 64;
@@ -40,8 +39,8 @@ pub enum HistoryComparison {
     Parted,
 }
 
-fields! {
-    History: owner, standing, starts, sightings;
+structures! {
+    impl History { owner, standing, starts, sightings }
 }
 
 impl Default for History {

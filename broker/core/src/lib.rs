@@ -53,7 +53,6 @@ pub mod recovery;
 pub mod replica;
 mod state_kind;
 pub mod tables;
-mod tagged;
 mod topic_config;
 pub mod traffic;
 pub mod unclean_election;

@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::NodeId;
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
+use ouzel_protocol::native::Finding;
+use ouzel_protocol::{NodeId, structures};
 
 use crate::limits;
 use crate::metadata::MetadataImage;
 use crate::state_kind::StateKind;
-use crate::tagged::fields;
 
 /// Share of its limit at which a table gets a warning, in percent.
 pub const WARNING_PERCENT: u64 = 70;
@@ -73,7 +72,9 @@ pub struct TableReport {
     pub holders: Vec<(Holder, u64)>,
 }
 
-fields! { TableReport: name, counts_bytes, used, limit, holders; }
+structures! {
+    impl TableReport { name, counts_bytes, used, limit, holders }
+}
 
 impl From<TableUsage> for TableReport {
     fn from(TableUsage { table, used, limit, holders, .. }: TableUsage) -> Self {

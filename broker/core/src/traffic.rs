@@ -4,10 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ouzel_protocol::PartitionId;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-
-use crate::tagged::fields;
+use ouzel_protocol::{PartitionId, structures};
 
 /// Periods in the window of `balance.window.ms`.
 pub const PERIOD_COUNT: usize = 5;
@@ -136,8 +134,8 @@ impl Field for Rates {
     }
 }
 
-fields! {
-    Traffic: produced, fetched;
+structures! {
+    impl Traffic { produced, fetched }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod seeds;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::{Command, MetadataImage, Partition, Record};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ClusterId, Incarnation, NodeId, PartitionId, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -33,6 +34,7 @@ fn random_command(rng: &mut SmallRng, image: &MetadataImage) -> Command {
             partitions: rng.random_range(0..9),
             replication_factor: u16::from(rng.random_ratio(1, 20)) * 3,
             configs: if rng.random_ratio(1, 3) { vec![(key.to_owned(), value.to_owned())] } else { Vec::new() },
+            holder: Holder::UNKNOWN,
         },
         5 | 6 => Command::DeleteTopic { name },
         11 => Command::NameCluster { cluster_id: ClusterId::from_random(rng.random()) },

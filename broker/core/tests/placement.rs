@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ouzel_broker_core::planner::{self, Balancer, EVEN, PlannedMove};
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Registration};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{DirectoryId, Incarnation, NodeId, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -44,12 +45,25 @@ impl Cluster {
 
 fn create(id: u128, partitions: u32, replication_factor: u16) -> Command {
     let name = format!("t{id}");
-    Command::CreateTopic { name, topic_id: TopicId(id), partitions, replication_factor, configs: Vec::new() }
+    Command::CreateTopic {
+        name,
+        topic_id: TopicId(id),
+        partitions,
+        replication_factor,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }
 
 fn create_on_first_nodes(id: u128, partitions: u32, factor: u16) -> Command {
     let replicas = vec![(0..factor.into()).map(NodeId).collect(); partitions as usize];
-    Command::CreateAssigned { name: format!("t{id}"), topic_id: TopicId(id), replicas, configs: Vec::new() }
+    Command::CreateAssigned {
+        name: format!("t{id}"),
+        topic_id: TopicId(id),
+        replicas,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }
 
 #[test]

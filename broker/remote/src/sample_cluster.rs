@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use futures_util::FutureExt;
 use ouzel_broker_core::{ChunkEntry, ChunkId, Command, MetadataImage, Tier, TierChange, TierStep};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::{PackId, Piece};
 use ouzel_protocol::{
     BatchHeader, ClusterId, FeatureLevel, Incarnation, LeaderEpoch, NodeId, Offset, PartitionId, TopicId,
@@ -45,6 +46,7 @@ impl SampleCluster {
             partitions: 1,
             replication_factor: 1,
             configs: vec![("remote.storage.enable".to_owned(), "true".to_owned())],
+            holder: Holder::UNKNOWN,
         });
         cluster
     }

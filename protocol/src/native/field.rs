@@ -6,6 +6,7 @@
 use super::frame::FRAME_BYTES_MAX;
 use super::limits::{PARTITIONS_MAX, SHARDS_MAX, STRING_BYTES_MAX, TOPICS_MAX};
 use super::reader::Reader;
+use super::table::structures;
 use crate::cluster_id::ClusterId;
 use crate::durability::Durability;
 use crate::error_code::ErrorCode;
@@ -32,6 +33,12 @@ pub trait Field: Sized {
 
     /// Appends the value. Panics when a text or list exceeds its limit.
     fn write(&self, out: &mut Vec<u8>);
+}
+
+/// Returns [`Field::BYTES_MIN`] of the field that a function selects, so that a table need not repeat the field's type.
+#[doc(hidden)]
+pub const fn bytes_min_of<S, T: Field>(_: fn(&S) -> &T) -> usize {
+    T::BYTES_MIN
 }
 
 macro_rules! integers {
@@ -95,28 +102,13 @@ ids! {
     TransactionNumber(u32),
 }
 
-/// Implements the encoding of structures that other modules define: their fields in this order.
-macro_rules! sequences {
-    ($($name:ident {$($field:ident: $type:ty),*} $(list $list_max:expr)?;)*) => {$(
-        impl Field for $name {
-            const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
-            $(const LIST_MAX: usize = $list_max;)?
+/// Largest number of aborted ranges in one list: as many as fit into a frame.
+const ABORTED_RANGES_MAX: usize = FRAME_BYTES_MAX / 16;
 
-            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-                Ok(Self {$($field: reader.read(stringify!($field))?,)*})
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                $(self.$field.write(out);)*
-            }
-        }
-    )*};
-}
-
-sequences! {
-    AbortedRange { producer: ProducerId, first_offset: Offset } list FRAME_BYTES_MAX / 16;
-    Marker { producer: ProducerIdentity, outcome: Outcome, number: Option<TransactionNumber> };
-    ProducerIdentity { id: ProducerId, epoch: ProducerEpoch };
+structures! {
+    impl AbortedRange, list ABORTED_RANGES_MAX { producer, first_offset }
+    impl Marker { producer, outcome, number }
+    impl ProducerIdentity { id, epoch }
 }
 
 /// One byte: 0 for an abort, 1 for a commit.

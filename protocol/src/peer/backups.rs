@@ -1,8 +1,7 @@
 //! The calls with which the leader of the metadata makes a backup. They need feature level 10.
 
-use super::message::choices;
 use crate::ids::{LeaderEpoch, MetadataVersion, Offset, PartitionId};
-use crate::native::table::structures;
+use crate::native::table::{choices, structures};
 use crate::native::{DecodeError, Field, Reader};
 
 macro_rules! random_ids {

@@ -7,39 +7,8 @@ use crate::error_code::ErrorCode;
 use crate::ids::{
     FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex,
 };
-use crate::native::table::structures;
+use crate::native::table::{choices, structures};
 use crate::native::{DecodeError, Field, Reader};
-
-/// Defines enums whose encoding is a byte for the variant, and then its content.
-macro_rules! choices {
-    ($($(#[$attribute:meta])* $name:ident {$($(#[$doc:meta])* $number:literal: $variant:ident $(($value:ident: $type:ty))?;)*})*) => {$(
-        $(#[$attribute])*
-        #[allow(missing_docs, reason = "the names of most variants need no comment")]
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub enum $name {$($(#[$doc])* $variant $(($type))?,)*}
-
-        impl Field for $name {
-            const BYTES_MIN: usize = 1;
-
-            fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-                let start = *reader;
-                match reader.read::<u8>(what)? {
-                    $($number => Ok(Self::$variant $((reader.read(stringify!($value))?))?),)*
-                    got => Err(start.unknown(what, concat!("a kind of ", stringify!($name)), got)),
-                }
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                match self {$(Self::$variant $(($value))? => {
-                    out.push($number);
-                    $($value.write(out);)?
-                })*}
-            }
-        }
-    )*};
-}
-
-pub(crate) use choices;
 
 choices! {
     /// The content of a frame.

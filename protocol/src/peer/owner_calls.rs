@@ -1,10 +1,9 @@
 //! The calls from any shard to the owner of a partition, on any node. Transactions and share groups use them.
 
 use super::backups::CutId;
-use super::message::choices;
 use super::share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
 use crate::ids::{PartitionId, ProducerId};
-use crate::native::table::structures;
+use crate::native::table::{choices, structures};
 use crate::native::{DecodeError, Field, Reader};
 use crate::transaction::{Marker, ProducerIdentity, TransactionNumber};
 use crate::{LeaderEpoch, OffsetSpec, ProducerEpoch};

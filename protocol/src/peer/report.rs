@@ -1,10 +1,10 @@
 //! The report of a node about itself: the bodies of [`Call::GetReport`](super::Call::GetReport). Their tables are
 //! their layouts.
 
-use super::message::{SetStatus, choices};
+use super::message::SetStatus;
 use crate::ids::{MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
-use crate::native::table::structures;
-use crate::native::{DecodeError, DiskSpace, Field, Reader};
+use crate::native::DiskSpace;
+use crate::native::table::{choices, structures};
 
 structures! {
     /// A request for a [`NodeReport`].

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Durability, Offset, ProducerEpoch, ProducerId, ProducerStamp, TopicId, patched_prefix};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_storage::{Proof, Retention, StorageError};
@@ -294,6 +295,7 @@ impl Load {
             partitions: rng.random_range(1..=most / 4).min(capacity) as u32,
             replication_factor: 1,
             configs: vec![("ouzel.durability".to_owned(), level.to_owned())],
+            holder: Holder::UNKNOWN,
         };
         let image = self.node.commit(command).await?;
         self.open_new(&image, &name)

@@ -8,13 +8,12 @@ use ouzel_protocol::access::{
     ANONYMOUS_USER, AclBinding, CLUSTER_NAME, QuotaEntity, QuotaKey, ResourceType, ScramCredential, ScramMechanism,
     TOKEN_USER, USER_PREFIX, WILDCARD,
 };
-use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::choices;
 use rpds::RedBlackTreeSetSync;
 
 use super::Access;
 use crate::error::MetadataError;
 use crate::limits::{ACCESS_NAME_BYTES_MAX, ACL_COUNT_MAX, QUOTA_COUNT_MAX, USER_COUNT_MAX};
-use crate::tagged::variants;
 
 /// A change of users, ACLs or quotas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,15 +35,15 @@ pub enum AccessChange {
     SetQuotas { entity: QuotaEntity, rates: Vec<(QuotaKey, Option<u64>)> },
 }
 
-variants! {
-    AccessChange {
-        1 Enforce;
-        2 SetCredentials: user, credentials;
-        3 DeleteCredentials: user, mechanisms;
-        4 AddAcl: acl;
-        5 DeleteAcl: acl;
-        6 SetQuotas: entity, rates;
-        7 RequireToken: is_required;
+choices! {
+    impl AccessChange {
+        1: Enforce;
+        2: SetCredentials { user, credentials };
+        3: DeleteCredentials { user, mechanisms };
+        4: AddAcl { acl };
+        5: DeleteAcl { acl };
+        6: SetQuotas { entity, rates };
+        7: RequireToken { is_required };
     }
 }
 

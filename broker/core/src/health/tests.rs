@@ -1,6 +1,7 @@
 //! Each flaw of a cluster spoils the verdict, on whichever node it is and whichever node is asked.
 
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::Reason;
 use ouzel_protocol::{DirectoryId, Incarnation, MetadataVersion, ShardIndex, TopicId};
@@ -30,7 +31,17 @@ impl Cluster {
             let topic_id = TopicId(u128::from(replication_factor) + 8);
             let name = name.to_owned();
             let configs = Vec::new();
-            run(&mut image, Command::CreateTopic { name, topic_id, partitions: 6, replication_factor, configs });
+            run(
+                &mut image,
+                Command::CreateTopic {
+                    name,
+                    topic_id,
+                    partitions: 6,
+                    replication_factor,
+                    configs,
+                    holder: Holder::UNKNOWN,
+                },
+            );
         }
         let statuses = image.sets().map(|(set, of_set)| {
             let leader = Some(of_set.nodes[0]);

@@ -3,10 +3,9 @@
 //! The metadata says which nodes have the replicas of a set. It never says who leads: each set elects by itself.
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, ShardIndex};
+use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, ShardIndex, structures};
 
 use crate::endpoint::{Endpoint, ListenerProtocol};
-use crate::tagged::fields;
 
 /// The facts that a node tells its cluster at every start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,11 +68,11 @@ impl ReplicaSet {
     }
 }
 
-fields! {
-    Endpoint: listener, protocol, host, port, shard_ports;
-    Registration: directory_id, rack, endpoints;
-    Member: id, registration;
-    ReplicaSet: nodes, slot, bootstrap_nodes;
+structures! {
+    impl Endpoint { listener, protocol, host, port, shard_ports }
+    impl Registration { directory_id, rack, endpoints }
+    impl Member { id, registration }
+    impl ReplicaSet { nodes, slot, bootstrap_nodes }
 }
 
 impl Field for ListenerProtocol {

@@ -28,7 +28,14 @@ fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<Rep
 fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
     let name = format!("t{id}");
     let topic_id = TopicId(u128::from(id) + 2);
-    Command::CreateTopic { name, topic_id, partitions, replication_factor, configs: Vec::new() }
+    Command::CreateTopic {
+        name,
+        topic_id,
+        partitions,
+        replication_factor,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }
 
 /// Carries a command out. The command, its records and the new image must survive their encodings.

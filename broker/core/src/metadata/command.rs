@@ -2,9 +2,9 @@
 //! Their rules are in `propose.rs`.
 
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId,
+    choices,
 };
 
 use super::batch_limits::BatchLimits;
@@ -14,13 +14,11 @@ use super::settings::level_of_setting;
 use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, TierChange, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
-use crate::limits::{MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
-
-/// The kind of [`Command::ChargedTo`].
-const CHARGED_TO: u8 = 40;
+use crate::limits::{ENTRY_RECORD_COUNT_MAX, MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 
 /// A request to change the metadata. The caller supplies newly drawn ids and facts about its host. In `configs`, `None`
-/// returns a setting to its default.
+/// returns a setting to its default. A `holder` is the client that is charged for what the command adds to a shared
+/// table. Callers pass [`Holder::UNKNOWN`], and [`Command::charged_to`] fills it in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of the fields suffice")]
 pub enum Command {
@@ -31,6 +29,7 @@ pub enum Command {
         partitions: u32,
         replication_factor: u16,
         configs: Vec<(String, String)>,
+        holder: Holder,
     },
     /// Deletes a topic and its partitions.
     DeleteTopic { name: String },
@@ -58,7 +57,13 @@ pub enum Command {
     /// Raises the feature level. The caller has checked that all nodes support it.
     RaiseLevel { level: FeatureLevel },
     /// Creates a topic with one partition for each list of nodes.
-    CreateAssigned { name: String, topic_id: TopicId, replicas: Vec<Vec<NodeId>>, configs: Vec<(String, String)> },
+    CreateAssigned {
+        name: String,
+        topic_id: TopicId,
+        replicas: Vec<Vec<NodeId>>,
+        configs: Vec<(String, String)>,
+        holder: Holder,
+    },
     /// Adds one partition for each list of nodes, so that the topic has `partitions` in all.
     AddAssigned { name: String, partitions: u32, replicas: Vec<Vec<NodeId>> },
     /// Names the replication factor of a topic. Its partitions then move to as many nodes.
@@ -99,35 +104,31 @@ pub enum Command {
     /// Sets the owner of the bucket, unless the metadata has another one than `before`.
     SetBucketOwner { before: Option<OwnerId>, owner: OwnerId },
     /// Changes settings of a group, which need not exist.
-    AlterGroupSettings { group: String, changes: Vec<(String, Option<String>)> },
-    /// Creates a topic or the settings of a group, and charges them to a holder. See [`Command::charged_to`].
-    ChargedTo { holder: Holder, command: Box<Command> },
+    AlterGroupSettings { group: String, changes: Vec<(String, Option<String>)>, holder: Holder },
 }
 
 impl Command {
-    /// Returns the command with its client, if it may fill a shared table and a cluster of this level records holders.
+    /// Charges the command to a client, if it may fill a shared table and a cluster of this level records holders.
     #[must_use]
-    pub fn charged_to(self, holder: &Holder, level: FeatureLevel) -> Self {
-        let is_charged = match &self {
-            Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } => !internal::is_internal(name),
-            Self::AlterGroupSettings { .. } => true,
-            _ => false,
-        };
-        if level < FeatureLevel::HISTORY || *holder == Holder::UNKNOWN || !is_charged {
+    pub fn charged_to(mut self, client: &Holder, level: FeatureLevel) -> Self {
+        if level < FeatureLevel::HISTORY {
             return self;
         }
-        Self::ChargedTo { holder: holder.clone(), command: Box::new(self) }
-    }
 
-    /// Returns the command without its holder.
-    pub fn uncharged(&self) -> &Self {
-        if let Self::ChargedTo { command, .. } = self { command } else { self }
+        match &mut self {
+            Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } if internal::is_internal(name) => {}
+            Self::CreateTopic { holder, .. }
+            | Self::CreateAssigned { holder, .. }
+            | Self::AlterGroupSettings { holder, .. } => holder.clone_from(client),
+            _ => {}
+        }
+        self
     }
 
     /// Returns whether the command adds partitions.
     pub fn adds_partitions(&self) -> bool {
         matches!(
-            self.uncharged(),
+            self,
             Self::CreateTopic { .. }
                 | Self::AlterTopic { partitions: Some(_), .. }
                 | Self::CreateAssigned { .. }
@@ -137,7 +138,7 @@ impl Command {
 
     /// Returns the number of partitions that the command creates, changes or deletes. Its time grows with them.
     pub fn partition_count(&self, image: &MetadataImage) -> usize {
-        let count = match self.uncharged() {
+        let count = match self {
             Self::CreateTopic { partitions: 0, .. } => image.setting(ClusterKey::Partitions) as usize,
             Self::CreateTopic { partitions, .. }
             | Self::AlterTopic { partitions: Some(partitions), .. }
@@ -155,8 +156,7 @@ impl Command {
 
     /// Returns the lowest feature level whose binaries can read the record of the command.
     pub(super) fn level(&self) -> FeatureLevel {
-        // Rust 1.95 miscompiles the recursive form of this function (decision 90).
-        let level = match self.uncharged() {
+        match self {
             Self::AlterCluster { configs } => {
                 let names = configs.iter().filter(|(_, text)| text.is_some()).map(|(name, _)| name);
                 names.map(|name| level_of_setting(name)).fold(FeatureLevel::OLDEST, FeatureLevel::max)
@@ -167,8 +167,7 @@ impl Command {
             Self::SetBucketOwner { .. } => FeatureLevel::TIERS,
             Self::AlterGroupSettings { .. } => FeatureLevel::QUEUES,
             _ => FeatureLevel::OLDEST,
-        };
-        if matches!(self, Self::ChargedTo { .. }) { level.max(FeatureLevel::HISTORY) } else { level }
+        }
     }
 
     /// Returns the number of moves or sets that the command names.
@@ -200,7 +199,7 @@ impl Command {
             replicas.len() <= TOPIC_PARTITION_COUNT_MAX as usize
                 && replicas.iter().all(|nodes| nodes.len() <= NODE_COUNT_MAX)
         };
-        match self.uncharged() {
+        match self {
             Self::CreateTopic { name, configs, .. } => fits(name) && pairs_fit(configs),
             Self::CreateAssigned { name, replicas, configs, .. } => {
                 fits(name) && lists_fit(replicas) && pairs_fit(configs)
@@ -208,7 +207,7 @@ impl Command {
             Self::AddAssigned { name, replicas, .. } => fits(name) && lists_fit(replicas),
             Self::DeleteTopic { name } | Self::SetFactor { name, .. } => fits(name),
             Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
-            Self::AlterGroupSettings { group, changes } => fits(group) && all_fit(changes),
+            Self::AlterGroupSettings { group, changes, .. } => fits(group) && all_fit(changes),
             Self::AlterCluster { configs } => all_fit(configs),
             Self::AlterAccess { change } => change.check_form().is_ok(),
             _ => self.move_count() <= MOVE_COUNT_MAX,
@@ -216,114 +215,82 @@ impl Command {
     }
 }
 
-/// Encodes a command as one byte for its kind, and then its fields.
-macro_rules! encodings {
-    ($($number:literal $kind:ident: $($field:ident),*;)*) => {
-        impl Field for Command {
-            const BYTES_MIN: usize = 1;
-            const LIST_MAX: usize = crate::limits::ENTRY_RECORD_COUNT_MAX;
-
-            fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-                let (holder, kind): (Option<Holder>, u8) = match reader.read(what)? {
-                    CHARGED_TO => (Some(reader.read("holder")?), reader.read(what)?),
-                    kind => (None, kind),
-                };
-                let command = match kind {
-                    $($number => Ok(Self::$kind { $($field: reader.read(stringify!($field))?),* }),)*
-                    // The first layout of a registration. It names no member, so it replaces none.
-                    9 => {
-                        let ((node, registration), _): (_, bool) = reader.read("registration")?;
-                        Ok(Self::RegisterNode { node, registration, replaces: None, may_lose: false })
-                    }
-                    got => Err(reader.unknown(what, "a kind of command", got)),
-                }?;
-                match (holder, &command) {
-                    (None, _) => Ok(command),
-                    (
-                        Some(holder),
-                        Self::CreateTopic { .. } | Self::CreateAssigned { .. } | Self::AlterGroupSettings { .. },
-                    ) => Ok(Self::ChargedTo { holder, command: Box::new(command) }),
-                    // Another command would escape the checks of its kind.
-                    (Some(_), _) => Err(reader.unknown(what, "a command that has a holder", kind)),
-                }
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                match self {
-                    $(Self::$kind { $($field),* } => {
-                        out.push($number);
-                        $($field.write(out);)*
-                    })*
-                    Self::ChargedTo { holder, command } => {
-                        out.push(CHARGED_TO);
-                        holder.write(out);
-                        command.write(out);
-                    }
-                }
-            }
-        }
-    };
-}
-
-encodings! {
-    1 CreateTopic: name, topic_id, partitions, replication_factor, configs;
-    2 DeleteTopic: name;
-    3 DeleteTopicById: topic_id;
-    4 AlterTopic: name, partitions, configs;
-    5 AlterCluster: configs;
-    6 NodeStarted: node, incarnation, shards;
-    7 NameCluster: cluster_id;
-    8 AllocateProducerIds: count;
-    10 RegisterNode: node, registration, replaces, may_lose;
-    11 SetBatchLimits: node, limits;
-    12 FoundSettings: node, configs;
-    13 RaiseLevel: level;
-    14 CreateAssigned: name, topic_id, replicas, configs;
-    15 AddAssigned: name, partitions, replicas;
-    16 SetFactor: name, factor;
-    17 SetDecommission: node, departure;
-    18 SetDiskSize: node, bytes;
-    19 SetThrottle: node, sending, receiving;
-    20 RemoveNode: node;
-    21 QueueMoves: cause, targets;
-    22 CancelMoves: seen, partitions;
-    23 BeginMoves: seen, partitions;
-    24 FreezeMoves: seen, partitions;
-    25 ReopenMoves: freeze, partitions;
-    26 EndMoves: freeze, epochs;
-    27 RetireSets: sets, term_max;
-    28 UncleanElection: from, assignments, term_max;
-    29 AlterAccess: change;
-    30 SetMaintenance: node, is_on;
-    31 ChangeTiers: changes;
-    32 ForgetPredecessors: ;
-    33 SetBucketOwner: before, owner;
-    34 AlterGroupSettings: group, changes;
+choices! {
+    impl Command, list ENTRY_RECORD_COUNT_MAX {
+        1: CreateTopic { name, topic_id, partitions, replication_factor, configs, holder };
+        2: DeleteTopic { name };
+        3: DeleteTopicById { topic_id };
+        4: AlterTopic { name, partitions, configs };
+        5: AlterCluster { configs };
+        6: NodeStarted { node, incarnation, shards };
+        7: NameCluster { cluster_id };
+        8: AllocateProducerIds { count };
+        10: RegisterNode { node, registration, replaces, may_lose };
+        11: SetBatchLimits { node, limits };
+        12: FoundSettings { node, configs };
+        13: RaiseLevel { level };
+        14: CreateAssigned { name, topic_id, replicas, configs, holder };
+        15: AddAssigned { name, partitions, replicas };
+        16: SetFactor { name, factor };
+        17: SetDecommission { node, departure };
+        18: SetDiskSize { node, bytes };
+        19: SetThrottle { node, sending, receiving };
+        20: RemoveNode { node };
+        21: QueueMoves { cause, targets };
+        22: CancelMoves { seen, partitions };
+        23: BeginMoves { seen, partitions };
+        24: FreezeMoves { seen, partitions };
+        25: ReopenMoves { freeze, partitions };
+        26: EndMoves { freeze, epochs };
+        27: RetireSets { sets, term_max };
+        28: UncleanElection { from, assignments, term_max };
+        29: AlterAccess { change };
+        30: SetMaintenance { node, is_on };
+        31: ChangeTiers { changes };
+        32: ForgetPredecessors;
+        33: SetBucketOwner { before, owner };
+        34: AlterGroupSettings { group, changes, holder };
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use ouzel_protocol::native::{Field, Reader};
+
     use super::*;
 
     #[test]
-    fn only_a_command_that_fills_a_shared_table_is_decoded_with_a_holder() {
-        let charged = |command| Command::ChargedTo { holder: Holder::user("shop"), command: Box::new(command) };
-        let name = || "orders".to_owned();
-        let topic_id = TopicId(1);
-        let create =
-            Command::CreateTopic { name: name(), topic_id, partitions: 1, replication_factor: 1, configs: vec![] };
-        for (inner, is_admitted) in [
-            (create.clone(), true),
-            (Command::CreateAssigned { name: name(), topic_id, replicas: vec![], configs: vec![] }, true),
-            (Command::AlterAccess { change: AccessChange::Enforce }, false),
-            (Command::AlterGroupSettings { group: name(), changes: vec![] }, true),
-            (charged(create), false),
-        ] {
-            let command = charged(inner);
+    fn only_a_command_that_fills_a_shared_table_is_charged_and_its_holder_survives_the_encoding() {
+        let shop = Holder::user("shop");
+        for (command, expected) in commands_of(&Holder::UNKNOWN).into_iter().zip(commands_of(&shop)) {
             let mut bytes = Vec::new();
-            command.write(&mut bytes);
-            let decoded = Reader::new("proposal", &bytes).read::<Command>("command");
-            assert_eq!(decoded.ok(), is_admitted.then_some(command));
+            command.charged_to(&shop, FeatureLevel::NEWEST).write(&mut bytes);
+            assert_eq!(Reader::new("proposal", &bytes).read::<Command>("command"), Ok(expected));
         }
+    }
+
+    /// Returns three commands with this holder, and two that are charged to nobody.
+    fn commands_of(holder: &Holder) -> [Command; 5] {
+        let topic_id = TopicId(1);
+        [
+            Command::CreateTopic {
+                name: "orders".to_owned(),
+                topic_id,
+                partitions: 1,
+                replication_factor: 1,
+                configs: Vec::new(),
+                holder: holder.clone(),
+            },
+            Command::CreateAssigned {
+                name: "orders".to_owned(),
+                topic_id,
+                replicas: Vec::new(),
+                configs: Vec::new(),
+                holder: holder.clone(),
+            },
+            Command::AlterGroupSettings { group: "mail".to_owned(), changes: Vec::new(), holder: holder.clone() },
+            Command::create_internal_topic(internal::OFFSETS_TOPIC, topic_id),
+            Command::AlterAccess { change: AccessChange::Enforce },
+        ]
     }
 }

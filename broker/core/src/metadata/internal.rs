@@ -3,6 +3,7 @@
 //! choose these values, and nobody may change them.
 
 use ouzel_protocol::TopicId;
+use ouzel_protocol::holders::Holder;
 
 use super::{Command, Topic};
 use crate::error::MetadataError;
@@ -41,6 +42,7 @@ impl Command {
             partitions: INTERNAL_PARTITION_COUNT,
             replication_factor: 0,
             configs: internal_configs(name),
+            holder: Holder::UNKNOWN,
         }
     }
 }

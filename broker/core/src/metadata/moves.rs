@@ -14,10 +14,8 @@ use std::fmt;
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId, choices, structures};
 use rpds::RedBlackTreeMapSync;
-
-use crate::tagged::{fields, variants};
 
 /// The place of a partition's replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,30 +161,32 @@ impl fmt::Display for MoveRecord {
     }
 }
 
-variants! {
-    Phase {
-        1 Queued;
-        2 Copying;
-        3 Frozen;
+choices! {
+    impl Phase {
+        1: Queued;
+        2: Copying;
+        3: Frozen;
     }
-    Cause {
-        1 Reassignment;
-        2 Factor;
-        3 Drain;
-        4 Racks;
-        5 Balance;
-        6 Disks;
-        7 Cores: slot;
+
+    impl Cause {
+        1: Reassignment;
+        2: Factor;
+        3: Drain;
+        4: Racks;
+        5: Balance;
+        6: Disks;
+        7: Cores { slot };
     }
-    MoveRecord {
-        1 Queued: cause, targets;
-        2 Cancelled: partitions;
-        3 Begun: sets;
-        4 Frozen: partitions;
-        5 Reopened: partitions;
-        6 Ended: epochs;
-        7 SetsRetired: sets, term_max;
-        8 UncleanlyElected: assignments, term_max;
+
+    impl MoveRecord {
+        1: Queued { cause, targets };
+        2: Cancelled { partitions };
+        3: Begun { sets };
+        4: Frozen { partitions };
+        5: Reopened { partitions };
+        6: Ended { epochs };
+        7: SetsRetired { sets, term_max };
+        8: UncleanlyElected { assignments, term_max };
     }
 }
 
@@ -208,6 +208,6 @@ impl Field for ReplicaAssignment {
     }
 }
 
-fields! {
-    Move: nodes, set, cause, phase, since;
+structures! {
+    impl Move { nodes, set, cause, phase, since }
 }

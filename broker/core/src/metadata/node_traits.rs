@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{NodeId, ReplicaId};
-
-use crate::tagged::variants;
+use ouzel_protocol::{NodeId, ReplicaId, choices};
 
 /// The flag of encoded traits that says that a decommission follows.
 const LEAVES: u8 = 1;
@@ -69,10 +67,10 @@ pub(super) struct NodeRegistry {
     pub(super) removed: BTreeMap<NodeId, ReplicaId>,
 }
 
-variants! {
-    Decommission {
-        1 Drain;
-        2 Removal;
+choices! {
+    impl Decommission {
+        1: Drain;
+        2: Removal;
     }
 }
 

@@ -36,16 +36,16 @@ impl MetadataImage {
     /// [`prerequisite`](Self::prerequisite).
     pub fn propose_without(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         let Some(prerequisite) = self.prerequisite(&command, down) else {
-            return self.decide(command, Holder::UNKNOWN, down);
+            return self.decide(command, down);
         };
         let mut next = self.clone();
         next.apply(&prerequisite)?;
-        next.decide(command, Holder::UNKNOWN, down)
+        next.decide(command, down)
     }
 
     /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
-        let size = match command.uncharged() {
+        let size = match command {
             Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
@@ -65,7 +65,7 @@ impl MetadataImage {
         if needed <= self.level() { Ok(()) } else { Err(MetadataError::LevelTooLow { needed, level: self.level() }) }
     }
 
-    fn decide(&self, command: Command, holder: Holder, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
+    fn decide(&self, command: Command, down: &BTreeSet<NodeId>) -> Result<Record, MetadataError> {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
@@ -74,15 +74,14 @@ impl MetadataImage {
             return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
         }
         match command {
-            Command::ChargedTo { holder, command } => self.decide(*command, holder, down),
             Command::RegisterNode { node, registration, replaces, may_lose } => {
                 self.propose_member(node, registration, replaces, may_lose)
             }
-            Command::CreateTopic { name, topic_id, partitions, replication_factor, configs } => {
+            Command::CreateTopic { name, topic_id, partitions, replication_factor, configs, holder } => {
                 let counts = (partitions, replication_factor);
                 self.propose_create(name, topic_id, holder, counts, &configs, Choice::Avoiding(down))
             }
-            Command::CreateAssigned { name, topic_id, replicas, configs } => {
+            Command::CreateAssigned { name, topic_id, replicas, configs, holder } => {
                 let counts = (replicas.len() as u32, replicas.first().map_or(1, Vec::len) as u16);
                 self.propose_create(name, topic_id, holder, counts, &configs, Choice::Assigned(&replicas))
             }
@@ -101,7 +100,9 @@ impl MetadataImage {
                 check_config_count(configs.len())?;
                 self.propose_settings(&configs)
             }
-            Command::AlterGroupSettings { group, changes } => self.propose_group_settings(&group, &changes, holder),
+            Command::AlterGroupSettings { group, changes, holder } => {
+                self.propose_group_settings(&group, &changes, holder)
+            }
             Command::SetBatchLimits { node, .. } if !self.members.contains_key(&node) => Err(MetadataError::NoNode),
             Command::SetBatchLimits { node, limits } => Ok(Record::BatchLimitsSet { node, limits }),
             Command::FoundSettings { node, configs } => self.propose_bootstrapped(node, &configs),

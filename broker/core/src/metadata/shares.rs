@@ -117,7 +117,14 @@ mod tests {
         let create = || {
             let topic_id = TopicId(image.version().0.into());
             let name = topic_id.0.to_string();
-            let command = Command::CreateTopic { name, topic_id, partitions, replication_factor: 0, configs: vec![] };
+            let command = Command::CreateTopic {
+                name,
+                topic_id,
+                partitions,
+                replication_factor: 0,
+                configs: vec![],
+                holder: Holder::UNKNOWN,
+            };
             run(image, command.charged_to(&Holder::user(user), image.level()), bytes_max).ok()
         };
         std::iter::from_fn(create).count()

@@ -381,6 +381,7 @@ mod tests {
             partitions,
             replication_factor: 1,
             configs: vec![("ouzel.durability".to_owned(), "written".to_owned())],
+            holder: Holder::UNKNOWN,
         };
         let start = |incarnation, shards| Command::NodeStarted {
             node: NodeId(0),

@@ -177,6 +177,7 @@ pub(super) fn far_above(first_epoch: LeaderEpoch, term_max: u64, max: u32) -> Le
 #[cfg(test)]
 mod tests {
     use ouzel_protocol::TopicId;
+    use ouzel_protocol::holders::Holder;
 
     use super::*;
     use crate::{ChunkEntry, ChunkId, ClusterKey, ClusterSettings, Command, Record, Tier};
@@ -199,7 +200,14 @@ mod tests {
             Command::RaiseLevel { level: FeatureLevel::NEWEST },
             Command::NameCluster { cluster_id: ClusterId(1) },
             Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
-            Command::CreateTopic { name, topic_id: TopicId(9), partitions: 1, replication_factor: 1, configs: vec![] },
+            Command::CreateTopic {
+                name,
+                topic_id: TopicId(9),
+                partitions: 1,
+                replication_factor: 1,
+                configs: vec![],
+                holder: Holder::UNKNOWN,
+            },
         ] {
             change(&mut image, command);
         }
@@ -225,7 +233,7 @@ mod tests {
     fn a_restore_keeps_the_settings_of_groups() {
         let mut old = single_node();
         let changes = vec![("ouzel.share.order".to_owned(), Some("key".to_owned()))];
-        change(&mut old, Command::AlterGroupSettings { group: "mail".to_owned(), changes });
+        change(&mut old, Command::AlterGroupSettings { group: "mail".to_owned(), changes, holder: Holder::UNKNOWN });
 
         let new = stored(&old).restored(ClusterId(2), NodeId(7), []);
         new.assert_invariants();

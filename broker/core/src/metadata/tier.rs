@@ -12,9 +12,7 @@ use std::fmt;
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
-
-use crate::tagged::{fields, variants};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, choices, structures};
 
 /// The records of a partition that are in the bucket. The default is the tier of a partition that has never had one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -176,17 +174,17 @@ impl Field for ChunkId {
     }
 }
 
-fields! {
-    Tier: generation, start, end, bytes, newest;
-    ChunkEntry: id, base, end, bytes, footer_position, max_timestamp, uploaded_ms, last_epoch;
-    TierChange: partition, first_epoch, step;
+structures! {
+    impl Tier { generation, start, end, bytes, newest }
+    impl ChunkEntry { id, base, end, bytes, footer_position, max_timestamp, uploaded_ms, last_epoch }
+    impl TierChange { partition, first_epoch, step }
 }
 
-variants! {
-    TierStep {
-        1 Extend: seen, base, newest, bytes;
-        2 Expire: seen, start, bytes;
-        3 Delete: start;
-        4 Discard: seen;
+choices! {
+    impl TierStep {
+        1: Extend { seen, base, newest, bytes };
+        2: Expire { seen, start, bytes };
+        3: Delete { start };
+        4: Discard { seen };
     }
 }

@@ -105,7 +105,7 @@ impl MetadataImage {
 
     /// Returns the topic whose chunks a command would discard, because it switches `remote.storage.enable` off.
     pub fn switched_off_by(&self, command: &Command) -> Option<&Topic> {
-        let Command::AlterTopic { name, configs, .. } = command.uncharged() else { return None };
+        let Command::AlterTopic { name, configs, .. } = command else { return None };
         let topic = self.topic_named(name).filter(|topic| topic.config.rules().tiering.is_enabled)?;
         let mut config = topic.config.clone();
         for (key, value) in configs {

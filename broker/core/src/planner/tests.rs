@@ -3,6 +3,7 @@
 mod disasters;
 mod traffic;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{DiskUse, MoveProgress, NodeReport};
 use ouzel_protocol::{DirectoryId, FeatureLevel, LeaderEpoch, Offset, TopicId};
@@ -36,7 +37,17 @@ fn cluster(nodes: u32, topics: &[u32]) -> MetadataImage {
     (0..nodes).for_each(|node| join(&mut image, node, 2, None));
     for (id, &partitions) in (1..).zip(topics) {
         let (name, topic_id, configs) = (format!("t{id}"), TopicId(id), Vec::new());
-        run(&mut image, Command::CreateTopic { name, topic_id, partitions, replication_factor: 0, configs });
+        run(
+            &mut image,
+            Command::CreateTopic {
+                name,
+                topic_id,
+                partitions,
+                replication_factor: 0,
+                configs,
+                holder: Holder::UNKNOWN,
+            },
+        );
     }
     image
 }
@@ -127,7 +138,16 @@ fn a_drain_copies_each_partition_once_also_a_pinned_one_and_from_a_dead_node() {
     for nodes in 4..=7 {
         let mut image = cluster(nodes, &[120]);
         let (name, replicas) = ("pinned".to_owned(), vec![[2, 0, 1].map(NodeId).to_vec(); 3]);
-        run(&mut image, Command::CreateAssigned { name, topic_id: TopicId(9), replicas, configs: Vec::new() });
+        run(
+            &mut image,
+            Command::CreateAssigned {
+                name,
+                topic_id: TopicId(9),
+                replicas,
+                configs: Vec::new(),
+                holder: Holder::UNKNOWN,
+            },
+        );
         let node = NodeId(2);
         let copies = image.copy_count(node);
         run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Removal) });
@@ -174,7 +194,17 @@ fn racks_come_before_shares_and_cores_weigh() {
     let mut image = cluster(0, &[]);
     (0..3).for_each(|node| join(&mut image, node, 2, Some('a')));
     let (name, topic_id, configs) = ("t".to_owned(), TopicId(1), Vec::new());
-    run(&mut image, Command::CreateTopic { name, topic_id, partitions: 90, replication_factor: 3, configs });
+    run(
+        &mut image,
+        Command::CreateTopic {
+            name,
+            topic_id,
+            partitions: 90,
+            replication_factor: 3,
+            configs,
+            holder: Holder::UNKNOWN,
+        },
+    );
     join(&mut image, 3, 6, Some('b'));
     join(&mut image, 4, 6, Some('c'));
     settle(&mut image);

@@ -13,11 +13,10 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::crc::crc32c;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{MetadataVersion, NodeId, PartitionId};
+use ouzel_protocol::native::{Field, Reader};
+use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, structures};
 
 use crate::error::malformed;
-use crate::tagged::fields;
 use crate::unclean_election::SurvivingReplica;
 use crate::{MetadataError, MetadataImage, Registration};
 
@@ -86,6 +85,6 @@ impl Inventory {
     }
 }
 
-fields! {
-    SurvivingReplica: epoch, end, is_sound, log_start;
+structures! {
+    impl SurvivingReplica { epoch, end, is_sound, log_start }
 }

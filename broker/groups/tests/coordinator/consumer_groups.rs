@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::{Command, MetadataImage};
 use ouzel_groups::{Generation, GroupConfig, GroupError};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{FeatureLevel, TopicId};
 
 use crate::support::consumer::{beat, first, hear};
@@ -34,7 +35,7 @@ fn stay(fixture: &mut Fixture, member_id: &str, epoch: i32, hours: u64) {
 fn the_times_of_a_group_replace_those_of_the_cluster_also_after_a_restart() {
     let times = [("consumer.session.timeout.ms", "90s"), ("consumer.heartbeat.interval.ms", "60s")];
     let changes = times.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
-    let alter = Command::AlterGroupSettings { group: GROUP.to_owned(), changes };
+    let alter = Command::AlterGroupSettings { group: GROUP.to_owned(), changes, holder: Holder::UNKNOWN };
     let mut image = MetadataImage::new();
     for command in [Command::RaiseLevel { level: FeatureLevel::QUEUES }, alter] {
         image.apply(&image.propose(command).unwrap()).unwrap();

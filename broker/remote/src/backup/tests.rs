@@ -2,6 +2,7 @@
 
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::AccessChange;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::Piece;
 use ouzel_protocol::{Incarnation, LeaderEpoch, NodeId, Offset, TopicId};
 
@@ -16,7 +17,14 @@ fn image() -> MetadataImage {
     for command in [
         Command::NameCluster { cluster_id: ClusterId(7) },
         Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 },
-        Command::CreateTopic { name, topic_id: TopicId(9), partitions: 1, replication_factor: 1, configs: Vec::new() },
+        Command::CreateTopic {
+            name,
+            topic_id: TopicId(9),
+            partitions: 1,
+            replication_factor: 1,
+            configs: Vec::new(),
+            holder: Holder::UNKNOWN,
+        },
     ] {
         let record = image.propose(command).unwrap();
         image.apply(&record).unwrap();

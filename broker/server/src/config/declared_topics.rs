@@ -3,6 +3,7 @@
 use ouzel_broker_core::limits::{REPLICATION_FACTOR_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, TopicConfig};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{TopicId, check_topic_name};
 
 /// A topic that a start creates if it is missing.
@@ -36,7 +37,7 @@ impl DeclaredTopic {
     /// Returns the command that creates the topic.
     pub(crate) fn command(&self, topic_id: TopicId) -> Command {
         let Self { name, partitions, replication_factor, configs } = self.clone();
-        Command::CreateTopic { name, topic_id, partitions, replication_factor, configs }
+        Command::CreateTopic { name, topic_id, partitions, replication_factor, configs, holder: Holder::UNKNOWN }
     }
 
     fn parse(item: &str) -> Result<Self, String> {

@@ -105,7 +105,7 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
             let settings = settings(effective.map(|(key, value)| (key, value.as_ref())));
             format!("alter topic {name}{partitions}{settings}")
         }
-        Command::AlterGroupSettings { group, changes } => {
+        Command::AlterGroupSettings { group, changes, .. } => {
             let before = image.group_settings(group);
             let effective = changes.iter().filter(|(key, value)| value.is_some() || before.get(key).is_some());
             format!("alter group {group}{}", settings(effective.map(|(key, value)| (key, value.as_ref()))))

@@ -272,7 +272,7 @@ impl Controller {
         let room = self.log.make_room(ROOM_FOR_FREEING_BYTES).await;
         let mut decided = Vec::new();
         for command in commands {
-            match (command.uncharged(), &room) {
+            match (&command, &room) {
                 (Command::CreateTopic { .. }, Err(error)) => {
                     decided.push(Err(ProposeError::Log(error.clone())));
                 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ouzel_broker_core::limits::TIER_CHANGE_COUNT_MAX;
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, TierChange, Topic};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 
 use crate::requests::change_log::{self, Requester};
@@ -72,7 +73,7 @@ async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome>
 /// Checks a command before it leaves this node.
 fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
     // A leader with an older binary cannot decode this command, and any user may send it.
-    if matches!(command.uncharged(), Command::AlterGroupSettings { .. }) {
+    if matches!(command, Command::AlterGroupSettings { .. }) {
         state.topics.image().check_level(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
     }
     forming::check(state, command)
@@ -137,6 +138,7 @@ pub(crate) async fn create_with_defaults(
             partitions: 0,
             replication_factor: 0,
             configs: Vec::new(),
+            holder: Holder::UNKNOWN,
         }
     };
     let outcome = match requester {

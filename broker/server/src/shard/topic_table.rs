@@ -465,6 +465,7 @@ pub(crate) fn partition_config(
 mod tests {
     use super::*;
     use ouzel_broker_core::Command;
+    use ouzel_protocol::holders::Holder;
 
     fn after(image: &MetadataImage, command: Command) -> MetadataImage {
         let mut image = image.clone();
@@ -485,6 +486,7 @@ mod tests {
             partitions: 3,
             replication_factor: 0,
             configs: Vec::new(),
+            holder: Holder::UNKNOWN,
         };
         let created = after(&empty, create);
         let configs = vec![("ouzel.durability".to_owned(), Some("written".to_owned()))];

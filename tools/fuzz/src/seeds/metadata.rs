@@ -2,6 +2,7 @@
 //! the requests that lead to records.
 
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ClusterId, DirectoryId, FeatureLevel, Incarnation, NodeId, Offset, TopicId};
 use ouzel_remote::{Backup, PackId, PartitionBackup, Piece};
 
@@ -50,6 +51,7 @@ fn lived() -> (MetadataImage, Vec<Record>) {
         partitions,
         replication_factor: 1,
         configs: vec![("ouzel.durability".to_owned(), "written".to_owned())],
+        holder: Holder::UNKNOWN,
     };
     let alter = Command::AlterTopic {
         name: "orders".to_owned(),
@@ -78,7 +80,14 @@ pub(super) fn cluster_commands() -> Vec<Command> {
     let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1 };
     let name = "orders".to_owned();
     let topic_id = TopicId(9);
-    let create = Command::CreateTopic { name, topic_id, partitions: 2, replication_factor: 3, configs: Vec::new() };
+    let create = Command::CreateTopic {
+        name,
+        topic_id,
+        partitions: 2,
+        replication_factor: 3,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    };
     vec![start, join(0), join(1), join(2), create]
 }
 
@@ -89,7 +98,7 @@ fn group_commands() -> [Command; 2] {
     let changes = values.map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).into();
     [
         Command::RaiseLevel { level: FeatureLevel::QUEUES },
-        Command::AlterGroupSettings { group: "g".to_owned(), changes },
+        Command::AlterGroupSettings { group: "g".to_owned(), changes, holder: Holder::UNKNOWN },
     ]
 }
 

@@ -5,6 +5,7 @@
 
 use bytes::Buf;
 use ouzel_broker_core::{Command, MetadataImage, Record, decode_entry, encode_entry};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Incarnation, NodeId, TopicId};
 
 use crate::oracle::{Heap, bounded, settles};
@@ -82,7 +83,14 @@ fn request(kind: u8, mut body: &[u8], topic_id: TopicId) -> Option<Command> {
             // This is enough to reach the limits. More partitions would only take time.
             let partitions = rest.try_get_u32_le().ok()? % 20_000;
             let replication_factor = rest.try_get_u16_le().ok()?;
-            Command::CreateTopic { name, topic_id, partitions, replication_factor, configs: configs(rest, text)? }
+            Command::CreateTopic {
+                name,
+                topic_id,
+                partitions,
+                replication_factor,
+                configs: configs(rest, text)?,
+                holder: Holder::UNKNOWN,
+            }
         }
         1 => {
             let partitions = optional(rest, |rest| rest.try_get_u32_le().ok())?;

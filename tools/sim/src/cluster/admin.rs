@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ouzel_broker_core::Command;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, Offset, PartitionIndex, TopicId};
 
 use super::clients::{Clients, Load, SharedLedger};
@@ -57,6 +58,7 @@ pub(super) async fn create(clients: &Clients, nodes: &Processes, kind: Kind, par
         partitions,
         replication_factor: replicas,
         configs: clients.configs(kind),
+        holder: Holder::UNKNOWN,
     };
     change(clients, nodes, command, ErrorCode::TopicAlreadyExists).await;
     let ledger = |index| Rc::new(RefCell::new(Ledger::new(kind, topic_id, PartitionIndex(index), replicas)));

@@ -21,6 +21,7 @@ use std::time::Duration;
 use ouzel_broker::TransactionConfig;
 use ouzel_broker_core::Command;
 use ouzel_broker_core::metadata::internal;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, PartitionIndex, ProducerEpoch, TopicId};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -95,8 +96,14 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
         configs.extend(rng.random_ratio(1, 3).then(|| ("ouzel.durability".to_owned(), "written".to_owned())));
         let topic_id = TopicId(1 + kind as u128);
         let replication_factor = if is_single { 1 } else { 3 };
-        let command =
-            Command::CreateTopic { name: format!("{kind:?}"), topic_id, partitions, replication_factor, configs };
+        let command = Command::CreateTopic {
+            name: format!("{kind:?}"),
+            topic_id,
+            partitions,
+            replication_factor,
+            configs,
+            holder: Holder::UNKNOWN,
+        };
         (kind, topic_id, partitions, command)
     });
     let places = topics.iter().flat_map(|&(kind, topic_id, partitions, _)| {

@@ -2,6 +2,7 @@
 //! need no leader here.
 
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Registration, ReplicaSet};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::Members;
 use ouzel_protocol::{DirectoryId, NodeId, ReplicaId, SetId, TopicId};
 
@@ -18,8 +19,14 @@ impl Membership {
         (0..nodes).for_each(|node| membership.register(node));
         let name = "topic".to_owned();
         let replication_factor = nodes as u16;
-        let create =
-            Command::CreateTopic { name, topic_id: TopicId(1), partitions: 1, replication_factor, configs: Vec::new() };
+        let create = Command::CreateTopic {
+            name,
+            topic_id: TopicId(1),
+            partitions: 1,
+            replication_factor,
+            configs: Vec::new(),
+            holder: Holder::UNKNOWN,
+        };
         if let Some(sets) = membership.image.prerequisite(&create, &Default::default()) {
             membership.image.apply(&sets).expect("a proposed record fits");
             membership.set = SetId(1 + rotation as u32);

@@ -24,7 +24,7 @@ fn started(level: FeatureLevel) -> MetadataImage {
 
 fn alter(user: &str, group: &str, name: &str, text: Option<&str>) -> Command {
     let changes = vec![(name.to_owned(), text.map(str::to_owned))];
-    Command::AlterGroupSettings { group: group.to_owned(), changes }
+    Command::AlterGroupSettings { group: group.to_owned(), changes, holder: Holder::UNKNOWN }
         .charged_to(&Holder::user(user), FeatureLevel::QUEUES)
 }
 
@@ -88,7 +88,17 @@ fn a_group_has_a_warning_until_its_topic_takes_dead_letters() {
     let configs = vec![("errors.deadletterqueue.group.enable".to_owned(), Some("true".to_owned()))];
     for (command, warning_count) in [
         (alter("shop", "mail", GroupSetting::DEAD_LETTER_TOPIC.name, Some("dlq.mail")), 1),
-        (Command::CreateTopic { name: name(), topic_id, partitions: 1, replication_factor: 1, configs: vec![] }, 1),
+        (
+            Command::CreateTopic {
+                name: name(),
+                topic_id,
+                partitions: 1,
+                replication_factor: 1,
+                configs: vec![],
+                holder: Holder::UNKNOWN,
+            },
+            1,
+        ),
         (Command::AlterTopic { name: name(), partitions: None, configs }, 0),
     ] {
         run(&mut image, &command).unwrap();

@@ -1,5 +1,6 @@
 //! The commands of a single node.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ClusterId, ShardIndex};
 
 use super::*;
@@ -21,7 +22,14 @@ fn commit(image: &mut MetadataImage, command: Command) -> Record {
 
 fn create(name: &str, topic_id: u128, partitions: u32) -> Command {
     let name = name.to_owned();
-    Command::CreateTopic { name, topic_id: TopicId(topic_id), partitions, replication_factor: 0, configs: Vec::new() }
+    Command::CreateTopic {
+        name,
+        topic_id: TopicId(topic_id),
+        partitions,
+        replication_factor: 0,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }
 
 #[test]
@@ -205,6 +213,7 @@ fn impossible_commands_are_refused_with_the_reason() {
         partitions: 1,
         replication_factor,
         configs,
+        holder: Holder::UNKNOWN,
     };
     let text = |text: &str| text.to_owned();
     let settings = |key, value| Command::AlterCluster { configs: vec![(text(key), Some(text(value)))] };

@@ -1,3 +1,4 @@
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Incarnation, LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::*;
@@ -51,8 +52,14 @@ fn extend(seen: Option<u128>, base: u64, end: u64) -> Command {
 /// Returns an image whose only tier has the offsets 5 to 10.
 fn tiered() -> MetadataImage {
     let configs = vec![("remote.storage.enable".to_owned(), "true".to_owned())];
-    let create =
-        Command::CreateTopic { name: "t".into(), topic_id: TopicId(1), partitions: 1, replication_factor: 1, configs };
+    let create = Command::CreateTopic {
+        name: "t".into(),
+        topic_id: TopicId(1),
+        partitions: 1,
+        replication_factor: 1,
+        configs,
+        holder: Holder::UNKNOWN,
+    };
     let mut image = MetadataImage::new();
     assert!(matches!(image.propose(extend(None, 5, 10)), Err(MetadataError::LevelTooLow { .. })));
     for command in [Command::RaiseLevel { level: FeatureLevel::TIERS }, start(1), create, extend(None, 5, 10)] {

@@ -3,6 +3,8 @@
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use ouzel_protocol::holders::Holder;
+
 use super::*;
 use crate::planner::traffic::{TrafficObstacle, of_nodes};
 use crate::traffic::{ByteCounts, PERIOD_COUNT, TrafficMeter};
@@ -133,7 +135,17 @@ impl Cluster {
 fn create(image: &mut MetadataImage, partitions: u32, replication_factor: u16) {
     let id = image.topics().count() as u128 + 1;
     let name = format!("t{id}");
-    run(image, Command::CreateTopic { name, topic_id: TopicId(id), partitions, replication_factor, configs: vec![] });
+    run(
+        image,
+        Command::CreateTopic {
+            name,
+            topic_id: TopicId(id),
+            partitions,
+            replication_factor,
+            configs: vec![],
+            holder: Holder::UNKNOWN,
+        },
+    );
 }
 
 /// Runs a scenario on random clusters. Most of them must have moves, so that it proves something.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use ouzel_broker_core::limits::CONFIG_ENTRY_COUNT_MAX;
 use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, GroupSetting, TopicConfig, TopicSetting};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlteredResource, Array,
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, KafkaError, config_operation,
@@ -144,7 +145,7 @@ fn to_alter(
         resource_type::GROUP => {
             let changes = changes(&Subject::of_groups())?;
             connection.gate.authorizer().check_group_settings(&changes)?;
-            Ok(Command::AlterGroupSettings { group: name.to_owned(), changes })
+            Ok(Command::AlterGroupSettings { group: name.to_owned(), changes, holder: Holder::UNKNOWN })
         }
         resource_type::BROKER if name.is_empty() => {
             let names = ClusterSettings::defaults().map(|(name, _)| name).collect();

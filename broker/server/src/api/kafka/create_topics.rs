@@ -7,6 +7,7 @@ use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::limits::{CONFIG_ENTRY_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::{ClusterKey, Command, ConfigEntry, TopicConfig};
 use ouzel_protocol::access::Operation;
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{
     CreatableTopic, CreateTopicsRequest, CreateTopicsResponse, CreatedConfig, CreatedTopic, KafkaError, RowWriter,
 };
@@ -157,9 +158,16 @@ fn to_create(
     let effective = TopicConfig::from_entries(entries).unwrap_or_default();
     let effective = effective.following(state.topics.image().topic_defaults());
     let command = if replicas.is_empty() || state.topics.image().members().is_empty() {
-        Command::CreateTopic { name: name.to_owned(), topic_id, partitions, replication_factor, configs }
+        Command::CreateTopic {
+            name: name.to_owned(),
+            topic_id,
+            partitions,
+            replication_factor,
+            configs,
+            holder: Holder::UNKNOWN,
+        }
     } else {
-        Command::CreateAssigned { name: name.to_owned(), topic_id, replicas, configs }
+        Command::CreateAssigned { name: name.to_owned(), topic_id, replicas, configs, holder: Holder::UNKNOWN }
     };
     forming::check(state, &command).map_err(|(code, message)| ApiError::new(error_map::kafka(code), message))?;
     let created = NewTopic {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ouzel_broker::SimulatedShard;
 use ouzel_broker_core::{Cause, Command, MetadataImage};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId, PartitionIndex, SetId, TopicId};
 use ouzel_storage::{Store, StoreConfig};
 use rand::SeedableRng;
@@ -82,6 +83,7 @@ impl Fixture {
             topic_id,
             replicas: vec![ids(assignment); 4],
             configs,
+            holder: Holder::UNKNOWN,
         });
         // This topic creates the sets of the ring, whose links then exist.
         let (name, configs) = ("ring".to_owned(), Vec::new());
@@ -91,6 +93,7 @@ impl Fixture {
             partitions: 1,
             replication_factor: 3,
             configs,
+            holder: Holder::UNKNOWN,
         });
         fixture.cluster.settle();
         fixture.write(&fixture.first.clone(), 0, assignment[0]);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ouzel_broker::TransactionConfig;
 use ouzel_broker_core::{Command, follows_loss};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{
     InitProducerIdRequest, InitProducerIdResponse, MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
@@ -154,5 +155,12 @@ fn start(cluster: &mut Cluster) {
 }
 
 fn create_topic(topic_id: TopicId, partitions: u32) -> Command {
-    Command::CreateTopic { name: "orders".to_owned(), topic_id, partitions, replication_factor: 1, configs: Vec::new() }
+    Command::CreateTopic {
+        name: "orders".to_owned(),
+        topic_id,
+        partitions,
+        replication_factor: 1,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::metadata::internal;
 use ouzel_broker_core::{Cause, Command, MetadataImage, Partition};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, NodeId, Outcome, PartitionIndex, TopicId};
 use ouzel_storage::StoreConfig;
 use rand::SeedableRng;
@@ -77,7 +78,13 @@ impl Fixture {
             Self { cluster, test_cluster, id: TransactionalId::new("story".to_owned()), producer: Rc::default() };
         fixture.cluster.settle();
         let replicas = assignments.map(|nodes| nodes.iter().copied().map(NodeId).collect()).into();
-        fixture.change(Command::CreateAssigned { name: format!("{kind:?}"), topic_id: TOPIC_ID, replicas, configs });
+        fixture.change(Command::CreateAssigned {
+            name: format!("{kind:?}"),
+            topic_id: TOPIC_ID,
+            replicas,
+            configs,
+            holder: Holder::UNKNOWN,
+        });
         fixture.change(Command::create_internal_topic(internal::OFFSETS_TOPIC, TopicId(2)));
         fixture.restart_producer(style, TIMEOUT);
         fixture.cluster.settle();

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::Command;
 use ouzel_protocol::ErrorCode;
+use ouzel_protocol::holders::Holder;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
@@ -74,11 +75,12 @@ impl Queue {
             partitions: 1,
             replication_factor: if cluster.node_count() < 3 { 1 } else { 3 },
             configs: vec![("errors.deadletterqueue.group.enable".to_owned(), "true".to_owned())],
+            holder: Holder::UNKNOWN,
         };
         let values = settings.values().into_iter().chain([("errors.deadletterqueue.topic.name", DEAD_LETTERS.into())]);
         let changes = values.map(|(name, value)| (name.to_owned(), Some(value))).collect();
         let group = GROUP.to_owned();
-        for command in [topic, Command::AlterGroupSettings { group, changes }] {
+        for command in [topic, Command::AlterGroupSettings { group, changes, holder: Holder::UNKNOWN }] {
             let nodes = Rc::clone(&cluster.nodes);
             let done = ErrorCode::TopicAlreadyExists;
             cluster.clients.spawn(async move |clients| admin::change(&clients, &nodes, command, done).await);

@@ -1,13 +1,15 @@
 //! The responses to queries. The fields have the order of the wire. A changed structure needs a new kind of query.
 //! A recent amount is that of the last whole window of [`RATE_WINDOW_S`](crate::api::admin::RATE_WINDOW_S).
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{Offset, PartitionIndex, TopicId};
+use ouzel_protocol::native::Field;
+use ouzel_protocol::{Offset, PartitionIndex, TopicId, structures};
 
 use crate::api::admin::snapshots::PartitionCommit;
 
 /// The kind of the query with a list of [`LogQuery`]. Its response has an optional [`PartitionLog`] for each row.
 pub(super) const LOGS_KIND: u8 = 0;
+/// Largest number of rows in a list. Only the size of the message limits it.
+const ROWS_MAX: usize = u32::MAX as usize;
 
 /// The response to a query without arguments.
 pub trait Report: Field + Send + 'static {
@@ -15,176 +17,172 @@ pub trait Report: Field + Send + 'static {
     const KIND: u8;
 }
 
-/// Defines structures with their encodings. `= KIND` makes one a [`Report`].
-macro_rules! structures {
-    ($($(#[$attribute:meta])* $name:ident $(= $kind:literal)? {$($(#[$doc:meta])* $field:ident: $type:ty,)*})*) => {$(
-        $(#[$attribute])*
-        #[allow(missing_docs, reason = "the names of most fields suffice")]
-        #[derive(Clone, Debug)]
-        pub struct $name {$($(#[$doc])* pub $field: $type,)*}
+impl Report for RequestsReport {
+    const KIND: u8 = 1;
+}
 
-        impl Field for $name {
-            const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
-            // The size of the message limits a list.
-            const LIST_MAX: usize = u32::MAX as usize;
+impl Report for ClientsReport {
+    const KIND: u8 = 2;
+}
 
-            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-                Ok(Self {$($field: reader.read(stringify!($field))?,)*})
-            }
+impl Report for TopicsReport {
+    const KIND: u8 = 3;
+}
 
-            fn write(&self, out: &mut Vec<u8>) {
-                $(self.$field.write(out);)*
-            }
-        }
+impl Report for GroupsReport {
+    const KIND: u8 = 4;
+}
 
-        $(impl Report for $name {
-            const KIND: u8 = $kind;
-        })?
-    )*};
+impl Report for QueuesReport {
+    const KIND: u8 = 5;
+}
+
+impl Report for LocksReport {
+    const KIND: u8 = 6;
 }
 
 structures! {
     /// A partition, and the offset of a group in it.
     LogQuery {
-        topic_id: TopicId,
-        partition: PartitionIndex,
-        committed: Option<u64>,
+        topic_id: TopicId;
+        partition: PartitionIndex;
+        committed: Option<u64>;
     }
 
     /// The log of a partition. Times are in milliseconds since 1970.
     PartitionLog {
-        log_start: Offset,
-        high_watermark: Offset,
-        last_stable: Offset,
-        open_since_ms: Option<i64>,
-        bytes: u64,
-        segments: u64,
-        oldest_ms: Option<i64>,
-        newest_ms: Option<i64>,
-        uncompacted_bytes: u64,
-        state: String,
+        log_start: Offset;
+        high_watermark: Offset;
+        last_stable: Offset;
+        open_since_ms: Option<i64>;
+        bytes: u64;
+        segments: u64;
+        oldest_ms: Option<i64>;
+        newest_ms: Option<i64>;
+        uncompacted_bytes: u64;
+        state: String;
         /// The age of the first batch from the committed offset on; 0 without one, and `None` if it is unknown.
-        lag_ms: Option<u64>,
+        lag_ms: Option<u64>;
     }
 
     /// The counters of a shard since its start.
-    RequestsReport = 1 {
-        uptime_ms: u64,
-        received_bytes: u64,
-        sent_bytes: u64,
-        requests: u64,
-        connections: u64,
+    RequestsReport {
+        uptime_ms: u64;
+        received_bytes: u64;
+        sent_bytes: u64;
+        requests: u64;
+        connections: u64;
         /// Each bound in microseconds, with the number of produce requests up to it.
-        produce_buckets: Vec<(u64, u64)>,
-        produce_count: u64,
+        produce_buckets: Vec<(u64, u64)>;
+        produce_count: u64;
     }
 
     /// The busiest clients of a shard.
-    ClientsReport = 2 {
-        clients: Vec<ClientTraffic>,
+    ClientsReport {
+        clients: Vec<ClientTraffic>;
     }
 
     /// The connections with one client id from one host.
     #[derive(Default)]
-    ClientTraffic {
-        client_id: String,
-        host: String,
-        connections: u64,
-        recent_bytes_in: u64,
-        recent_bytes_out: u64,
+    ClientTraffic, list ROWS_MAX {
+        client_id: String;
+        host: String;
+        connections: u64;
+        recent_bytes_in: u64;
+        recent_bytes_out: u64;
     }
 
     /// The topics of which a shard leads a partition, or has recent traffic.
-    TopicsReport = 3 {
-        topics: Vec<TopicPart>,
+    TopicsReport {
+        topics: Vec<TopicPart>;
     }
 
     /// The sums over the partitions of a topic that a shard leads, and the topic's traffic at that shard.
     #[derive(Default)]
-    TopicPart {
-        topic_id: TopicId,
-        partitions: u64,
-        records: u64,
-        bytes: u64,
-        recent_bytes_in: u64,
-        recent_records_in: u64,
-        recent_bytes_out: u64,
+    TopicPart, list ROWS_MAX {
+        topic_id: TopicId;
+        partitions: u64;
+        records: u64;
+        bytes: u64;
+        recent_bytes_in: u64;
+        recent_records_in: u64;
+        recent_bytes_out: u64;
     }
 
     /// The groups of a shard.
-    GroupsReport = 4 {
+    GroupsReport {
         /// The partitions of `__consumer_offsets` that the report covers.
-        coordinators: Vec<PartitionIndex>,
-        left_out: u64,
-        groups: Vec<GroupLag>,
+        coordinators: Vec<PartitionIndex>;
+        left_out: u64;
+        groups: Vec<GroupLag>;
     }
 
     /// A group with the topics in which it has offsets or assigned partitions.
-    GroupLag {
-        group_id: String,
-        kind: String,
-        protocol_type: String,
-        state: String,
-        members: usize,
-        offsets_left_out: u64,
-        topics: Vec<TopicLag>,
+    GroupLag, list ROWS_MAX {
+        group_id: String;
+        kind: String;
+        protocol_type: String;
+        state: String;
+        members: usize;
+        offsets_left_out: u64;
+        topics: Vec<TopicLag>;
     }
 
     /// The lag of a group in one topic.
-    TopicLag {
-        topic_id: TopicId,
-        lag: Lag,
+    TopicLag, list ROWS_MAX {
+        topic_id: TopicId;
+        lag: Lag;
     }
 
     /// The lag in any number of partitions.
     #[derive(Copy, Default)]
     Lag {
-        known_count: u64,
+        known_count: u64;
         /// Partitions whose end is unknown.
-        unknown_count: u64,
+        unknown_count: u64;
         /// Partitions with a known end, but an unknown age of the first unread batch.
-        untimed_count: u64,
+        untimed_count: u64;
         /// Assigned partitions without a committed offset. As in Kafka's tools, they have no lag.
-        uncommitted_count: u64,
-        known_records: u64,
-        known_ms_max: u64,
+        uncommitted_count: u64;
+        known_records: u64;
+        known_ms_max: u64;
     }
 
     /// The share groups that a shard coordinates.
-    QueuesReport = 5 {
-        groups: Vec<GroupJobs>,
+    QueuesReport {
+        groups: Vec<GroupJobs>;
     }
 
     /// The locks in the partitions that a shard leads. Only a leader knows `locked` and `key_blocked`, and it reports
     /// no other count.
-    LocksReport = 6 {
-        is_complete: bool,
-        groups: Vec<GroupJobs>,
+    LocksReport {
+        is_complete: bool;
+        groups: Vec<GroupJobs>;
     }
 
     /// The jobs of a share group.
-    GroupJobs {
-        group_id: String,
-        topics: Vec<TopicJobs>,
+    GroupJobs, list ROWS_MAX {
+        group_id: String;
+        topics: Vec<TopicJobs>;
     }
 
     /// The jobs of a share group in one topic.
-    TopicJobs {
-        topic_id: TopicId,
-        jobs: JobCounts,
+    TopicJobs, list ROWS_MAX {
+        topic_id: TopicId;
+        jobs: JobCounts;
     }
 
     /// The jobs in any number of share partitions.
     #[derive(Copy, Default)]
     JobCounts {
         /// Partitions whose log is unknown. `unfinished` and `expired` lack their part.
-        unknown_partitions: u64,
-        unfinished: u64,
-        locked: u64,
-        key_blocked: u64,
-        retried: u64,
-        dead: u64,
-        expired: u64,
+        unknown_partitions: u64;
+        unfinished: u64;
+        locked: u64;
+        key_blocked: u64;
+        retried: u64;
+        dead: u64;
+        expired: u64;
     }
 }
 
