@@ -31,6 +31,7 @@ mod placement;
 mod propose;
 mod record;
 mod sets;
+mod setting_lists;
 mod settings;
 mod shares;
 mod snapshot;
@@ -284,9 +285,9 @@ impl MetadataImage {
         leader.is_none_or(|leader| self.node(leader).is_some_and(|state| shard.0 < slots(state)))
     }
 
-    /// Returns whether a partition can be in this set, or in none.
-    fn admits(&self, set: Option<SetId>, leader: Option<NodeId>) -> bool {
-        set.is_none_or(|id| id != SetId::METADATA && self.set(id).is_some() && leader.is_none())
+    /// Returns whether a partition can be in this set, or in none. A replicated partition has no leader, and shard 0.
+    fn admits(&self, set: Option<SetId>, leader: Option<NodeId>, shard: ShardIndex) -> bool {
+        set.is_none_or(|id| id != SetId::METADATA && self.set(id).is_some() && leader.is_none() && shard.0 == 0)
     }
 
     /// Returns whether a replica set has nodes, all of them members and none twice.

@@ -45,6 +45,9 @@ pub enum DecodeProblem {
     /// The number has no meaning.
     #[error("expected {expected}, got {got}")]
     Unknown { expected: &'static str, got: u64 },
+    /// The value is well-formed but breaks a rule of its type.
+    #[error("expected {expected}")]
+    Invalid { expected: &'static str },
     #[error("a varint exceeds 32 bits")]
     Varint,
     /// Bytes follow the last known field of the message or of a tagged field.

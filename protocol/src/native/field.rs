@@ -3,6 +3,8 @@
 //!
 //! Values to write come from our own logic, so a text or list above its limit is a broken invariant and causes a panic.
 
+use std::sync::Arc;
+
 use super::frame::FRAME_BYTES_MAX;
 use super::limits::{PARTITIONS_MAX, SHARDS_MAX, STRING_BYTES_MAX, TOPICS_MAX};
 use super::reader::Reader;
@@ -234,6 +236,20 @@ impl<T: Field> Field for Option<T> {
         if let Some(value) = self {
             value.write(out);
         }
+    }
+}
+
+/// The shared value itself.
+impl<T: Field> Field for Arc<T> {
+    const BYTES_MIN: usize = T::BYTES_MIN;
+    const LIST_MAX: usize = T::LIST_MAX;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        reader.read(what).map(Arc::new)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        T::write(self, out);
     }
 }
 

@@ -40,6 +40,11 @@ impl<'a> Reader<'a> {
         self.error(what, DecodeProblem::Unknown { expected, got: got.into() })
     }
 
+    /// Returns the error for a value that is well-formed but breaks a rule of its type.
+    pub fn invalid(&self, what: &'static str, expected: &'static str) -> DecodeError {
+        self.error(what, DecodeProblem::Invalid { expected })
+    }
+
     /// Reads a value of any type with an encoding.
     ///
     /// # Errors

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::NodeId;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{NodeId, structures};
 
 /// The largest batches that the settings of one node allow, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,14 +63,6 @@ impl std::fmt::Display for BatchLimits {
     }
 }
 
-impl Field for BatchLimits {
-    const BYTES_MIN: usize = 8;
-
-    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-        Ok(Self { of_memory: reader.read("limit of the memory")?, of_journal: reader.read("limit of the journal")? })
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        (self.of_memory, self.of_journal).write(out);
-    }
+structures! {
+    impl BatchLimits { of_memory, of_journal }
 }

@@ -1,8 +1,5 @@
 //! The id that the object `owner` in the bucket must have, so that the nodes may write there (decision 85).
 
-use ouzel_protocol::FeatureLevel;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-
 use super::MetadataImage;
 use super::owner_id::OwnerId;
 use super::record::Record;
@@ -17,23 +14,12 @@ impl MetadataImage {
         let kept = self.bucket_owner.filter(|present| Some(*present) != before);
         Record::BucketOwnerSet { owner: kept.unwrap_or(owner) }
     }
-
-    pub(super) fn write_bucket_owner(&self, out: &mut Vec<u8>) {
-        if self.level() >= FeatureLevel::TIERS {
-            self.bucket_owner.write(out);
-        }
-    }
-
-    pub(super) fn read_bucket_owner(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if self.level() >= FeatureLevel::TIERS {
-            self.bucket_owner = reader.read("owner of the bucket")?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use ouzel_protocol::FeatureLevel;
+
     use super::*;
 
     #[test]

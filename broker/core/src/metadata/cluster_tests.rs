@@ -96,13 +96,14 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
     assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
-    let unset = "00".repeat(48);
+    let before_members = "00".repeat(34);
+    let after_sets = "00".repeat(41);
     assert_golden(
         &image.encode_snapshot(),
-        &format!("0900 0500 0600 0100000000000000 {unset} 01000000 {member} {sets} {}", "00000000".repeat(7)),
+        &format!("0900 0500 0100000000000000 {before_members} 01000000 {member} {sets} {after_sets}"),
     );
     let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
-    assert_golden(&created[created.len() - 14..], "0000000000000000 ffff 01000000");
+    assert_golden(&created[created.len() - 19..], "0000000000000000 0000 00 01 01000000 00 0000");
 }
 
 #[test]
@@ -227,10 +228,10 @@ fn maintenance_needs_its_level_and_survives_a_start_beside_a_drain() {
     assert!(matches!(refusal, Err(MetadataError::LevelTooLow { .. })), "{refusal:?}");
 
     run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Drain) });
-    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0, 0]);
 
     run(&mut image, Command::RaiseLevel { level: FeatureLevel::MAINTENANCE });
     run(&mut image, begin);
     run(&mut image, Command::NodeStarted { node, incarnation: Incarnation(2), shards: 2 });
-    assert_eq!(encode(&image.traits(node)), [3, 1, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 1, 0, 0, 0]);
 }

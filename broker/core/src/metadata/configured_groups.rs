@@ -8,14 +8,11 @@ use std::sync::Arc;
 
 use ouzel_protocol::FeatureLevel;
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::{Field, Reader};
 
 use super::{MetadataImage, Record, Topic};
-use crate::error::{MetadataError, malformed};
+use crate::error::MetadataError;
 use crate::limits::{self, CONFIGURED_GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
 use crate::{ClusterKey, ConfigWarning, ConfiguredGroup, GroupRules, GroupSetting, GroupSettings, Heartbeats};
-
-const ENTRY_BYTES_MIN: usize = 9;
 
 impl MetadataImage {
     /// Returns the rules of any group.
@@ -112,27 +109,6 @@ impl MetadataImage {
             let holder = self.shares.interned(&group.holder);
             self.shares.add(&holder, group.share());
             self.groups.insert_mut(Arc::clone(&group.id), ConfiguredGroup { holder, ..group.clone() });
-        }
-        Ok(())
-    }
-
-    pub(super) fn write_groups(&self, out: &mut Vec<u8>) {
-        if self.level() >= FeatureLevel::QUEUES {
-            self.groups.size().write(out);
-            self.groups.values().for_each(|group| group.write(out));
-        }
-    }
-
-    pub(super) fn read_groups(&mut self, reader: &mut Reader<'_>) -> Result<(), MetadataError> {
-        if self.level() < FeatureLevel::QUEUES {
-            return Ok(());
-        }
-        for _ in 0..reader.count("groups", ENTRY_BYTES_MIN, limits::with_reserve(CONFIGURED_GROUP_COUNT_MAX))? {
-            let group = ConfiguredGroup::read(reader)?;
-            if !self.is_new(&group) {
-                return Err(malformed(reader, format!("group {:?} appears twice, or has no settings", group.id)));
-            }
-            self.apply_group(&group)?;
         }
         Ok(())
     }

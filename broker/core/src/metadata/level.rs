@@ -45,8 +45,13 @@ pub(super) fn read_from_snapshot(reader: &mut Reader<'_>) -> Result<FeatureLevel
 }
 
 /// Reads a level. A binary that does not support the level can read nothing behind it.
-pub(super) fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
-    match reader.read("feature level")? {
+fn read(reader: &mut Reader<'_>) -> Result<FeatureLevel, MetadataError> {
+    check(reader.read("feature level")?)
+}
+
+/// Returns the level if this binary supports it.
+pub(super) fn check(level: FeatureLevel) -> Result<FeatureLevel, MetadataError> {
+    match level {
         level if level > FeatureLevel::NEWEST => Err(MetadataError::LevelTooHigh { level }),
         level if level < FeatureLevel::OLDEST => Err(MetadataError::LevelTooOld { level }),
         level => Ok(level),

@@ -12,7 +12,6 @@ mod unclean_election;
 
 use std::fmt;
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId, choices, structures};
 use rpds::RedBlackTreeMapSync;
@@ -162,6 +161,11 @@ impl fmt::Display for MoveRecord {
 }
 
 choices! {
+    impl ReplicaAssignment {
+        1: Node(node, slot);
+        2: Set(set);
+    }
+
     impl Phase {
         1: Queued;
         2: Copying;
@@ -187,24 +191,6 @@ choices! {
         6: Ended { epochs };
         7: SetsRetired { sets, term_max };
         8: UncleanlyElected { assignments, term_max };
-    }
-}
-
-impl Field for ReplicaAssignment {
-    const BYTES_MIN: usize = 5;
-
-    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-        match reader.read(what)? {
-            None => reader.read(what).map(Self::Set),
-            Some(node) => Ok(Self::Node(node, reader.read(what)?)),
-        }
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        match *self {
-            Self::Node(node, slot) => (Some(node), slot).write(out),
-            Self::Set(set) => (None::<NodeId>, set).write(out),
-        }
     }
 }
 

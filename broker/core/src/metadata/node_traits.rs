@@ -3,13 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{NodeId, ReplicaId, choices};
-
-/// The flag of encoded traits that says that a decommission follows.
-const LEAVES: u8 = 1;
-/// The flag of a node in maintenance, from feature level 8 on.
-const IN_MAINTENANCE: u8 = 2;
+use ouzel_protocol::{NodeId, ReplicaId, choices, structures};
 
 /// The way in which a node leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,27 +68,6 @@ choices! {
     }
 }
 
-impl Field for NodeTraits {
-    const BYTES_MIN: usize = 4;
-
-    fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-        let flags: u8 = reader.read("flags")?;
-        if flags > LEAVES | IN_MAINTENANCE {
-            return Err(reader.unknown("flags", "0 to 3", flags));
-        }
-
-        Ok(Self {
-            departure: (flags & LEAVES != 0).then(|| reader.read("departure")).transpose()?,
-            is_in_maintenance: flags & IN_MAINTENANCE != 0,
-            disk_bytes: reader.read("disk_bytes")?,
-            sending_rate: reader.read("sending_rate")?,
-            receiving_rate: reader.read("receiving_rate")?,
-        })
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        out.push(u8::from(self.departure.is_some()) * LEAVES + u8::from(self.is_in_maintenance) * IN_MAINTENANCE);
-        self.departure.iter().for_each(|departure| departure.write(out));
-        [self.disk_bytes, self.sending_rate, self.receiving_rate].iter().for_each(|figure| figure.write(out));
-    }
+structures! {
+    impl NodeTraits { departure, is_in_maintenance, disk_bytes, sending_rate, receiving_rate }
 }

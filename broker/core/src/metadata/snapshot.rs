@@ -1,143 +1,107 @@
 //! Snapshots: a whole image as bytes, so that the older part of the log can be dropped.
 //!
-//! Layout, little-endian (the log's own frame carries length and checksum):
+//! A snapshot begins with its format version and the feature level, each a u16 (`level.rs`). The fields of [`Snapshot`]
+//! follow in the encodings of the native protocol, and nothing may come after them. The log's own frame carries the
+//! length and the checksum.
 //!
-//! | Field | Type |
-//! |---|---|
-//! | 9, feature level | u16, u16 |
-//! | 8, batch limits | u16, u32 x (node u32, two limits as in a record); only if a member has reported them |
-//! | version | u16: 7 with the settings of a bootstrap node, 6 with members only, otherwise 5 |
-//! | metadata version, next partition id, next producer id | u64, u64, u64 |
-//! | cluster id | u128, 0 while there is none |
-//! | first leader epoch | u32 |
-//! | topic defaults, partitions of a new topic | configs, u32 with 0 for not set; only in versions 5 and 6, below level 10 |
-//! | changed settings | as in a record; only in versions 5 and 6, from feature level 10 on |
-//! | changed settings, settings of the bootstrap node | each as in a record; only in version 7 |
-//! | nodes | u32 x (node u32, incarnation u64, shards u16) |
-//! | members, replica sets | u32 x member, u32 x set (`cluster.rs`); from version 6 on |
-//! | topics | u32 x topic, in the order of their ids |
-//! | topic | topic id u128, name text, replication factor u16, configs, partitions u32 x partition |
-//! | partition | partition id u64, shard u16, leader u32, leader epoch u32, ownership epoch u32 |
-//! | topics with the default factor, removed members | u32 x topic id, u32 x replica id |
-//! | traits, changes of sets, moves | u32 x (node, traits), u32 x (set, version), u32 x (partition id, move) |
-//! | users, ACLs, quotas | u32 x change (`access/change.rs`) |
-//! | owner of the bucket | optional u128; from feature level 10 on |
-//! | predecessors | u32 x cluster id; from feature level 10 on |
-//! | tiers | u32 x (partition id, tier), see `tier.rs`; from feature level 10 on |
-//! | groups with settings | u32 x group, as in a record; from feature level 11 on |
-//! | holders of topics | u32 x (holder text, u32 x topic id); only if a topic has one |
-//!
-//! `record.rs` describes text, configs and leader. A snapshot that contradicts itself is refused: ids out of order, a
-//! repeated name or partition id, a partition on a shard that does not exist. Nothing may follow the last field.
+//! A snapshot that contradicts itself is rejected, for example if its ids are out of order, if it repeats a name or a
+//! partition id, or if it places a partition on a shard that does not exist.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ouzel_protocol::holders::Holder;
-use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::{FeatureLevel, NodeId, PartitionId, ReplicaId, SetId, TopicId};
-
-use super::batch_limits::BatchLimits;
-use super::cluster::Member;
-use super::record::{
-    Placement, read_cluster_id, read_config, read_holder, read_name, read_placement, read_settings,
-    read_topic_defaults, write_config, write_placement, write_settings, write_topic_defaults,
+use ouzel_protocol::native::{DecodeError, Field, Reader};
+use ouzel_protocol::{
+    ClusterId, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId, structures,
 };
-use super::tiers::{read_tiers, write_tiers};
-use super::{MetadataImage, NodeState, NodeTraits, Partition, Topic, level};
-use crate::access::Access;
-use crate::error::{MetadataError, malformed};
-use crate::limits;
 
-/// The version of the limits of batches. A snapshot of another version follows them.
-const VERSION_OF_LIMITS: u16 = 8;
-const VERSION: u16 = 7;
-const VERSION_WITHOUT_BOOTSTRAP_NODE: u16 = 6;
-const VERSION_WITHOUT_MEMBERS: u16 = 5;
-const NODE_BYTES: usize = 14;
-const TOPIC_BYTES_MIN: usize = 28;
-const PARTITION_BYTES: usize = 22;
+use super::record::{PLACEMENT_COUNT_MAX, check_name};
+use super::{
+    BatchLimits, Member, MetadataImage, Move, NodeState, NodeTraits, OwnerId, Partition, ReplicaSet, Tier, Topic, level,
+};
+use crate::access::Access;
+use crate::cluster_settings::ClusterSettings;
+use crate::error::{MetadataError, malformed};
+use crate::group_settings::ConfiguredGroup;
+use crate::limits::{self, NODE_COUNT_MAX};
+
+/// Largest number of topics in a snapshot.
+const STORED_TOPIC_COUNT_MAX: usize = limits::with_reserve(limits::TOPIC_COUNT_MAX);
+
+structures! {
+    /// The stored part of an image. The rest, such as the indexes and the counts, is derived from it. Nodes,
+    /// members, batch limits, topics and tiers are ordered by their ids.
+    Snapshot {
+        version: MetadataVersion;
+        next_partition_id: u64;
+        next_producer_id: u64;
+        cluster_id: Option<ClusterId>;
+        first_leader_epoch: LeaderEpoch;
+        changed_settings: ClusterSettings;
+        bootstrapped_settings: Option<ClusterSettings>;
+        nodes: Vec<StartedNode>;
+        members: Vec<Member>;
+        /// The position of a set in this list is its id.
+        sets: Vec<ReplicaSet>;
+        batch_limits: Vec<(NodeId, BatchLimits)>;
+        traits: Vec<(NodeId, NodeTraits)>;
+        /// The last member of each node that was removed.
+        removed: Vec<ReplicaId>;
+        topics: Vec<Arc<Topic>>;
+        /// The version of the last freeze or cutover of each set.
+        set_changes: Vec<(SetId, MetadataVersion)>;
+        moves: Vec<(PartitionId, Move)>;
+        access: Arc<Access>;
+        bucket_owner: Option<OwnerId>;
+        /// The latest predecessor comes first.
+        predecessors: Vec<ClusterId>;
+        tiers: Vec<(PartitionId, Tier)>;
+        groups: Vec<ConfiguredGroup>;
+    }
+
+    /// A node that has started at least once.
+    StartedNode, list NODE_COUNT_MAX {
+        node: NodeId;
+        state: NodeState;
+    }
+}
+
+structures! {
+    impl NodeState { incarnation, shards }
+    impl Topic, list STORED_TOPIC_COUNT_MAX {
+        topic_id, name, replication_factor, has_default_factor, holder, config, partitions
+    }
+    impl Partition, list PLACEMENT_COUNT_MAX {
+        partition_id, shard, leader, set, is_pinned, leader_epoch, ownership_epoch
+    }
+}
+
+/// The list of changes that lead from nothing to these users, ACLs and quotas.
+impl Field for Access {
+    const BYTES_MIN: usize = usize::BYTES_MIN;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        let mut access = Self::default();
+        for _ in 0..reader.read::<usize>(what)? {
+            let start = *reader;
+            let change = reader.read(what)?;
+            access.apply(&change).map_err(|_| start.invalid(what, "a legal change of users, ACLs or quotas"))?;
+        }
+        Ok(access)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        self.as_changes().write(out);
+    }
+}
 
 impl MetadataImage {
     /// Encodes the image.
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let out = &mut bytes;
-        (level::SNAPSHOT_VERSION, self.level()).write(out);
-        if !self.batch_limits.of_nodes.is_empty() {
-            VERSION_OF_LIMITS.write(out);
-            Vec::from_iter(self.batch_limits.of_nodes.clone()).write(out);
-        }
-        let version = match self.settings.bootstrapped {
-            Some(_) => VERSION,
-            None if self.members.is_empty() => VERSION_WITHOUT_MEMBERS,
-            None => VERSION_WITHOUT_BOOTSTRAP_NODE,
-        };
-        version.write(out);
-        self.version().write(out);
-        self.next_partition_id.write(out);
-        self.next_producer_id.write(out);
-        self.cluster_id.map_or(0, |cluster_id| cluster_id.0).write(out);
-        self.first_leader_epoch.write(out);
-        match &self.settings.bootstrapped {
-            Some(bootstrapped) => {
-                [&self.settings.changed, bootstrapped].into_iter().for_each(|one| write_settings(one, out))
-            }
-            None if self.level() >= FeatureLevel::TIERS => write_settings(&self.settings.changed, out),
-            None => write_topic_defaults(&self.settings.changed, out),
-        }
-        self.nodes.len().write(out);
-        for (node, state) in self.nodes() {
-            node.write(out);
-            state.incarnation.write(out);
-            state.shards.write(out);
-        }
-        if version > VERSION_WITHOUT_MEMBERS {
-            self.members.values().cloned().collect::<Vec<_>>().write(out);
-            self.sets.write(out);
-        }
-        self.topics.size().write(out);
-        for topic in self.topics.values() {
-            topic.topic_id.write(out);
-            topic.name.write(out);
-            topic.replication_factor.write(out);
-            write_config(&topic.config, out);
-            topic.partitions.len().write(out);
-            for partition in &topic.partitions {
-                let Partition { partition_id, shard, leader, set, is_pinned, .. } = *partition;
-                write_placement(&Placement { partition_id, shard, leader, set, is_pinned }, out);
-                partition.leader_epoch.write(out);
-                partition.ownership_epoch.write(out);
-            }
-        }
-        write_moves(self, out);
-        self.access.as_changes().write(out);
-        self.write_bucket_owner(out);
-        if self.level() >= FeatureLevel::TIERS {
-            self.predecessors.to_vec().write(out);
-        }
-        write_tiers(self, out);
-        self.write_groups(out);
-        write_holders(self, out);
+        (level::SNAPSHOT_VERSION, self.level()).write(&mut bytes);
+        Snapshot::from_image(self).write(&mut bytes);
         bytes
-    }
-
-    /// Returns the image without its users, ACLs and quotas, and the encoding of these.
-    pub fn split_access(&self) -> (Self, Vec<u8>) {
-        let mut access = Vec::new();
-        self.access.as_changes().write(&mut access);
-        (Self { access: Arc::default(), ..self.clone() }, access)
-    }
-
-    /// Joins the two results of [`Self::split_access`].
-    ///
-    /// # Errors
-    /// [`MetadataError::Malformed`]: the bytes are damaged.
-    pub fn join_access(&self, access: &[u8]) -> Result<Self, MetadataError> {
-        let mut reader = Reader::new("users, ACLs and quotas", access);
-        let access = Arc::new(read_access(&mut reader)?);
-        reader.finish()?;
-        Ok(Self { access, ..self.clone() })
     }
 
     /// Decodes a snapshot that [`Self::encode_snapshot`] wrote.
@@ -148,227 +112,230 @@ impl MetadataImage {
     pub fn decode_snapshot(bytes: &[u8]) -> Result<Self, MetadataError> {
         let mut reader = Reader::new("metadata snapshot", bytes);
         let level = level::read_from_snapshot(&mut reader)?;
-        let (batch_limits, version) = match reader.read("version")? {
-            VERSION_OF_LIMITS => (reader.read("batch limits")?, reader.read("version")?),
-            version => (Vec::new(), version),
-        };
-        if !(VERSION_WITHOUT_MEMBERS..=VERSION).contains(&version) {
-            return Err(malformed(&reader, format!("expected version {VERSION}, got {version}")));
-        }
-        let mut image = Self {
-            version: reader.read("metadata version")?,
-            next_partition_id: reader.read("next partition id")?,
-            next_producer_id: reader.read("next producer id")?,
-            cluster_id: read_cluster_id(&mut reader)?,
-            first_leader_epoch: reader.read("first leader epoch")?,
-            raised_level: (level > FeatureLevel::OLDEST).then_some(level),
-            ..Self::default()
-        };
-        if image.next_producer_id > limits::PRODUCER_ID_MAX {
-            return Err(malformed(&reader, format!("next producer id {}", image.next_producer_id)));
-        }
-        if image.first_leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
-            return Err(malformed(&reader, format!("first leader epoch {}", image.first_leader_epoch)));
-        }
-        if version > VERSION_WITHOUT_BOOTSTRAP_NODE {
-            let changed = read_settings(&mut reader)?;
-            let bootstrapped = read_settings(&mut reader)?;
-            image.change_settings(|sources| (sources.changed, sources.bootstrapped) = (changed, Some(bootstrapped)));
-        } else {
-            let read = if level >= FeatureLevel::TIERS { read_settings } else { read_topic_defaults };
-            let changed = read(&mut reader)?;
-            image.change_settings(|sources| sources.changed = changed);
-        }
-        read_nodes(&mut reader, &mut image)?;
-        if version > VERSION_WITHOUT_MEMBERS {
-            read_members(&mut reader, &mut image)?;
-        }
-        set_batch_limits(&reader, &mut image, batch_limits)?;
-        let count = reader.count("topics", TOPIC_BYTES_MIN, limits::with_reserve(limits::TOPIC_COUNT_MAX))?;
-        let mut partition_ids = BTreeSet::new();
-        for _ in 0..count {
-            let topic = read_topic(&mut reader, &image, &mut partition_ids)?;
-            if image.topics.last().is_some_and(|(last, _)| *last >= topic.topic_id) {
-                return Err(malformed(&reader, format!("topic {} is out of order", topic.topic_id)));
-            }
-            if image.names.contains_key(&*topic.name) {
-                return Err(malformed(&reader, format!("topic name {} appears twice", topic.name)));
-            }
-            image.count_in(&topic.partitions);
-            image.index.add(topic.topic_id, topic.partition_ids());
-            image.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
-            image.topics.insert_mut(topic.topic_id, Arc::new(topic));
-        }
-        read_moves(&mut reader, &mut image)?;
-        image.access = Arc::new(read_access(&mut reader)?);
-        image.read_bucket_owner(&mut reader)?;
-        if level >= FeatureLevel::TIERS {
-            image.predecessors = reader.read::<Vec<_>>("predecessors")?.into();
-        }
-        read_tiers(&mut reader, &mut image)?;
-        image.read_groups(&mut reader)?;
-        if reader.location().1 < bytes.len() {
-            read_holders(&mut reader, &mut image)?;
-        }
-        image.topics.values().for_each(|topic| image.shares.add(&topic.holder, topic.share()));
+        let snapshot: Snapshot = reader.read("snapshot")?;
         reader.finish()?;
+
+        snapshot.into_image(level).map_err(|detail| malformed(&reader, detail))
+    }
+
+    /// Returns the image without its users, ACLs and quotas, and the encoding of these.
+    pub fn split_access(&self) -> (Self, Vec<u8>) {
+        let mut access = Vec::new();
+        self.access.write(&mut access);
+        (Self { access: Arc::default(), ..self.clone() }, access)
+    }
+
+    /// Joins the two results of [`Self::split_access`].
+    ///
+    /// # Errors
+    /// [`MetadataError::Malformed`]: the bytes are damaged.
+    pub fn join_access(&self, access: &[u8]) -> Result<Self, MetadataError> {
+        let mut reader = Reader::new("users, ACLs and quotas", access);
+        let access = reader.read("access")?;
+        reader.finish()?;
+        Ok(Self { access, ..self.clone() })
+    }
+}
+
+impl Snapshot {
+    fn from_image(image: &MetadataImage) -> Self {
+        Self {
+            version: image.version,
+            next_partition_id: image.next_partition_id,
+            next_producer_id: image.next_producer_id,
+            cluster_id: image.cluster_id,
+            first_leader_epoch: image.first_leader_epoch,
+            changed_settings: image.settings.changed.clone(),
+            bootstrapped_settings: image.settings.bootstrapped.clone(),
+            nodes: image.nodes().map(|(node, state)| StartedNode { node, state }).collect(),
+            members: image.members.values().cloned().collect(),
+            sets: image.sets.to_vec(),
+            batch_limits: Vec::from_iter(image.batch_limits.of_nodes.clone()),
+            traits: Vec::from_iter(image.node_registry.traits.clone()),
+            removed: image.node_registry.removed.values().copied().collect(),
+            topics: image.topics.values().cloned().collect(),
+            set_changes: image.moves.set_changes.iter().map(|(set, version)| (*set, *version)).collect(),
+            moves: image.moves().map(|(id, moving)| (id, moving.clone())).collect(),
+            access: Arc::clone(&image.access),
+            bucket_owner: image.bucket_owner,
+            predecessors: image.predecessors.to_vec(),
+            tiers: image.tiers().map(|(id, tier)| (id, *tier)).collect(),
+            groups: image.groups.values().cloned().collect(),
+        }
+    }
+
+    /// Builds the image, and checks each part against the parts before it. The error describes the contradiction.
+    fn into_image(self, level: FeatureLevel) -> Result<MetadataImage, String> {
+        if self.next_producer_id > limits::PRODUCER_ID_MAX {
+            return Err(format!("next producer id {}", self.next_producer_id));
+        }
+        if self.first_leader_epoch > limits::FIRST_LEADER_EPOCH_MAX {
+            return Err(format!("first leader epoch {}", self.first_leader_epoch));
+        }
+        if self.cluster_id == Some(ClusterId(0)) {
+            return Err("the cluster id is empty".to_owned());
+        }
+
+        let mut image = MetadataImage {
+            version: self.version,
+            raised_level: (level > FeatureLevel::OLDEST).then_some(level),
+            next_partition_id: self.next_partition_id,
+            next_producer_id: self.next_producer_id,
+            cluster_id: self.cluster_id,
+            first_leader_epoch: self.first_leader_epoch,
+            access: self.access,
+            bucket_owner: self.bucket_owner,
+            predecessors: self.predecessors.into(),
+            ..MetadataImage::default()
+        };
+        image.change_settings(|sources| {
+            sources.changed = self.changed_settings;
+            sources.bootstrapped = self.bootstrapped_settings;
+        });
+        image.moves.set_changes = self.set_changes.into_iter().collect();
+
+        image.load_nodes(self.nodes)?;
+        image.load_members(self.members, self.sets)?;
+        image.load_batch_limits(self.batch_limits)?;
+        image.load_node_registry(self.traits, self.removed)?;
+        image.load_topics(self.topics)?;
+        image.load_moves(self.moves)?;
+        image.load_tiers(self.tiers)?;
+        image.load_groups(self.groups)?;
         Ok(image)
     }
 }
 
-/// Writes the moves, and the state from which they are planned.
-fn write_moves(image: &MetadataImage, out: &mut Vec<u8>) {
-    let with_default = image.topics.values().filter(|topic| topic.has_default_factor);
-    Vec::from_iter(with_default.map(|topic| topic.topic_id)).write(out);
-    Vec::from_iter(image.node_registry.removed.values().copied()).write(out);
-    Vec::from_iter(image.node_registry.traits.clone()).write(out);
-    Vec::from_iter(image.moves.set_changes.iter().map(|(set, version)| (*set, *version))).write(out);
-    Vec::from_iter(image.moves().map(|(id, moving)| (id, moving.clone()))).write(out);
-}
-
-fn read_moves(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    for topic_id in reader.read::<Vec<TopicId>>("topics with the default factor")? {
-        let topic = image.topics.get_mut(&topic_id).ok_or_else(|| malformed(reader, "the topic does not exist"))?;
-        Arc::make_mut(topic).has_default_factor = true;
-    }
-    let removed: Vec<ReplicaId> = reader.read("removed members")?;
-    let node_registry = Arc::make_mut(&mut image.node_registry);
-    node_registry.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
-    node_registry.traits.extend(reader.read::<Vec<(NodeId, NodeTraits)>>("traits")?);
-    if !node_registry.traits.keys().all(|node| image.members.contains_key(node)) {
-        return Err(malformed(reader, "a node with traits is not a member"));
-    }
-    for (set, version) in reader.read::<Vec<_>>("changes of sets")? {
-        image.moves.set_changes.insert_mut(set, version);
-    }
-    for (id, moving) in reader.read::<Vec<_>>("moves")? {
-        if !image.is_possible(id, &moving) {
-            return Err(malformed(reader, format!("the move of partition {id} is invalid")));
+impl MetadataImage {
+    fn load_nodes(&mut self, nodes: Vec<StartedNode>) -> Result<(), String> {
+        for StartedNode { node, state } in nodes {
+            let is_legal = node.0 != u32::MAX && (1..=limits::SHARD_COUNT_MAX).contains(&state.shards);
+            if !is_legal || self.nodes.last_key_value().is_some_and(|(last, _)| *last >= node) {
+                return Err(format!("node {node} is illegal or out of order"));
+            }
+            self.nodes.insert(node, state);
         }
-        image.moves.put(id, moving);
+        Ok(())
     }
-    Ok(())
-}
 
-fn write_holders(image: &MetadataImage, out: &mut Vec<u8>) {
-    let mut by_holder = BTreeMap::<Holder, Vec<TopicId>>::new();
-    for topic in image.topics.values().filter(|topic| topic.holder != Holder::UNKNOWN) {
-        by_holder.entry(topic.holder.clone()).or_default().push(topic.topic_id);
-    }
-    if !by_holder.is_empty() {
-        Vec::from_iter(by_holder).write(out);
-    }
-}
-
-fn read_holders(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    let count: usize = reader.read("holders")?;
-    if count == 0 {
-        return Err(malformed(reader, "the list of holders is empty"));
-    }
-    for _ in 0..count {
-        let holder = read_holder(reader)?;
-        for topic_id in reader.read::<Vec<TopicId>>("topics of a holder")? {
-            let topic = image.topics.get_mut(&topic_id).ok_or_else(|| malformed(reader, "the topic does not exist"))?;
-            Arc::make_mut(topic).holder = holder.clone();
+    fn load_members(&mut self, members: Vec<Member>, sets: Vec<ReplicaSet>) -> Result<(), String> {
+        let is_single_node = members.is_empty() && sets.is_empty() && !self.shares_settings();
+        if is_single_node {
+            return Ok(());
         }
-    }
-    Ok(())
-}
 
-fn read_access(reader: &mut Reader<'_>) -> Result<Access, MetadataError> {
-    let mut access = Access::default();
-    for _ in 0..reader.read::<usize>("changes of access")? {
-        let change = reader.read("change of access")?;
-        access.apply(&change).map_err(|refusal| malformed(reader, refusal.to_string()))?;
-    }
-    Ok(access)
-}
-
-fn set_batch_limits(
-    reader: &Reader<'_>,
-    image: &mut MetadataImage,
-    all: Vec<(NodeId, BatchLimits)>,
-) -> Result<(), MetadataError> {
-    if !all.is_sorted_by(|a, b| a.0 < b.0) || !all.iter().all(|(node, _)| image.members.contains_key(node)) {
-        return Err(malformed(reader, "the batch limits are out of order or belong to nodes that are not members"));
-    }
-    all.into_iter().for_each(|(node, limits)| Arc::make_mut(&mut image.batch_limits).set(node, limits));
-    Ok(())
-}
-
-fn read_nodes(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    for _ in 0..reader.count("nodes", NODE_BYTES, limits::NODE_COUNT_MAX)? {
-        let node: NodeId = reader.read("node")?;
-        let state = NodeState { incarnation: reader.read("incarnation")?, shards: reader.read("shards")? };
-        let is_legal = node.0 != u32::MAX && (1..=limits::SHARD_COUNT_MAX).contains(&state.shards);
-        if !is_legal || image.nodes.last_key_value().is_some_and(|(last, _)| *last >= node) {
-            return Err(malformed(reader, format!("node {node} is illegal or out of order")));
+        let are_legal = members.is_sorted_by(|a, b| a.id.node() < b.id.node())
+            && members.iter().all(|member| member.registration.is_sound());
+        self.members = Arc::new(members.into_iter().map(|member| (member.id.node(), member)).collect());
+        self.sets = Arc::new(sets);
+        if !are_legal || self.set(SetId::METADATA).is_none() || !self.sets().all(|(_, set)| self.is_sound(set)) {
+            return Err("members and replica sets contradict each other".to_owned());
         }
-        image.nodes.insert(node, state);
+        Ok(())
     }
-    Ok(())
-}
 
-fn read_members(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    let members: Vec<Member> = reader.read("members")?;
-    let are_sound = members.is_sorted_by(|a, b| a.id.node() < b.id.node())
-        && members.iter().all(|member| member.registration.is_sound());
-    image.members = Arc::new(members.into_iter().map(|member| (member.id.node(), member)).collect());
-    image.sets = Arc::new(reader.read("replica sets")?);
-    if !are_sound || image.set(SetId::METADATA).is_none() || !image.sets().all(|(_, set)| image.is_sound(set)) {
-        return Err(malformed(reader, "members and replica sets contradict each other"));
-    }
-    Ok(())
-}
-
-fn read_topic(
-    reader: &mut Reader<'_>,
-    image: &MetadataImage,
-    partition_ids: &mut BTreeSet<PartitionId>,
-) -> Result<Topic, MetadataError> {
-    let topic_id = reader.read("topic id")?;
-    let name = read_name(reader)?;
-    let replication_factor = reader.read("replication factor")?;
-    let config = read_config(reader)?.following(&image.topic_defaults);
-    let count = reader.count("partitions", PARTITION_BYTES, limits::TOPIC_PARTITION_COUNT_MAX as usize)?;
-    if count == 0 {
-        return Err(malformed(reader, format!("topic {name} has no partition")));
-    }
-    let mut partitions = Vec::with_capacity(count);
-    for _ in 0..count {
-        let Placement { partition_id, shard, leader, set, is_pinned } = read_placement(reader)?;
-        let partition = Partition {
-            partition_id,
-            shard,
-            leader,
-            set,
-            is_pinned,
-            leader_epoch: reader.read("leader epoch")?,
-            ownership_epoch: reader.read("ownership epoch")?,
-        };
-        let is_placed = image.has_shard(leader, shard)
-            && image.admits(set, leader)
-            && partition.leader_epoch.0 <= limits::LEADER_EPOCH_MAX;
-        let is_new = partition_ids.insert(partition.partition_id);
-        if !is_placed || !is_new || partition.partition_id.0 >= image.next_partition_id {
-            return Err(malformed(reader, format!("partition {} of topic {name} is invalid", partition.partition_id)));
+    fn load_batch_limits(&mut self, all: Vec<(NodeId, BatchLimits)>) -> Result<(), String> {
+        if !all.is_sorted_by(|a, b| a.0 < b.0) || !all.iter().all(|(node, _)| self.members.contains_key(node)) {
+            return Err("the batch limits are out of order or belong to nodes that are not members".to_owned());
         }
-        partitions.push(partition);
+
+        for (node, limits) in all {
+            Arc::make_mut(&mut self.batch_limits).set(node, limits);
+        }
+        Ok(())
     }
-    Ok(Topic {
-        topic_id,
-        name,
-        replication_factor,
-        has_default_factor: false,
-        holder: Holder::UNKNOWN,
-        config,
-        partitions,
-    })
+
+    fn load_node_registry(&mut self, traits: Vec<(NodeId, NodeTraits)>, removed: Vec<ReplicaId>) -> Result<(), String> {
+        if !traits.iter().all(|(node, _)| self.members.contains_key(node)) {
+            return Err("a node with traits is not a member".to_owned());
+        }
+
+        let registry = Arc::make_mut(&mut self.node_registry);
+        registry.traits.extend(traits);
+        registry.removed.extend(removed.into_iter().map(|id| (id.node(), id)));
+        Ok(())
+    }
+
+    fn load_topics(&mut self, topics: Vec<Arc<Topic>>) -> Result<(), String> {
+        let mut partition_ids = BTreeSet::new();
+        for mut topic in topics {
+            self.check_new_topic(topic.topic_id, &topic.name)?;
+            self.check_partitions(&topic, &mut partition_ids)?;
+
+            let linked = Arc::make_mut(&mut topic);
+            linked.config = std::mem::take(&mut linked.config).following(&self.topic_defaults);
+            linked.holder = self.shares.interned(&linked.holder);
+
+            self.count_in(&topic.partitions);
+            self.shares.add(&topic.holder, topic.share());
+            self.index.add(topic.topic_id, topic.partition_ids());
+            self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
+            self.topics.insert_mut(topic.topic_id, topic);
+        }
+        Ok(())
+    }
+
+    fn check_new_topic(&self, topic_id: TopicId, name: &str) -> Result<(), String> {
+        check_name(name)?;
+        if self.topics.last().is_some_and(|(last, _)| *last >= topic_id) {
+            return Err(format!("topic {topic_id} is out of order"));
+        }
+        if self.names.contains_key(name) {
+            return Err(format!("topic name {name} appears twice"));
+        }
+        Ok(())
+    }
+
+    /// Checks the partitions of a topic, and adds their ids to those that are already `taken`.
+    fn check_partitions(&self, topic: &Topic, taken: &mut BTreeSet<PartitionId>) -> Result<(), String> {
+        if topic.partitions.is_empty() {
+            return Err(format!("topic {} has no partition", topic.name));
+        }
+
+        for &Partition { partition_id, shard, leader, set, leader_epoch, .. } in &topic.partitions {
+            let is_placed = self.has_shard(leader, shard) && self.admits(set, leader, shard);
+            let is_new = taken.insert(partition_id) && partition_id.0 < self.next_partition_id;
+            if !is_placed || !is_new || leader_epoch.0 > limits::LEADER_EPOCH_MAX {
+                return Err(format!("partition {partition_id} of topic {} is invalid", topic.name));
+            }
+        }
+        Ok(())
+    }
+
+    fn load_moves(&mut self, moves: Vec<(PartitionId, Move)>) -> Result<(), String> {
+        for (id, moving) in moves {
+            if !self.is_possible(id, &moving) {
+                return Err(format!("the move of partition {id} is invalid"));
+            }
+            self.moves.put(id, moving);
+        }
+        Ok(())
+    }
+
+    fn load_tiers(&mut self, tiers: Vec<(PartitionId, Tier)>) -> Result<(), String> {
+        for (id, tier) in tiers {
+            if self.tiers.last().is_some_and(|(last, _)| *last >= id) || self.apply_tiers(&[(id, tier)]).is_err() {
+                return Err(format!("the tier of partition {id} is invalid or out of order"));
+            }
+        }
+        Ok(())
+    }
+
+    fn load_groups(&mut self, groups: Vec<ConfiguredGroup>) -> Result<(), String> {
+        for group in groups {
+            if !self.is_new(&group) {
+                return Err(format!("group {:?} appears twice, or has no settings", group.id));
+            }
+            self.apply_group(&group).map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::{ClusterId, Incarnation};
+    use ouzel_protocol::Incarnation;
+    use ouzel_protocol::holders::Holder;
 
     use super::*;
     use crate::metadata::Command;
@@ -381,7 +348,7 @@ mod tests {
             partitions,
             replication_factor: 1,
             configs: vec![("ouzel.durability".to_owned(), "written".to_owned())],
-            holder: Holder::UNKNOWN,
+            holder: Holder::named(&name.to_uppercase()),
         };
         let start = |incarnation, shards| Command::NodeStarted {
             node: NodeId(0),
@@ -401,18 +368,19 @@ mod tests {
     }
 
     const GOLDEN: &str = "0900 0500 \
-        0500 0700000000000000 0300000000000000 e803000000000000 44330000000000000000000000000000 00000000 \
-        01000000 0c00 726574656e74696f6e2e6d73 0400 31303030 06000000 \
+        0700000000000000 0300000000000000 e803000000000000 01 44330000000000000000000000000000 00000000 \
+        01000000 0c00 726574656e74696f6e2e6d73 0400 31303030 01000000 0e00 6e756d2e706172746974696f6e73 0100 36 00 \
         01000000 00000000 0200000000000000 0100 \
+        00000000 00000000 00000000 00000000 00000000 \
         02000000 \
-        09000000000000000000000000000000 0100 62 0100 \
+        09000000000000000000000000000000 0100 62 0100 00 0100 42 \
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
-        01000000 0000000000000000 0000 00000000 01000000 00000000 \
-        22110000000000000000000000000000 0100 61 0100 \
+        01000000 0000000000000000 0000 01 00000000 00 00 01000000 00000000 \
+        22110000000000000000000000000000 0100 61 0100 00 0100 41 \
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
-        02000000 0100000000000000 0000 00000000 01000000 01000000 \
-                 0200000000000000 0000 00000000 01000000 00000000 \
-        00000000 00000000 00000000 00000000 00000000 00000000";
+        02000000 0100000000000000 0000 01 00000000 00 00 01000000 01000000 \
+                 0200000000000000 0000 01 00000000 00 00 01000000 00000000 \
+        00000000 00000000 00000000 00 00000000 00000000 00000000";
 
     #[test]
     fn a_snapshot_has_the_golden_bytes_and_reads_back() {
@@ -430,7 +398,8 @@ mod tests {
         let mut bytes = sample().encode_snapshot();
         bytes[2] = 4;
         assert_eq!(MetadataImage::decode_snapshot(&bytes), too_old(4));
-        assert_eq!(MetadataImage::decode_snapshot(&bytes[4..]), too_old(1));
+        bytes[0] = 5;
+        assert_eq!(MetadataImage::decode_snapshot(&bytes), too_old(1));
     }
 
     #[test]

@@ -1,16 +1,15 @@
-//! The tiers of all partitions in the image: their queries, changes and bytes. They stand beside the topics, so that a
+//! The tiers of all partitions in the image: their queries and changes. They stand beside the topics, so that a
 //! change of a tier makes no shard visit the partitions of its topic.
 
 use std::collections::BTreeMap;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{FeatureLevel, PartitionId};
 
 use super::tier::{Tier, TierChange, TierStep};
 use super::{Command, MetadataImage, Record, Topic};
 use crate::cluster_settings::ClusterKey;
-use crate::error::{MetadataError, malformed};
+use crate::error::MetadataError;
 use crate::limits::TIER_CHANGE_COUNT_MAX;
 use crate::topic_config::TopicConfig;
 
@@ -140,28 +139,6 @@ impl MetadataImage {
             }
         }
     }
-}
-
-/// Writes the tiers into a snapshot, if its level has them.
-pub(super) fn write_tiers(image: &MetadataImage, out: &mut Vec<u8>) {
-    if image.level() >= FeatureLevel::TIERS {
-        image.tiers.size().write(out);
-        image.tiers().for_each(|(id, tier)| (id, *tier).write(out));
-    }
-}
-
-pub(super) fn read_tiers(reader: &mut Reader<'_>, image: &mut MetadataImage) -> Result<(), MetadataError> {
-    if image.level() < FeatureLevel::TIERS {
-        return Ok(());
-    }
-
-    for _ in 0..reader.read::<usize>("tiers")? {
-        let (id, tier): (PartitionId, Tier) = reader.read("tier")?;
-        if image.tiers.last().is_some_and(|(last, _)| *last >= id) || image.apply_tiers(&[(id, tier)]).is_err() {
-            return Err(malformed(reader, format!("the tier of partition {id} is invalid or out of order")));
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -30,9 +30,10 @@ fn the_smallest_memory_and_the_largest_journal_decide_the_largest_batch() {
 #[test]
 fn the_limits_have_their_golden_bytes() {
     let mut image = cluster(1);
-    let without = image.encode_snapshot();
     assert_golden(&image.propose(report(0, 4, 2)).unwrap().encode(), "0200 0b 00000000 00004000 00002000");
     run(&mut image, report(0, 4, 2));
     let snapshot = image.encode_snapshot();
-    assert_golden(&snapshot[4..][..snapshot.len() - without.len()], "0800 01000000 00000000 00004000 00002000");
+    // The empty parts after the limits take 37 bytes.
+    let end = snapshot.len() - 37;
+    assert_golden(&snapshot[end - 16..end], "01000000 00000000 00004000 00002000");
 }

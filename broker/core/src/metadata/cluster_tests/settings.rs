@@ -90,7 +90,7 @@ fn the_bytes_of_settings_are_the_golden_ones() {
     assert_golden(&changed.encode(), &format!("0200 0d 00000000 {pairs}"));
     run(&mut image, command);
     let snapshot = image.encode_snapshot();
-    assert_golden(&[&snapshot[4..6], &snapshot[50..85]].concat(), &format!("0700 00000000 00000000 00000000 {pairs}"));
+    assert_golden(&snapshot[33..69], &format!("00000000 00000000 01 00000000 {pairs}"));
 }
 
 #[test]

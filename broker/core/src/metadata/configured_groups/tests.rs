@@ -1,5 +1,6 @@
 //! Tests of the settings of groups in the metadata.
 
+use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{Incarnation, NodeId, TopicId};
 
 use super::*;

@@ -1,4 +1,5 @@
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{Incarnation, LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::*;
