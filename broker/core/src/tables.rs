@@ -73,7 +73,7 @@ pub struct TableReport {
 }
 
 structures! {
-    impl TableReport { name, counts_bytes, used, limit, holders }
+    impl TableReport: extensible { name, counts_bytes, used, limit, holders }
 }
 
 impl From<TableUsage> for TableReport {

@@ -135,7 +135,7 @@ impl Field for Rates {
 }
 
 structures! {
-    impl Traffic { produced, fetched }
+    impl Traffic: extensible { produced, fetched }
 }
 
 #[cfg(test)]

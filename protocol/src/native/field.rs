@@ -286,6 +286,17 @@ impl<T: Field> Field for Vec<T> {
     }
 }
 
+/// Appends an extensible struct: a `u32` length, and the bytes that `write_fields` appends.
+pub fn write_extensible(out: &mut Vec<u8>, write_fields: impl FnOnce(&mut Vec<u8>)) {
+    let length_at = out.len();
+    0_u32.write(out);
+    let fields_at = out.len();
+    write_fields(out);
+
+    let length = u32::try_from(out.len() - fields_at).expect("a struct is smaller than 4 GiB");
+    out[length_at..fields_at].copy_from_slice(&length.to_le_bytes());
+}
+
 /// Appends a list from an iterator, as `Vec` does.
 pub(super) fn write_list<T: Field>(elements: impl ExactSizeIterator<Item = T>, out: &mut Vec<u8>) {
     write_count(elements.len(), T::LIST_MAX, out);

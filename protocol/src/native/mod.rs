@@ -40,7 +40,7 @@ pub use fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchResult, FetchResultHeader, FetchView, append_fetch_response,
     append_fetch_trailer,
 };
-pub use field::{Field, bytes_min_of, write_text};
+pub use field::{Field, bytes_min_of, write_extensible, write_text};
 pub use frame::{
     Api, FLAG_RESPONSE, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION,
     append_response, encode_frame, error_frame, request_frame, response_frame,

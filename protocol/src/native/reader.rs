@@ -54,6 +54,25 @@ impl<'a> Reader<'a> {
         T::read(self, what)
     }
 
+    /// Reads a later field of an extensible struct, or returns `default` if the struct ends before it.
+    ///
+    /// # Errors
+    /// As [`Field::read`]. A field that is only partly there is an error.
+    pub fn read_or<T: Field>(&mut self, what: &'static str, default: T) -> Result<T, DecodeError> {
+        if self.remaining() == 0 { Ok(default) } else { self.read(what) }
+    }
+
+    /// Moves past an extensible struct, and returns a reader of its fields that ends where the struct ends.
+    ///
+    /// # Errors
+    /// There are fewer bytes than the struct's length says.
+    pub fn extensible(&mut self, what: &'static str) -> Result<Reader<'a>, DecodeError> {
+        let length = self.length(what, usize::MAX)?;
+        let at = self.at;
+        self.take(what, length)?;
+        Ok(Reader { message: self.message, bytes: self.bytes.get(..self.at).unwrap_or_default(), at })
+    }
+
     /// Reads the next `count` bytes.
     ///
     /// # Errors

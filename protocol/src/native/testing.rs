@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 
+use super::{Field, Reader};
 use crate::kafka::DecodeError;
 
 /// Returns `bytes` as lower-case hexadecimal digits.
@@ -23,6 +24,26 @@ pub(crate) fn check_golden<T: PartialEq + Debug>(
     assert_eq!(hex(&bytes), golden.replace([' ', '\n'], ""), "golden bytes of {sample:?}");
     assert_eq!(decode(&bytes).as_ref(), Ok(sample));
     check_damage(&bytes, decode);
+}
+
+/// Does the same as [`check_golden`] for a value that has no `encode` and `decode` of its own.
+pub(crate) fn check_golden_field<T: Field + PartialEq + Debug>(sample: &T, golden: &str) {
+    check_golden(sample, golden, T::write, decode);
+}
+
+/// Returns the bytes of a value.
+pub(crate) fn encode(value: &impl Field) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.write(&mut bytes);
+    bytes
+}
+
+/// Reads a value that takes all of `bytes`.
+pub(crate) fn decode<T: Field>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let mut reader = Reader::new("sample", bytes);
+    let value = reader.read("sample")?;
+    reader.finish()?;
+    Ok(value)
 }
 
 /// Checks that a message is equal to itself after encoding and decoding.

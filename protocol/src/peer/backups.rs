@@ -33,7 +33,7 @@ random_ids! {
 
 structures! {
     /// A request for the ends of partitions that the receiver leads.
-    CutRequest {
+    CutRequest: extensible {
         cut: CutId;
         /// The version of the metadata that the receiver must have.
         version: MetadataVersion;
@@ -43,7 +43,7 @@ structures! {
 
     /// A partition at a cut.
     #[derive(Copy)]
-    PartitionCut {
+    PartitionCut: extensible {
         partition: PartitionId;
         /// The first offset that clients see.
         start: Offset;
@@ -55,14 +55,14 @@ structures! {
     }
 
     /// A request for one pack. The response has an outcome for each of the first ranges, and at least one.
-    PackRequest {
+    PackRequest: extensible {
         cut: CutId;
         ranges: Vec<PackRange>;
     }
 
     /// Offsets that a backup still lacks.
     #[derive(Copy)]
-    PackRange {
+    PackRange: extensible {
         partition: PartitionId;
         from: Offset;
         end: Offset;
@@ -85,7 +85,7 @@ structures! {
 
     /// The state of a cluster's backups.
     #[derive(Default)]
-    BackupStatus {
+    BackupStatus: extensible {
         /// The time of the newest backup, in milliseconds since 1970.
         newest_ms: Option<i64>;
         /// The reason why the last round has made no backup.

@@ -8,7 +8,7 @@ use crate::native::{DecodeError, Field, Reader};
 structures! {
     /// A request for the [`Manifest`](super::Manifest) of a replica set.
     #[derive(Copy)]
-    ListRequest = "list request" {
+    ListRequest: extensible = "list request" {
         set: SetId;
         /// The manifest must cover the entries up to this index.
         index: u64;
@@ -18,7 +18,7 @@ structures! {
     }
 
     /// A request for committed records.
-    CopyRequest = "copy request" {
+    CopyRequest: extensible = "copy request" {
         /// The source must have this version of the metadata.
         version: MetadataVersion;
         bytes_max: usize;
@@ -27,7 +27,7 @@ structures! {
 
     /// A request for the producers of partitions. For each of the first partitions, the response has a length (u32) and
     /// a producer snapshot. The length is 0 if the source lacks the partition.
-    ProducersRequest = "request for producers" {
+    ProducersRequest: extensible = "request for producers" {
         /// The source must have this version of the metadata.
         version: MetadataVersion;
         /// The most producers that a partition of the sender remembers.

@@ -17,7 +17,7 @@ const HASHED_FROM: usize = 16;
 structures! {
     /// A request for the digests of committed offsets. The response may end before `end`.
     #[derive(Copy)]
-    DigestRequest = "request for digests" {
+    DigestRequest: extensible = "request for digests" {
         topic_id: TopicId;
         partition: PartitionIndex;
         from: Offset;
@@ -30,7 +30,7 @@ structures! {
 
     /// The response to a [`DigestRequest`]. The offsets of the replica are those after the read.
     #[derive(Default)]
-    DigestResponse = "digests" {
+    DigestResponse: extensible = "digests" {
         log_start: Offset;
         end: Offset;
         compacted_to: Offset;
@@ -58,7 +58,7 @@ structures! {
 
     /// The result of a comparison, for one of its replicas.
     #[derive(Copy)]
-    Verdict = "comparison result" {
+    Verdict: extensible = "comparison result" {
         topic_id: TopicId;
         partition: PartitionIndex;
         /// `None` if the receiver agrees with the others.
@@ -69,7 +69,7 @@ structures! {
 
     /// The records in which one replica differs from the others.
     #[derive(Copy)]
-    Difference {
+    Difference: extensible {
         node: NodeId;
         /// The first offset that is concerned.
         from: Offset;

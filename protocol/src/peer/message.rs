@@ -230,7 +230,7 @@ structures! {
     }
 
     /// The records that a follower must copy before it installs a snapshot.
-    Manifest = "manifest" {
+    Manifest: extensible = "manifest" {
         /// Partitions that were deleted up to this version are left out.
         version: MetadataVersion;
         /// Names this manifest in the next request.
@@ -247,7 +247,7 @@ structures! {
     }
 
     /// The log starts of a replica that takes no entries.
-    LogStartsRequest = "request for log starts" {
+    LogStartsRequest: extensible = "request for log starts" {
         known: Vec<(PartitionId, Offset)>;
     }
 
@@ -270,7 +270,7 @@ structures! {
     }
 
     /// A replica set as the leader of one term sees it.
-    SetStatus {
+    SetStatus: extensible {
         set: SetId;
         term: u64;
         /// Rises with each status of the term.

@@ -6,7 +6,7 @@ use crate::native::table::structures;
 
 structures! {
     /// A question about partitions that move.
-    MoveRequest = "move request" {
+    MoveRequest: extensible = "move request" {
         /// The receiver must have this version of the metadata. For an end, it is the version of the freeze.
         version: MetadataVersion;
         partitions: Vec<PartitionId>;
@@ -14,14 +14,14 @@ structures! {
 
     /// The committed records of a partition.
     #[derive(Copy)]
-    SizedExtent {
+    SizedExtent: extensible {
         extent: Extent;
         bytes: u64;
     }
 
     /// The state of one node's new copy of a partition.
     #[derive(Default)]
-    MoveProgress {
+    MoveProgress: extensible {
         partition: PartitionId;
         copied_bytes: u64;
         /// The size at the source; 0 until the source has responded.
@@ -34,7 +34,7 @@ structures! {
 
     /// The progress of all moves together.
     #[derive(Default)]
-    MoveEstimate {
+    MoveEstimate: extensible {
         /// The bytes of the moves that have begun.
         copied_bytes: u64;
         total_bytes: u64;
@@ -48,7 +48,7 @@ structures! {
 
     /// The stored bytes of one node.
     #[derive(Default)]
-    DiskUse {
+    DiskUse: extensible {
         /// The sum over all partitions.
         stored_bytes: u64;
         /// The largest partitions, with their bytes.
@@ -57,14 +57,14 @@ structures! {
 
     /// The final records of a frozen partition.
     #[derive(Copy)]
-    FrozenEnd {
+    FrozenEnd: extensible {
         extent: Extent;
         /// The highest leader epoch that a client may have seen.
         epoch: LeaderEpoch;
     }
 
     /// A request to respond once these records are on the receiver's disk.
-    ArriveRequest = "arrive request" {
+    ArriveRequest: extensible = "arrive request" {
         /// The version of the freeze.
         freeze: MetadataVersion;
         partitions: Vec<Extent>;

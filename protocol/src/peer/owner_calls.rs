@@ -70,7 +70,7 @@ structures! {
 
     /// A request for a [`TransactionVerification`].
     #[derive(Copy)]
-    VerifyRequest {
+    VerifyRequest: extensible {
         producer: ProducerIdentity;
         partition: PartitionId;
         /// Set if the partition joins the transaction. Otherwise the producer must have added it.
@@ -83,14 +83,14 @@ structures! {
 
     /// The response to a [`VerifyRequest`].
     #[derive(Copy)]
-    Verified {
+    Verified: extensible {
         verification: TransactionVerification;
         is_durable: bool;
     }
 
     /// A question for an ongoing transaction (rule X6).
     #[derive(Copy)]
-    ResolveRequest {
+    ResolveRequest: extensible {
         /// The producer, with the epoch of the range.
         producer: ProducerIdentity;
         partition: PartitionId;
@@ -99,7 +99,7 @@ structures! {
     }
 
     /// The marker of a decided transaction, for the participants of one owner.
-    MarkersRequest {
+    MarkersRequest: extensible {
         marker: Marker;
         /// The epoch of the transaction's batches.
         epoch: ProducerEpoch;
@@ -146,11 +146,12 @@ mod tests {
             partitions: vec![PartitionId(1)],
         };
         let call = OwnerCall { to: PartitionId(1), request: OwnerRequest::WriteMarkers(markers) };
-        let golden = "0100000000000000 03 0200000000000000 0400 01 01 05000000 0300 06000000 01000000 0100000000000000";
+        let golden = "0100000000000000 03 \
+            22000000 0200000000000000 0400 01 01 05000000 0300 06000000 01000000 0100000000000000";
         check_golden(&call, golden, OwnerCall::encode, OwnerCall::decode);
         let verified =
             Verified { verification: TransactionVerification { epoch: ProducerEpoch(3), number }, is_durable: true };
         let encode = |response: &OwnerResponse, out: &mut Vec<u8>| out.extend(response.encode());
-        check_golden(&OwnerResponse::Verified(verified), "01 0300 05000000 01", encode, OwnerResponse::decode);
+        check_golden(&OwnerResponse::Verified(verified), "01 07000000 0300 05000000 01", encode, OwnerResponse::decode);
     }
 }

@@ -17,7 +17,7 @@ use crate::native::{DecodeError, Field, Reader};
 structures! {
     /// A request for the first batches of an extent.
     #[derive(Copy)]
-    RepairRequest = "repair request" {
+    RepairRequest: extensible = "repair request" {
         /// The first batch may be larger.
         bytes_max: usize;
         extent: Extent;

@@ -9,7 +9,7 @@ use crate::native::table::{choices, structures};
 structures! {
     /// A request for a [`NodeReport`].
     #[derive(Copy)]
-    ReportRequest = "report request" {
+    ReportRequest: extensible = "report request" {
         /// The version of the sender's metadata. A receiver that does not reach it soon is behind.
         version: MetadataVersion;
         /// The age up to which a successful probe of the disk or of a port is not repeated.
@@ -18,7 +18,7 @@ structures! {
 
     /// The state of a node at the time of a request.
     #[derive(Default)]
-    NodeReport = "node report" {
+    NodeReport: extensible = "node report" {
         /// The version of the node's metadata.
         version: MetadataVersion;
         disk: Option<DiskSpace>;

@@ -5,7 +5,7 @@ use crate::native::table::structures;
 structures! {
     /// The security of one node.
     #[derive(Default)]
-    SecurityReport = "security report" {
+    SecurityReport: extensible = "security report" {
         /// The fingerprints of its cluster tokens. Empty if it has none.
         tokens: Vec<String>;
         /// Set if it refuses clients without TLS, a login or a permission.
@@ -20,7 +20,7 @@ structures! {
 
     /// The facts that a binary with feature level 7 adds to its report.
     #[derive(Default)]
-    SecurityDetails {
+    SecurityDetails: extensible {
         /// The fingerprint of the token whose CA the node shows to clients. Empty if it has no token.
         ca: String;
         /// Set if its peer ports accept only nodes with the token.
@@ -35,7 +35,7 @@ structures! {
 
     /// A client that has logged in after it has accepted a certificate of the cluster.
     #[derive(PartialOrd, Ord)]
-    CaClient {
+    CaClient: extensible {
         principal: String, cut TEXT_BYTES_MAX;
         /// Set if the certificate was one of the new CA.
         trusts_new_ca: bool;
@@ -47,7 +47,7 @@ structures! {
 
     /// One reason why a client would fail under enforcement.
     #[derive(PartialOrd, Ord)]
-    Violation {
+    Violation: extensible {
         /// The IP address of the client.
         host: String, cut TEXT_BYTES_MAX;
         client_id: String, cut TEXT_BYTES_MAX;

@@ -10,13 +10,13 @@ use crate::share::{ShareKey, ShareSequence, ShareState, ShareTicket};
 
 structures! {
     /// A leader's request for the state of a share partition. It fences all earlier writers (rule S2).
-    LoadShareRequest {
+    LoadShareRequest: extensible {
         key: ShareKey;
         leader_epoch: LeaderEpoch;
     }
 
     /// The response to a [`LoadShareRequest`].
-    LoadedShare {
+    LoadedShare: extensible {
         ticket: ShareTicket;
         state: ShareState;
         /// Whether the coordinator lacks the memory for a larger state (rule S13).
@@ -24,7 +24,7 @@ structures! {
     }
 
     /// The whole new state of a share partition (rule S3). With the present sequence, it only checks the ticket.
-    StoreShareRequest {
+    StoreShareRequest: extensible {
         key: ShareKey;
         ticket: ShareTicket;
         sequence: ShareSequence;
@@ -33,7 +33,7 @@ structures! {
 
     /// An offset of a partition.
     #[derive(Copy)]
-    FoundOffset {
+    FoundOffset: extensible {
         offset: Offset;
         /// The present epoch of the partition.
         leader_epoch: LeaderEpoch;
@@ -101,8 +101,8 @@ mod tests {
         let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4) };
         let store = StoreShareRequest { key, ticket, sequence: ShareSequence(11), state: state() };
         for (request, golden) in [
-            (OwnerRequest::LoadShare(load), format!("08 {KEY} 04000000")),
-            (OwnerRequest::StoreShare(store), format!("09 {KEY} {TICKET} 0b00000000000000 {STATE}")),
+            (OwnerRequest::LoadShare(load), format!("08 1b000000 {KEY} 04000000")),
+            (OwnerRequest::StoreShare(store), format!("09 67000000 {KEY} {TICKET} 0b00000000000000 {STATE}")),
             (OwnerRequest::FindOffset(OffsetSpec::Earliest), "0a feffffffffffffff".into()),
             (OwnerRequest::FindOffset(OffsetSpec::Timestamp(7)), "0a 0700000000000000".into()),
             (OwnerRequest::AppendDeadLetters(DeadLetterBatch(vec![1, 2])), "0b 02000000 0102".into()),
@@ -117,8 +117,8 @@ mod tests {
         let loaded = LoadedShare { ticket: ShareTicket(10), state: state(), is_tight: true };
         let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
         for (response, golden) in [
-            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 {TICKET} {STATE} 01")),
-            (OwnerResponse::OffsetFound(found), "08 0900000000000000 04000000".into()),
+            (OwnerResponse::ShareLoaded(Some(loaded)), format!("07 01 49000000 {TICKET} {STATE} 01")),
+            (OwnerResponse::OffsetFound(found), "08 0c000000 0900000000000000 04000000".into()),
             (OwnerResponse::Done, "09".into()),
             (OwnerResponse::ShareStored(true), "0a 01".into()),
         ] {

@@ -10,7 +10,7 @@ use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, timeout_at};
 
 use super::logs::{self, LEADER_WAIT, LogSource};
-use super::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag};
+use super::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag, join_report};
 use crate::api::admin::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::peers::calls::encode;
@@ -65,8 +65,8 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
 
     keep_smallest(&mut rows);
     let left_out = found.group_count.saturating_sub(rows.len()) as u64;
-    rows.insert(0, encode(&(([found.coordinators, unused].concat(), left_out), rows.len())));
-    rows.concat().into()
+    let coordinators = [found.coordinators, unused].concat();
+    join_report(&encode(&((coordinators, left_out), rows.len())), &rows)
 }
 
 /// Removes the largest rows, until the others fit into a report.

@@ -18,7 +18,7 @@ use ouzel_runtime::pace;
 
 use self::hazards::Hazard;
 use super::groups::{Ages, OFFSET_COUNT_MAX, for_each_log, keep_smallest};
-use super::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs};
+use super::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs, join_report};
 use crate::api::admin::share_progress::{ShareProgress, retried_count, unfinished_count};
 use crate::api::admin::snapshots::{GroupSnapshot, some_groups};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -52,9 +52,8 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
     });
     added.await;
 
-    let mut rows = rows_of(found.iter().map(|group| &*group.group_id).zip(jobs)).await;
-    rows.insert(0, encode(&rows.len()));
-    rows.concat().into()
+    let rows = rows_of(found.iter().map(|group| &*group.group_id).zip(jobs)).await;
+    join_report(&encode(&rows.len()), &rows)
 }
 
 /// Returns a [`LocksReport`](super::reports::LocksReport).
@@ -70,9 +69,8 @@ pub(super) async fn locks(led: &[Rc<LedShare>]) -> Bytes {
     }
 
     let group_count = groups.len();
-    let mut rows = rows_of(groups).await;
-    rows.insert(0, encode(&(rows.len() == group_count, rows.len())));
-    rows.concat().into()
+    let rows = rows_of(groups).await;
+    join_report(&encode(&(rows.len() == group_count, rows.len())), &rows)
 }
 
 /// Returns the warnings about the share groups of a shard. They name no topic: the permission to describe the cluster

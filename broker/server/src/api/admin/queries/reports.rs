@@ -1,7 +1,8 @@
-//! The responses to queries. The fields have the order of the wire. A changed structure needs a new kind of query.
+//! The responses to queries. The fields have the order of the wire, and a new one goes at the end with a default.
 //! A recent amount is that of the last whole window of [`RATE_WINDOW_S`](crate::api::admin::RATE_WINDOW_S).
 
-use ouzel_protocol::native::Field;
+use bytes::Bytes;
+use ouzel_protocol::native::{Field, write_extensible};
 use ouzel_protocol::{Offset, PartitionIndex, TopicId, structures};
 
 use crate::api::admin::snapshots::PartitionCommit;
@@ -43,14 +44,14 @@ impl Report for LocksReport {
 
 structures! {
     /// A partition, and the offset of a group in it.
-    LogQuery {
+    LogQuery: extensible {
         topic_id: TopicId;
         partition: PartitionIndex;
         committed: Option<u64>;
     }
 
     /// The log of a partition. Times are in milliseconds since 1970.
-    PartitionLog {
+    PartitionLog: extensible {
         log_start: Offset;
         high_watermark: Offset;
         last_stable: Offset;
@@ -66,7 +67,7 @@ structures! {
     }
 
     /// The counters of a shard since its start.
-    RequestsReport {
+    RequestsReport: extensible {
         uptime_ms: u64;
         received_bytes: u64;
         sent_bytes: u64;
@@ -78,13 +79,13 @@ structures! {
     }
 
     /// The busiest clients of a shard.
-    ClientsReport {
+    ClientsReport: extensible {
         clients: Vec<ClientTraffic>;
     }
 
     /// The connections with one client id from one host.
     #[derive(Default)]
-    ClientTraffic, list ROWS_MAX {
+    ClientTraffic: extensible, list ROWS_MAX {
         client_id: String;
         host: String;
         connections: u64;
@@ -93,13 +94,13 @@ structures! {
     }
 
     /// The topics of which a shard leads a partition, or has recent traffic.
-    TopicsReport {
+    TopicsReport: extensible {
         topics: Vec<TopicPart>;
     }
 
     /// The sums over the partitions of a topic that a shard leads, and the topic's traffic at that shard.
     #[derive(Default)]
-    TopicPart, list ROWS_MAX {
+    TopicPart: extensible, list ROWS_MAX {
         topic_id: TopicId;
         partitions: u64;
         records: u64;
@@ -110,7 +111,7 @@ structures! {
     }
 
     /// The groups of a shard.
-    GroupsReport {
+    GroupsReport: extensible {
         /// The partitions of `__consumer_offsets` that the report covers.
         coordinators: Vec<PartitionIndex>;
         left_out: u64;
@@ -118,7 +119,7 @@ structures! {
     }
 
     /// A group with the topics in which it has offsets or assigned partitions.
-    GroupLag, list ROWS_MAX {
+    GroupLag: extensible, list ROWS_MAX {
         group_id: String;
         kind: String;
         protocol_type: String;
@@ -129,14 +130,14 @@ structures! {
     }
 
     /// The lag of a group in one topic.
-    TopicLag, list ROWS_MAX {
+    TopicLag: extensible, list ROWS_MAX {
         topic_id: TopicId;
         lag: Lag;
     }
 
     /// The lag in any number of partitions.
     #[derive(Copy, Default)]
-    Lag {
+    Lag: extensible {
         known_count: u64;
         /// Partitions whose end is unknown.
         unknown_count: u64;
@@ -149,32 +150,32 @@ structures! {
     }
 
     /// The share groups that a shard coordinates.
-    QueuesReport {
+    QueuesReport: extensible {
         groups: Vec<GroupJobs>;
     }
 
     /// The locks in the partitions that a shard leads. Only a leader knows `locked` and `key_blocked`, and it reports
     /// no other count.
-    LocksReport {
+    LocksReport: extensible {
         is_complete: bool;
         groups: Vec<GroupJobs>;
     }
 
     /// The jobs of a share group.
-    GroupJobs, list ROWS_MAX {
+    GroupJobs: extensible, list ROWS_MAX {
         group_id: String;
         topics: Vec<TopicJobs>;
     }
 
     /// The jobs of a share group in one topic.
-    TopicJobs, list ROWS_MAX {
+    TopicJobs: extensible, list ROWS_MAX {
         topic_id: TopicId;
         jobs: JobCounts;
     }
 
     /// The jobs in any number of share partitions.
     #[derive(Copy, Default)]
-    JobCounts {
+    JobCounts: extensible {
         /// Partitions whose log is unknown. `unfinished` and `expired` lack their part.
         unknown_partitions: u64;
         unfinished: u64;
@@ -184,6 +185,20 @@ structures! {
         dead: u64;
         expired: u64;
     }
+}
+
+/// Encodes a report whose last field is a list of rows that are already encoded, so that the caller can yield between
+/// the rows and leave some out. `before_rows` is the encoding of the other fields and of the number of rows.
+pub(super) fn join_report(before_rows: &[u8], rows: &[Vec<u8>]) -> Bytes {
+    let row_bytes: usize = rows.iter().map(Vec::len).sum();
+    let mut report = Vec::with_capacity(size_of::<u32>() + before_rows.len() + row_bytes);
+    write_extensible(&mut report, |out| {
+        out.extend_from_slice(before_rows);
+        for row in rows {
+            out.extend_from_slice(row);
+        }
+    });
+    report.into()
 }
 
 impl Lag {
@@ -252,6 +267,15 @@ impl JobCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::calls::encode;
+
+    #[test]
+    fn a_report_that_is_joined_from_rows_has_the_bytes_of_its_struct() {
+        let topics = vec![TopicJobs { topic_id: TopicId(1), jobs: JobCounts::default() }];
+        let group = GroupJobs { group_id: "mail".to_owned(), topics };
+        let joined = join_report(&encode(&(true, 1_usize)), &[encode(&group)]);
+        assert_eq!(joined, encode(&LocksReport { is_complete: true, groups: vec![group] }));
+    }
 
     #[test]
     fn an_unknown_lag_is_never_zero() {

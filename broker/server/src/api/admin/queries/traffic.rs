@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ouzel_protocol::native::Field;
 use ouzel_runtime::HistogramCounts;
 
-use super::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart};
+use super::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart, join_report};
 use crate::api::admin::snapshots::{Steps, topic_totals};
 use crate::connection::connections::Connections;
 use crate::peers::calls::encode;
@@ -86,5 +86,5 @@ pub(super) async fn of_topics(state: &ShardState) -> Bytes {
             count += 1;
         }
     }
-    [encode(&count), rows].concat().into()
+    join_report(&encode(&count), &[rows])
 }
