@@ -97,7 +97,7 @@ def check_destruction(testbed, original, commit, damage, rng):
 
 
 class Commit:
-    """A commit in its file. docs/internals/formats/journal.md has the layout."""
+    """A commit in its file. storage/src/format/commit.rs has the layout."""
 
     def __init__(self, data_dir, path, at, header):
         self.path, self.at = os.path.relpath(path, data_dir), at

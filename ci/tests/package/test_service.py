@@ -56,7 +56,7 @@ def test_the_service_of_the_package_keeps_its_records_through_faults_an_upgrade_
 
     systemd.execute("dpkg", "--remove", "ouzel")
     systemd.becomes("ActiveState", "inactive")
-    # Byte 6 of a slot tells of a clean stop (docs/internals/formats/journal.md).
+    # Byte 6 of a slot tells of a clean stop (storage/src/format/witness.rs).
     witnesses = [path.read_bytes() for path in Path(systemd.place).glob("data/journals/*/witness")]
     assert witnesses and all(any(slots[6::4096]) for slots in witnesses)
 
