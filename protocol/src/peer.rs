@@ -32,5 +32,3 @@ pub use report::{Fault, NodeReport, Reason, ReportRequest};
 pub use security::{CaClient, SecurityDetails, SecurityReport, Violation};
 pub use share_calls::{DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
 pub use transaction_calls::{MarkersRequest, ResolveRequest, TransactionVerification, Verified, VerifyRequest};
-
-pub(crate) use message::choices;

@@ -27,6 +27,7 @@ def set_password(leader, other, user):
     """Poses as the node `other`, and proposes a credential to the leader of the metadata. Returns the response."""
     keys = b"".join(struct.pack("<I", len(part)) + part for part in (b"salt", bytes(64), bytes(64)))
     commands = struct.pack("<IBBH", 1, ALTER_ACCESS, SET_CREDENTIALS, len(user)) + user.encode() + struct.pack("<IBI", 1, SHA_512, 4096) + keys
+    request = struct.pack("<I", len(commands)) + commands
     with connected(other) as link:
         testimony = greet_as(link, leader)
 
@@ -34,7 +35,7 @@ def set_password(leader, other, user):
         greet_as(link, other)
         send(link, testimony)
         send(link, bytes([PING]))
-        send(link, struct.pack("<BQBBHBII", REQUEST, 1, PROPOSE, TO_SHARD, 0, DIRECT, len(commands), wire.crc32c(commands)), commands)
+        send(link, struct.pack("<BQBBHBII", REQUEST, 1, PROPOSE, TO_SHARD, 0, DIRECT, len(request), wire.crc32c(request)), request)
         # The link has only one lane, so the node soon ends it.
         with contextlib.suppress(ConnectionError):
             while (message := receive(link))[0] != RESPONSE:

@@ -3,9 +3,12 @@
 //!
 //! Values to write come from our own logic, so a text or list above its limit is a broken invariant and causes a panic.
 
+use std::sync::Arc;
+
 use super::frame::FRAME_BYTES_MAX;
 use super::limits::{PARTITIONS_MAX, SHARDS_MAX, STRING_BYTES_MAX, TOPICS_MAX};
 use super::reader::Reader;
+use super::table::structures;
 use crate::cluster_id::ClusterId;
 use crate::durability::Durability;
 use crate::error_code::ErrorCode;
@@ -32,6 +35,12 @@ pub trait Field: Sized {
 
     /// Appends the value. Panics when a text or list exceeds its limit.
     fn write(&self, out: &mut Vec<u8>);
+}
+
+/// Returns [`Field::BYTES_MIN`] of the field that a function selects, so that a table need not repeat the field's type.
+#[doc(hidden)]
+pub const fn bytes_min_of<S, T: Field>(_: fn(&S) -> &T) -> usize {
+    T::BYTES_MIN
 }
 
 macro_rules! integers {
@@ -95,28 +104,13 @@ ids! {
     TransactionNumber(u32),
 }
 
-/// Implements the encoding of structures that other modules define: their fields in this order.
-macro_rules! sequences {
-    ($($name:ident {$($field:ident: $type:ty),*} $(list $list_max:expr)?;)*) => {$(
-        impl Field for $name {
-            const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
-            $(const LIST_MAX: usize = $list_max;)?
+/// Largest number of aborted ranges in one list: as many as fit into a frame.
+const ABORTED_RANGES_MAX: usize = FRAME_BYTES_MAX / 16;
 
-            fn read(reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-                Ok(Self {$($field: reader.read(stringify!($field))?,)*})
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                $(self.$field.write(out);)*
-            }
-        }
-    )*};
-}
-
-sequences! {
-    AbortedRange { producer: ProducerId, first_offset: Offset } list FRAME_BYTES_MAX / 16;
-    Marker { producer: ProducerIdentity, outcome: Outcome, number: Option<TransactionNumber> };
-    ProducerIdentity { id: ProducerId, epoch: ProducerEpoch };
+structures! {
+    impl AbortedRange, list ABORTED_RANGES_MAX { producer, first_offset }
+    impl Marker { producer, outcome, number }
+    impl ProducerIdentity { id, epoch }
 }
 
 /// One byte: 0 for an abort, 1 for a commit.
@@ -256,6 +250,20 @@ impl Field for () {
     fn write(&self, _: &mut Vec<u8>) {}
 }
 
+/// The shared value itself.
+impl<T: Field> Field for Arc<T> {
+    const BYTES_MIN: usize = T::BYTES_MIN;
+    const LIST_MAX: usize = T::LIST_MAX;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        reader.read(what).map(Arc::new)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        T::write(self, out);
+    }
+}
+
 /// Two values, one after the other.
 impl<A: Field, B: Field> Field for (A, B) {
     const BYTES_MIN: usize = A::BYTES_MIN + B::BYTES_MIN;
@@ -287,6 +295,17 @@ impl<T: Field> Field for Vec<T> {
         write_count(self.len(), T::LIST_MAX, out);
         self.iter().for_each(|element| element.write(out));
     }
+}
+
+/// Appends an extensible struct: a `u32` length, and the bytes that `write_fields` appends.
+pub fn write_extensible(out: &mut Vec<u8>, write_fields: impl FnOnce(&mut Vec<u8>)) {
+    let length_at = out.len();
+    0_u32.write(out);
+    let fields_at = out.len();
+    write_fields(out);
+
+    let length = u32::try_from(out.len() - fields_at).expect("a struct is smaller than 4 GiB");
+    out[length_at..fields_at].copy_from_slice(&length.to_le_bytes());
 }
 
 /// Appends a list from an iterator, as `Vec` does.

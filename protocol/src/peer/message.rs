@@ -7,39 +7,8 @@ use crate::error_code::ErrorCode;
 use crate::ids::{
     FeatureLevel, Incarnation, MetadataVersion, NodeId, Offset, PartitionId, ReplicaId, SetId, ShardIndex,
 };
-use crate::native::table::structures;
+use crate::native::table::{choices, structures};
 use crate::native::{DecodeError, Field, Reader};
-
-/// Defines enums whose encoding is a byte for the variant, and then its content.
-macro_rules! choices {
-    ($($(#[$attribute:meta])* $name:ident {$($(#[$doc:meta])* $number:literal: $variant:ident $(($value:ident: $type:ty))?;)*})*) => {$(
-        $(#[$attribute])*
-        #[allow(missing_docs, reason = "the names of most variants need no comment")]
-        #[derive(Debug, Clone, PartialEq, Eq)]
-        pub enum $name {$($(#[$doc])* $variant $(($type))?,)*}
-
-        impl Field for $name {
-            const BYTES_MIN: usize = 1;
-
-            fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-                let start = *reader;
-                match reader.read::<u8>(what)? {
-                    $($number => Ok(Self::$variant $((reader.read(stringify!($value))?))?),)*
-                    got => Err(start.unknown(what, concat!("a kind of ", stringify!($name)), got)),
-                }
-            }
-
-            fn write(&self, out: &mut Vec<u8>) {
-                match self {$(Self::$variant $(($value))? => {
-                    out.push($number);
-                    $($value.write(out);)?
-                })*}
-            }
-        }
-    )*};
-}
-
-pub(crate) use choices;
 
 choices! {
     /// The content of a frame.
@@ -246,7 +215,7 @@ structures! {
     }
 
     /// The records that a follower must copy before it installs a snapshot.
-    Manifest = "manifest" {
+    Manifest: extensible = "manifest" {
         /// Partitions that were deleted up to this version are left out.
         version: MetadataVersion;
         /// Names this manifest in the next request.
@@ -263,7 +232,7 @@ structures! {
     }
 
     /// The log starts of a replica that takes no entries.
-    LogStartsRequest = "request for log starts" {
+    LogStartsRequest: extensible = "request for log starts" {
         known: Vec<(PartitionId, Offset)>;
     }
 
@@ -286,7 +255,7 @@ structures! {
     }
 
     /// A replica set as the leader of one term sees it.
-    SetStatus {
+    SetStatus: extensible {
         set: SetId;
         term: u64;
         /// Rises with each status of the term.

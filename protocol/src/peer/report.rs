@@ -1,15 +1,15 @@
 //! The report of a node about itself: the bodies of the call `GetReport`. Their tables are
 //! their layouts.
 
-use super::message::{SetStatus, choices};
+use super::message::SetStatus;
 use crate::ids::{MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
-use crate::native::table::structures;
-use crate::native::{DecodeError, DiskSpace, Field, Reader};
+use crate::native::DiskSpace;
+use crate::native::table::{choices, structures};
 
 structures! {
     /// A request for a [`NodeReport`].
     #[derive(Copy)]
-    ReportRequest = "report request" {
+    ReportRequest: extensible = "report request" {
         /// The version of the sender's metadata. A receiver that does not reach it soon is behind.
         version: MetadataVersion;
         /// The age up to which a successful probe of the disk or of a port is not repeated.
@@ -18,7 +18,7 @@ structures! {
 
     /// The state of a node at the time of a request.
     #[derive(Default)]
-    NodeReport = "node report" {
+    NodeReport: extensible = "node report" {
         /// The version of the node's metadata.
         version: MetadataVersion;
         disk: Option<DiskSpace>;

@@ -9,13 +9,13 @@ use crate::share::{ShareKey, ShareSequence, ShareState, ShareTicket};
 
 structures! {
     /// A leader's request for the state of a share partition. It fences all earlier writers (rule S2).
-    LoadShareRequest {
+    LoadShareRequest: extensible {
         key: ShareKey;
         leader_epoch: LeaderEpoch;
     }
 
     /// The response to a [`LoadShareRequest`].
-    LoadedShare {
+    LoadedShare: extensible {
         ticket: ShareTicket;
         state: ShareState;
         /// Whether the coordinator lacks the memory for a larger state (rule S13).
@@ -23,7 +23,7 @@ structures! {
     }
 
     /// The whole new state of a share partition (rule S3). With the present sequence, it only checks the ticket.
-    StoreShareRequest {
+    StoreShareRequest: extensible {
         key: ShareKey;
         ticket: ShareTicket;
         sequence: ShareSequence;
@@ -32,7 +32,7 @@ structures! {
 
     /// An offset of a partition.
     #[derive(Copy)]
-    FoundOffset {
+    FoundOffset: extensible {
         offset: Offset;
         /// The present epoch of the partition.
         leader_epoch: LeaderEpoch;
@@ -76,7 +76,7 @@ impl Field for OffsetSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::native::testing::check_field;
+    use crate::native::testing::check_golden_field;
     use crate::share::{DeadCause, ShareTotals, UnfinishedRun};
     use crate::{PartitionIndex, TopicId};
 
@@ -98,18 +98,18 @@ mod tests {
         let ticket = ShareTicket(10);
         let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4) };
         let store = StoreShareRequest { key, ticket, sequence: ShareSequence(11), state: state() };
-        check_field(&load, &format!("{KEY} 04000000"));
-        check_field(&store, &format!("{KEY} {TICKET} 0b00000000000000 {STATE}"));
-        check_field(&OffsetSpec::Earliest, "feffffffffffffff");
-        check_field(&OffsetSpec::Timestamp(7), "0700000000000000");
-        check_field(&DeadLetterBatch(vec![1, 2]), "02000000 0102");
+        check_golden_field(&load, &format!("1b000000 {KEY} 04000000"));
+        check_golden_field(&store, &format!("67000000 {KEY} {TICKET} 0b00000000000000 {STATE}"));
+        check_golden_field(&OffsetSpec::Earliest, "feffffffffffffff");
+        check_golden_field(&OffsetSpec::Timestamp(7), "0700000000000000");
+        check_golden_field(&DeadLetterBatch(vec![1, 2]), "02000000 0102");
     }
 
     #[test]
     fn responses_have_their_golden_bytes() {
         let loaded = LoadedShare { ticket: ShareTicket(10), state: state(), is_tight: true };
         let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
-        check_field(&loaded, &format!("{TICKET} {STATE} 01"));
-        check_field(&found, "0900000000000000 04000000");
+        check_golden_field(&loaded, &format!("49000000 {TICKET} {STATE} 01"));
+        check_golden_field(&found, "0c000000 0900000000000000 04000000");
     }
 }

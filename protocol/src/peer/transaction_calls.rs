@@ -15,7 +15,7 @@ structures! {
 
     /// A request for a [`TransactionVerification`].
     #[derive(Copy)]
-    VerifyRequest {
+    VerifyRequest: extensible {
         producer: ProducerIdentity;
         partition: PartitionId;
         /// Set if the partition joins the transaction. Otherwise the producer must have added it.
@@ -28,14 +28,14 @@ structures! {
 
     /// The response to a [`VerifyRequest`].
     #[derive(Copy)]
-    Verified {
+    Verified: extensible {
         verification: TransactionVerification;
         is_durable: bool;
     }
 
     /// A question for an ongoing transaction (rule X6).
     #[derive(Copy)]
-    ResolveRequest {
+    ResolveRequest: extensible {
         /// The producer, with the epoch of the range.
         producer: ProducerIdentity;
         partition: PartitionId;
@@ -44,7 +44,7 @@ structures! {
     }
 
     /// The marker of a decided transaction, for the participants of one owner.
-    MarkersRequest {
+    MarkersRequest: extensible {
         marker: Marker;
         /// The epoch of the transaction's batches.
         epoch: ProducerEpoch;
@@ -56,7 +56,7 @@ structures! {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::native::testing::check_field;
+    use crate::native::testing::check_golden_field;
     use crate::{Outcome, ProducerId};
 
     #[test]
@@ -69,9 +69,12 @@ mod tests {
             coordinator_epoch: LeaderEpoch(6),
             partitions: vec![PartitionId(1)],
         };
-        check_field(&markers, "0200000000000000 0400 01 01 05000000 0300 06000000 01000000 0100000000000000");
+        check_golden_field(
+            &markers,
+            "22000000 0200000000000000 0400 01 01 05000000 0300 06000000 01000000 0100000000000000",
+        );
         let verified =
             Verified { verification: TransactionVerification { epoch: ProducerEpoch(3), number }, is_durable: true };
-        check_field(&verified, "0300 05000000 01");
+        check_golden_field(&verified, "07000000 0300 05000000 01");
     }
 }

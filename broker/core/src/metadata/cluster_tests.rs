@@ -28,7 +28,14 @@ fn register(node: u32, directory: u128, rack: Option<&str>, replaces: Option<Rep
 fn create(id: u32, partitions: u32, replication_factor: u16) -> Command {
     let name = format!("t{id}");
     let topic_id = TopicId(u128::from(id) + 2);
-    Command::CreateTopic { name, topic_id, partitions, replication_factor, configs: Vec::new() }
+    Command::CreateTopic {
+        name,
+        topic_id,
+        partitions,
+        replication_factor,
+        configs: Vec::new(),
+        holder: Holder::UNKNOWN,
+    }
 }
 
 /// Carries a command out. The command, its records and the new image must survive their encodings.
@@ -89,14 +96,14 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 09 {member}"));
     run(&mut image, command);
     assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
-    let unset = "00".repeat(48);
-    let empty = format!("{} 00 {}", "00000000".repeat(7), "00000000".repeat(3));
+    let before_members = "00".repeat(34);
+    let after_sets = "00".repeat(41);
     assert_golden(
         &image.encode_snapshot(),
-        &format!("0900 0c00 0600 0100000000000000 {unset} 01000000 {member} {sets} {empty}"),
+        &format!("0900 0c00 0100000000000000 {before_members} 01000000 {member} {sets} {after_sets}"),
     );
     let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
-    assert_golden(&created[created.len() - 14..], "0000000000000000 ffff 01000000");
+    assert_golden(&created[created.len() - 19..], "0000000000000000 0000 00 01 01000000 00 0000");
 }
 
 #[test]
@@ -218,9 +225,9 @@ fn maintenance_survives_a_start_beside_a_drain() {
     let begin = Command::SetMaintenance { node, is_on: true };
     let mut image = cluster(3);
     run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Drain) });
-    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0, 0]);
 
     run(&mut image, begin);
     run(&mut image, Command::NodeStarted { node, incarnation: Incarnation(2), shards: 2 });
-    assert_eq!(encode(&image.traits(node)), [3, 1, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 1, 0, 0, 0]);
 }

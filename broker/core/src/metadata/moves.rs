@@ -12,12 +12,9 @@ mod unclean_election;
 
 use std::fmt;
 
-use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::units::counted;
-use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId, choices, structures};
 use rpds::RedBlackTreeMapSync;
-
-use crate::tagged::{fields, variants};
 
 /// The place of a partition's replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,51 +160,40 @@ impl fmt::Display for MoveRecord {
     }
 }
 
-variants! {
-    Phase {
-        1 Queued;
-        2 Copying;
-        3 Frozen;
+choices! {
+    impl ReplicaAssignment {
+        1: Node(node, slot);
+        2: Set(set);
     }
-    Cause {
-        1 Reassignment;
-        2 Factor;
-        3 Drain;
-        4 Racks;
-        5 Balance;
-        6 Disks;
-        7 Cores: slot;
+
+    impl Phase {
+        1: Queued;
+        2: Copying;
+        3: Frozen;
     }
-    MoveRecord {
-        1 Queued: cause, targets;
-        2 Cancelled: partitions;
-        3 Begun: sets;
-        4 Frozen: partitions;
-        5 Reopened: partitions;
-        6 Ended: epochs;
-        7 SetsRetired: sets, term_max;
-        8 UncleanlyElected: assignments, term_max;
+
+    impl Cause {
+        1: Reassignment;
+        2: Factor;
+        3: Drain;
+        4: Racks;
+        5: Balance;
+        6: Disks;
+        7: Cores { slot };
+    }
+
+    impl MoveRecord {
+        1: Queued { cause, targets };
+        2: Cancelled { partitions };
+        3: Begun { sets };
+        4: Frozen { partitions };
+        5: Reopened { partitions };
+        6: Ended { epochs };
+        7: SetsRetired { sets, term_max };
+        8: UncleanlyElected { assignments, term_max };
     }
 }
 
-impl Field for ReplicaAssignment {
-    const BYTES_MIN: usize = 5;
-
-    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-        match reader.read(what)? {
-            None => reader.read(what).map(Self::Set),
-            Some(node) => Ok(Self::Node(node, reader.read(what)?)),
-        }
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        match *self {
-            Self::Node(node, slot) => (Some(node), slot).write(out),
-            Self::Set(set) => (None::<NodeId>, set).write(out),
-        }
-    }
-}
-
-fields! {
-    Move: nodes, set, cause, phase, since;
+structures! {
+    impl Move { nodes, set, cause, phase, since }
 }

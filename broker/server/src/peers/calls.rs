@@ -17,7 +17,7 @@ use ouzel_protocol::peer::{
     PackRequest, PartitionCut, ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SecurityDetails,
     SecurityReport, SizedExtent, StoreShareRequest, TransactionVerification, Verdict, Verified, VerifyRequest,
 };
-use ouzel_protocol::{MetadataVersion, NodeId, OffsetSpec, PartitionId, ProducerId, ProducerIdentity};
+use ouzel_protocol::{MetadataVersion, NodeId, OffsetSpec, PartitionId, ProducerId, ProducerIdentity, structures};
 
 use crate::peers::call::{CallResult, Path, PeerCall, Queue, Raw, ShardCall};
 use crate::peers::lane::Lane;
@@ -57,17 +57,10 @@ macro_rules! calls {
             #[derive(Clone)]
             pub(crate) struct $name { $(pub(crate) $field: $type),* }
 
-            impl Field for $name {
-                const BYTES_MIN: usize = 0 $(+ <$type>::BYTES_MIN)*;
-
-                fn read(_reader: &mut Reader<'_>, _: &'static str) -> Result<Self, DecodeError> {
-                    Ok(Self { $($field: _reader.read(stringify!($field))?),* })
-                }
-
-                fn write(&self, _out: &mut Vec<u8>) {
-                    $(self.$field.write(_out);)*
-                }
-            }
+            #[allow(unused, reason = "some requests have no fields")]
+            const _: () = {
+                structures! { impl $name: extensible { $($field),* } }
+            };
 
             impl ShardCall for $name {
                 type Output = CallResult<$response>;

@@ -7,6 +7,7 @@ use ouzel_broker_core::limits::TIER_CHANGE_COUNT_MAX;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{Command, TierChange, Topic};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};
 use ouzel_protocol::{PartitionId, ProducerId};
 
@@ -135,6 +136,7 @@ pub(crate) async fn create_with_defaults(
             partitions: 0,
             replication_factor: 0,
             configs: Vec::new(),
+            holder: Holder::UNKNOWN,
         }
     };
     let outcome = match requester {
