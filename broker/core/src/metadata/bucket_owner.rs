@@ -18,7 +18,6 @@ impl MetadataImage {
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::FeatureLevel;
 
     use super::*;
 

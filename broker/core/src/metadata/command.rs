@@ -251,7 +251,7 @@ mod tests {
         let shop = Holder::user("shop");
         for (command, expected) in commands_of(&Holder::UNKNOWN).into_iter().zip(commands_of(&shop)) {
             let mut bytes = Vec::new();
-            command.charged_to(&shop, FeatureLevel::NEWEST).write(&mut bytes);
+            command.charged_to(&shop).write(&mut bytes);
             assert_eq!(Reader::new("proposal", &bytes).read::<Command>("command"), Ok(expected));
         }
     }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use ouzel_protocol::PartitionId;
-use ouzel_protocol::PartitionId;
 use ouzel_protocol::mutation::Mutation;
 
 use super::tier::{Tier, TierChange, TierStep};

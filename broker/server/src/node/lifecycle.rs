@@ -36,21 +36,17 @@ use crate::node::secure;
 use crate::node::set_aside;
 use crate::partitions::{compacting, maintain_tiered_reads, owner, replica_reads, retention, scrubbing};
 use crate::peers::callers::PeerPort;
-use crate::services::backups::{schedule, upkeep};
+use crate::services::Services;
 use crate::services::coordinators::{self, Coordinators, StateMachine};
-use crate::services::groups::share_calls;
 use crate::services::groups::{Groups, SharedByGroups};
-use crate::services::queues::dead_letters;
-use crate::services::tiers::{audit, reporter, uploader};
 use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
-use crate::services::{backups, moves, reports};
-use crate::services::{comparisons, repair};
 use crate::shard::calls;
 use crate::shard::calls::Call;
 use crate::shard::config_warnings;
 use crate::shard::controller::{Controller, OpenError};
 use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
+use crate::shard::tasks::Tasks;
 use crate::startup::data_dir;
 use crate::startup::error::StartError;
 
@@ -132,7 +128,6 @@ pub(crate) fn begin(
         listeners: Vec::new(),
         store: None,
         running: None,
-        tasks: Vec::new(),
         accepting: None,
         failed: Rc::new(Event::new()),
     };
@@ -163,6 +158,14 @@ struct Inboxes {
     admin: Inbox<Call<ShardParts>>,
 }
 
+/// The parts of a shard that exist while it serves.
+struct Running {
+    state: Rc<ShardState>,
+    services: Rc<Services>,
+    connections: Rc<Connections>,
+    tasks: Tasks,
+}
+
 struct Lifecycle {
     watch: Box<dyn Fn(Weak<ShardState>)>,
     shard: Shard,
@@ -182,29 +185,13 @@ struct Lifecycle {
     /// The listeners for clients, until they accept.
     listeners: Vec<ShardListener>,
     store: Option<Store>,
-    running: Option<(Rc<ShardCoordinators>, Rc<Connections>)>,
-    tasks: Vec<ouzel_runtime::TaskHandle>,
+    running: Option<Running>,
     accepting: Option<accept::AcceptLoops>,
     /// Set when a task has ended that must not end.
     failed: Rc<Event>,
 }
 
 impl Lifecycle {
-    /// Spawns a task that the shard cannot work without. If the task ends before the stop, the shard ends, and with it
-    /// the broker. The thread that waits for the shard notices this.
-    #[track_caller]
-    fn spawn_vital(&mut self, state: &Rc<ShardState>, name: &'static str, task: impl Future<Output = ()> + 'static) {
-        let state = Rc::clone(state);
-        let failed = Rc::clone(&self.failed);
-        self.tasks.push(self.shard.spawn(async move {
-            task.await;
-            if !state.stopping.is_set() {
-                tracing::error!(shard = state.index.0, task = name, "an essential task exited: stopping the shard");
-                failed.set();
-            }
-        }));
-    }
-
     fn stop_accepting(&mut self) {
         if let Some(accepting) = self.accepting.take() {
             accepting.stop();
@@ -346,21 +333,14 @@ impl Lifecycle {
                 transaction_links,
             ),
         });
-        coordinators.add_routes();
-        share_calls::add_routes(&coordinators.groups);
-        backups::add_routes(&state);
-        moves::calls::add_routes(&state);
-        comparisons::replica::add_routes(&state);
-        state.routes.add(&state, dead_letters::append);
+        let mut tasks = Tasks::new(&state, &self.failed);
         state.routes.add(&state, replica_reads::handle);
-        state.routes.add(&state, reports::node::handle);
-        state.routes.add(&state, reports::security::handle);
         let ShardCoordinators { groups, transactions } = &*coordinators;
         let connections = Connections::new(&state);
         state.follow_image();
         state.store.begin();
         if let Some(needs) = self.setup.descriptors {
-            self.spawn_vital(&state, "limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
+            tasks.spawn_vital("limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
         }
         let ShardInboxes { produce, requests, parked, markers, coordinators: coordinator_calls, publish, controller } =
             inboxes.queues;
@@ -374,50 +354,49 @@ impl Lifecycle {
                 }
             }
         };
-        self.spawn_vital(&state, "produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
-        self.spawn_vital(&state, "request queue", calls::serve(Rc::clone(&state), requests));
-        self.spawn_vital(&state, "queue of long polls", calls::serve(Rc::clone(&state), parked));
-        self.spawn_vital(&state, "watch", connections::watchman(Rc::clone(&connections)));
-        self.spawn_vital(&state, "evictions", connections::serve_evictions(Rc::clone(&connections)));
-        self.spawn_vital(&state, "retention", retention::keeper(Rc::clone(&state)));
-        self.spawn_vital(&state, "compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
-        self.spawn_vital(&state, "watch of files set aside", set_aside::watch(Rc::clone(&state)));
-        self.spawn_vital(&state, "scrub", scrubbing::scrubber(Rc::clone(&state)));
+        tasks.spawn_vital("produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
+        tasks.spawn_vital("request queue", calls::serve(Rc::clone(&state), requests));
+        tasks.spawn_vital("queue of long polls", calls::serve(Rc::clone(&state), parked));
+        tasks.spawn_vital("watch", connections::watchman(Rc::clone(&connections)));
+        tasks.spawn_vital("evictions", connections::serve_evictions(Rc::clone(&connections)));
+        tasks.spawn_vital("retention", retention::keeper(Rc::clone(&state)));
+        tasks.spawn_vital("compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
+        tasks.spawn_vital("watch of files set aside", set_aside::watch(Rc::clone(&state)));
+        tasks.spawn_vital("scrub", scrubbing::scrubber(Rc::clone(&state)));
         if state.bucket.is_some() {
-            self.spawn_vital(&state, "upkeep of reads from the bucket", maintain_tiered_reads(Rc::clone(&state)));
+            tasks.spawn_vital("upkeep of reads from the bucket", maintain_tiered_reads(Rc::clone(&state)));
         }
-        self.spawn_vital(&state, "queue of markers", calls::serve(Rc::clone(&state), markers));
-        self.spawn_vital(&state, "queue of coordinator calls", calls::serve(Rc::clone(&state), coordinator_calls));
-        self.spawn_vital(
-            &state,
-            "watch of ongoing transactions",
-            transactions::watch_ongoing_transactions(Rc::clone(&coordinators)),
-        );
+        tasks.spawn_vital("queue of markers", calls::serve(Rc::clone(&state), markers));
+        tasks.spawn_vital("queue of coordinator calls", calls::serve(Rc::clone(&state), coordinator_calls));
+        let publishing = serve_publish_queue(Rc::clone(&coordinators), Rc::clone(&connections), publish);
+        tasks.spawn_vital("publish queue", publishing);
+        for link in 0..state.links.len() {
+            tasks.spawn(send_batches(Rc::clone(&state), link));
+        }
+        let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
+        if let Some(peer) = peer.or(self.peer.take()) {
+            let member = self.member.insert(ShardPeers::new(&state, &self.setup, &self.failed));
+            cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
+        } else if let Some(metadata) = self.controller.take() {
+            tasks.spawn_vital("controller", metadata.run(controller, Rc::clone(&state)));
+        }
+        if let Some(watch) = self.owner_watch.take() {
+            tasks.spawn(watch.run(Rc::clone(&state)));
+        }
+
+        let services = Services::start(&state, self.member.as_ref(), Rc::clone(&coordinators), &mut tasks);
         let parts = ShardParts {
             state: Rc::clone(&state),
+            services: Rc::clone(&services),
             groups: Rc::clone(groups),
             transactions: Rc::clone(transactions),
             connections: Rc::clone(&connections),
             verifications: Rc::default(),
             _queries: Queries::start(groups, &connections),
         };
-        self.spawn_vital(&state, "admin queue", calls::serve(Rc::new(parts), inboxes.admin));
-        let publishing = serve_publish_queue(Rc::clone(&coordinators), Rc::clone(&connections), publish);
-        self.spawn_vital(&state, "publish queue", publishing);
-        self.tasks.extend((0..state.links.len()).map(|link| self.shard.spawn(send_batches(Rc::clone(&state), link))));
-        let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
-        if let Some(peer) = peer.or(self.peer.take()) {
-            let member = self.member.insert(ShardPeers::new(&state, &self.setup, &self.failed));
-            cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
-            self.spawn_vital(&state, "comparison", comparisons::background::comparer(Rc::clone(&state)));
-        } else if let Some(metadata) = self.controller.take() {
-            self.spawn_vital(&state, "controller", metadata.run(controller, Rc::clone(&state)));
-        }
-        self.tasks.extend(self.owner_watch.take().map(|watch| self.shard.spawn(watch.run(Rc::clone(&state)))));
-        self.shard.spawn(repair::run(Rc::clone(&state), self.member.clone()));
-        self.start_tiers(&state);
-        self.start_coordinators(groups, inboxes.groups);
-        self.start_coordinators(transactions, inboxes.transactions);
+        tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
+        self.start_coordinators(groups, inboxes.groups, &mut tasks);
+        self.start_coordinators(transactions, inboxes.transactions, &mut tasks);
         if state.index == ShardIndex(0) {
             let state = Rc::clone(&state);
             self.shard.spawn(async move { coordinators::remove_stray_snapshots(&state).await });
@@ -427,41 +406,29 @@ impl Lifecycle {
             assert!(unhandled.is_empty(), "these calls have no handler: {unhandled:?}");
         }
         self.listeners = listeners;
-        self.running = Some((coordinators, connections));
+        self.running = Some(Running { state, services, connections, tasks });
         Ok(())
     }
 
-    fn start_tiers(&mut self, state: &Rc<ShardState>) {
-        if let Some(bucket) = &state.bucket {
-            self.spawn_vital(state, "uploads", uploader::run(Rc::clone(state), Rc::clone(bucket)));
-        }
-        if state.index == ShardIndex(0) {
-            self.spawn_vital(state, "reports of tiers", reporter::run(Rc::clone(state)));
-        }
-        if let Some(bucket) = state.bucket.as_ref().filter(|_| state.index == ShardIndex(0)) {
-            self.spawn_vital(state, "audits of tiers", audit::run(Rc::clone(state), Rc::clone(bucket)));
-            self.spawn_vital(state, "backups", schedule::make_backups(Rc::clone(state)));
-            self.spawn_vital(state, "deletion in the bucket", upkeep::delete_objects(Rc::clone(state)));
-            self.tasks.push(self.shard.spawn(upkeep::take_over_chunks(Rc::clone(state))));
-            self.spawn_vital(state, "expiry of pins", schedule::expire_pins(Rc::clone(state)));
-        }
-    }
-
     /// Starts the coordinators of one kind. They load at once, because their deadlines count from then.
-    fn start_coordinators<M: StateMachine>(&mut self, host: &Rc<Coordinators<M>>, inbox: Inbox<Call<Coordinators<M>>>) {
-        let state = &host.state;
-        self.spawn_vital(state, "queue of coordinators", calls::serve(Rc::clone(host), inbox));
-        self.spawn_vital(state, "clock of coordinators", coordinators::clock(Rc::clone(host)));
+    fn start_coordinators<M: StateMachine>(
+        &self,
+        host: &Rc<Coordinators<M>>,
+        inbox: Inbox<Call<Coordinators<M>>>,
+        tasks: &mut Tasks,
+    ) {
+        tasks.spawn_vital("queue of coordinators", calls::serve(Rc::clone(host), inbox));
+        tasks.spawn_vital("clock of coordinators", coordinators::clock(Rc::clone(host)));
         if self.member.is_some() {
-            self.spawn_vital(state, "leaders of coordinators", Rc::clone(host).follow_leaders());
+            tasks.spawn_vital("leaders of coordinators", Rc::clone(host).follow_leaders());
         }
         host.load_all();
     }
 
     /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
     async fn accept(&mut self) -> Result<(), StartError> {
-        let (coordinators, connections) = self.running.as_ref().expect("a shard serves before it accepts");
-        let state = coordinators.state();
+        let Running { state, services, connections, tasks } =
+            self.running.as_mut().expect("a shard serves before it accepts");
         let topics = &state.topics;
         let deadline = state.serving_since + limits::CLUSTER_WAIT;
         let started = timeout_at(&self.shard, deadline, topics.until(|| topics.leaders().is_started));
@@ -470,14 +437,15 @@ impl Lifecycle {
             return Err(StartError::Join(history::OLD_IMAGE.to_owned()));
         }
         if state.declared_topics.are_pending() {
-            self.tasks.push(self.shard.spawn(declared::create_all(Rc::clone(state))));
+            tasks.spawn(declared::create_all(Rc::clone(state)));
             // A node of a cluster may wait for others much longer. It is not ready meanwhile.
             if self.member.is_none() {
                 let deadline = self.shard.now() + limits::DECLARED_TOPICS_WAIT;
                 let _ = timeout_at(&self.shard, deadline, state.declared_topics.done.wait()).await;
             }
         }
-        self.accepting = Some(accept::start(state, coordinators, connections, std::mem::take(&mut self.listeners)));
+        self.accepting =
+            Some(accept::start(state, &services.coordinators, connections, std::mem::take(&mut self.listeners)));
         Ok(())
     }
 
@@ -486,11 +454,10 @@ impl Lifecycle {
             join(cluster::hand_over(member), history::finish(member)).await;
         }
         self.stop_accepting();
-        let Some((coordinators, _)) = &self.running else { return };
-        let state = coordinators.state();
+        let Some(Running { state, services, .. }) = &self.running else { return };
         state.stopping.set();
-        coordinators.groups.stop();
-        coordinators.transactions.stop();
+        services.coordinators.groups.stop();
+        services.coordinators.transactions.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
         if timeout_at(&self.shard, deadline, state.requests_in_flight.until_none()).await.is_err() {
             let left = state.requests_in_flight.count();
@@ -499,7 +466,8 @@ impl Lifecycle {
     }
 
     async fn close(&mut self) -> Result<(), StorageError> {
-        if let Some((_, connections)) = self.running.take() {
+        let running = self.running.take();
+        if let Some(Running { connections, .. }) = &running {
             let shard = self.setup.index.0;
             connections.all().iter().for_each(|connection| connection.shut());
             let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
@@ -508,7 +476,9 @@ impl Lifecycle {
             }
         }
         self.member.iter().for_each(|member| member.stop());
-        self.tasks.drain(..).for_each(|task| task.cancel());
+        if let Some(running) = running {
+            running.tasks.cancel();
+        }
         let Some(store) = self.store.take() else { return Ok(()) };
         let stats = store.stats();
         let closed = store.close().await;

@@ -90,14 +90,20 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::peer::{Call, Payload, Request};
+    use ouzel_protocol::peer::{Destination, Hop, Payload, Request};
 
     use super::*;
 
     const KIB: usize = 1024;
 
     fn push(backlog: &mut Backlog, set: SetId, bytes: usize) {
-        let request = Request { id: 0, call: Call::ProposeCommands, body: Payload::new(vec![0; bytes]) };
+        let request = Request {
+            id: 0,
+            call: 1,
+            destination: Destination::Shard(ouzel_protocol::ShardIndex(0)),
+            hop: Hop::Direct,
+            body: Payload::new(vec![0; bytes]),
+        };
         backlog.push(Some(set), Message::Request(request));
     }
 
@@ -105,7 +111,13 @@ mod tests {
     fn copies_outrun_the_entries_of_a_busy_set() {
         let mut backlog = Backlog::default();
         for queue in [Some(SetId(1)), None].repeat(100) {
-            let request = Request { id: 0, call: Call::GetLegacyRecords, body: Payload::new(vec![0; 10 * KIB]) };
+            let request = Request {
+                id: 0,
+                call: 1,
+                destination: Destination::Shard(ouzel_protocol::ShardIndex(0)),
+                hop: Hop::Direct,
+                body: Payload::new(vec![0; 10 * KIB]),
+            };
             backlog.push(queue, Message::Request(request));
         }
         backlog.take(1_000 * KIB, &mut Outgoing::new());

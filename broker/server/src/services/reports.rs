@@ -5,9 +5,26 @@
 
 pub(crate) mod bucket;
 pub(crate) mod node;
+mod reporter;
 pub(crate) mod security;
 mod set_aside;
 pub(crate) mod shard;
 pub(crate) mod survey;
 pub(crate) mod tables;
 pub(crate) mod waits;
+
+use std::rc::Rc;
+
+pub(crate) use self::reporter::Reporter;
+use crate::shard::state::ShardState;
+
+impl Reporter {
+    /// Registers the handlers of all reports.
+    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
+        let reporter = Rc::new(Self { state: Rc::clone(state) });
+        state.routes.add(&reporter, shard::report);
+        state.routes.add(state, node::handle);
+        state.routes.add(state, security::handle);
+        reporter
+    }
+}

@@ -20,9 +20,7 @@ use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::{CodecRunner, Store};
 
 use crate::config::setup::ShardSetup;
-use crate::limits;
 use crate::log_limit::ConnectionLines;
-use crate::memory::fair_semaphore::FairSemaphore;
 use crate::net::addresses::Addresses;
 use crate::net::join_list::JoinList;
 use crate::peers::links::PeerLinks;

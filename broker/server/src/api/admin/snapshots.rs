@@ -35,11 +35,11 @@ use crate::memory::state_memory::StateUsage;
 use crate::partitions::log::PartitionLog;
 use crate::requests::query_service::QueryService;
 use crate::services::coordinators::CoordinatorError;
-use crate::services::groups;
 use crate::services::groups::Groups;
 use crate::services::reports::bucket::{self, BucketSnapshot};
 use crate::services::reports::tables;
 use crate::services::transactions::{TransactionStats, Transactions};
+use crate::services::{Services, groups};
 use crate::shard::calls::Callee;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metrics::MetricsSnapshot;
@@ -54,6 +54,7 @@ const PROBE_BYTES: usize = 100;
 #[derive(Clone)]
 pub(crate) struct ShardParts {
     pub(crate) state: Rc<ShardState>,
+    pub(crate) services: Rc<Services>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) transactions: Rc<Transactions>,
     pub(crate) connections: Rc<Connections>,

@@ -3,15 +3,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use ouzel_broker_core::tables::{TableReport, TableUsage};
+use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::native::limits::PARTITIONS_MAX;
 use ouzel_protocol::peer::{Caller, Fault, NodeReport, ReportRequest};
-use ouzel_protocol::{MetadataVersion, ShardIndex};
-use ouzel_runtime::timeout_at;
 
-use super::{set_aside, shard};
+use super::set_aside;
+use super::shard::{self, GetShardReport};
 use crate::peers::call::CallResult;
 use crate::peers::calls::{FullReport, GetReport};
 use crate::security::node_security::CertificateExpiry;
@@ -29,11 +29,7 @@ pub(crate) async fn handle(state: Rc<ShardState>, call: GetReport, _: Caller) ->
 pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullReport {
     // The number may come from the network.
     let request = ReportRequest { probe_age_ms_max: request.probe_age_ms_max.min(u32::MAX.into()), ..request };
-    let deadline = state.shard.now() + SHARD_WAIT;
-    let of_shards = join_all(state.links.iter().map(|link| {
-        let call = link.requests.call(MetadataVersion(0), move |there| shard::report(there, request));
-        timeout_at(&state.shard, deadline, call)
-    }));
+    let of_shards = state.rpc().call_all_shards_within(GetShardReport(request), SHARD_WAIT);
     // A journal at work proves more than a probe, and a full disk needs all its space.
     let is_idle = !shard::has_synced(state) && !state.store.refuses_appends();
     let age_max = is_idle.then_some(Duration::from_millis(request.probe_age_ms_max));
@@ -45,7 +41,7 @@ pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullRe
     let mut directories = Vec::new();
     let mut has_synced = false;
     for (index, of_shard) in (0..).map(ShardIndex).zip(of_shards) {
-        if let Ok(Ok(of_shard)) = of_shard {
+        if let Some(of_shard) = of_shard {
             report.led.extend(of_shard.led);
             report.faults.extend(of_shard.faults);
             tables.extend(of_shard.tables);

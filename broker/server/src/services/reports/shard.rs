@@ -1,41 +1,41 @@
 //! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
 use ouzel_broker_core::replica::Role;
-use ouzel_broker_core::tables::TableUsage;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::native::Finding;
-use ouzel_protocol::peer::{Fault, Reason, ReportRequest, SetStatus};
+use ouzel_protocol::peer::{Caller, Fault, Reason, ReportRequest, SetStatus};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
+use super::reporter::Reporter;
 use super::{bucket, tables, waits};
 use crate::partitions::log::unreadable_chunks;
+use crate::peers::call::{Queue, ShardCall};
 use crate::peers::links::Peer;
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
+use crate::shard::report::ShardReport;
 use crate::shard::state::ShardState;
 
-/// The report of one shard.
-pub(super) struct ShardReport {
-    pub(super) led: Vec<SetStatus>,
-    pub(super) faults: Vec<Fault>,
-    pub(super) tables: Vec<TableUsage>,
-    pub(super) warnings: Vec<Finding>,
-    /// The directories that are set aside, with their bytes.
-    pub(super) set_aside: Vec<(PathBuf, u64)>,
-    /// Whether an fsync of the journal has just ended.
-    pub(super) has_synced: bool,
+/// Asks a shard for its part of the node's report.
+#[derive(Clone)]
+pub(super) struct GetShardReport(pub(super) ReportRequest);
+
+impl ShardCall for GetShardReport {
+    type Output = ShardReport;
+    const QUEUE: Queue = Queue::Requests;
 }
 
 /// Returns the report of this shard, within [`PROBE_WAIT`].
-pub(super) async fn report(state: Rc<ShardState>, request: ReportRequest) -> ShardReport {
+pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Caller) -> ShardReport {
+    let state = Rc::clone(&reporter.state);
+    let request = call.0;
     let reached = timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, state.topics.reached(request.version));
     let closed = closed_ports(&state, Duration::from_millis(request.probe_age_ms_max));
     let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;

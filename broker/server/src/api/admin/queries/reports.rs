@@ -267,7 +267,7 @@ impl JobCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::calls::encode;
+    use crate::api::admin::queries::encode;
 
     #[test]
     fn a_report_that_is_joined_from_rows_has_the_bytes_of_its_struct() {

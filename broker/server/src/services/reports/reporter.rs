@@ -1,0 +1,10 @@
+//! The state of the reports service on one shard.
+
+use std::rc::Rc;
+
+use crate::shard::state::ShardState;
+
+/// Collects the reports of the other services.
+pub(crate) struct Reporter {
+    pub(super) state: Rc<ShardState>,
+}
