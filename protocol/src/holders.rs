@@ -1,5 +1,5 @@
-//! The holders of a table that clients share, and the rule by which a full table chooses among them (decision 67).
-//! Plain values, any core.
+//! The holders of a table that clients share, and the rule by which a full table chooses among them
+//! (`docs/design/memory.md`). Plain values, any core.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The one way to inspect, unpack and compress the records of a batch (decision 64).
+//! The one way to inspect, unpack and compress the records of a batch (`docs/design/memory.md`).
 
 pub(crate) mod memory;
 pub(crate) mod runner;

@@ -1,4 +1,4 @@
-//! The factor by which a node's limits of memory fall while its state is large (decision 71). Values only.
+//! The factor by which a node's limits of memory fall while its state is large (`docs/design/memory.md`). Values only.
 
 /// The denominator of a scale. A scale changes in whole steps, so that limits do not change with every new group.
 const STEP_COUNT: usize = 16;

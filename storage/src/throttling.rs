@@ -1,4 +1,4 @@
-//! Paces the commits of all shards while their device throttles them (decision 81). Reads no clock.
+//! Paces the commits of all shards while their device throttles them (`docs/design/journal.md`). Reads no clock.
 //!
 //! A cloud volume or a cgroup grants a number of writes a second. Small commits can use them all, and then every
 //! operation waits. Fewer commits hold the same records. `throttling/detector.rs` finds that limit.

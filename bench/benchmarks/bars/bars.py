@@ -80,7 +80,9 @@ def judge_second_reader(rounds):
 
 
 def judge_ten_readers(rounds):
-    """Does not judge the rate: the generator bounds that of Kafka, and the host's TCP that of ouzel (decision 18)."""
+    """Does not judge the rate: the generator bounds that of Kafka, and the host's TCP that of ouzel
+    (docs/design/segments.md).
+    """
     taken = [samples["ten-readers"] for samples in rounds]
     shared = median(taken, lambda s: s["ouzel"]["hit_share"])
     own, other = (comparison.number(median(taken, lambda s, at=at: s[at]["mb_per_s"])) for at in ("ouzel", "Kafka"))

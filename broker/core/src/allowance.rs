@@ -1,4 +1,4 @@
-//! The rule by which the state of coordinators may grow, and their counts by holder (decision 66).
+//! The rule by which the state of coordinators may grow, and their counts by holder (`docs/design/memory.md`).
 //!
 //! Any holder may fill a limit. A reserve beyond the limit is for all holders but the largest one.
 

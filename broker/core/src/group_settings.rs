@@ -1,5 +1,5 @@
-//! The settings of a group, and the rules that follow from them (decision 89). An unknown name is an error, and so is
-//! an illegal value. Never knows whether the group exists, or its kind. Pure.
+//! The settings of a group, and the rules that follow from them (`docs/design/groups.md`). An unknown name is an error,
+//! and so is an illegal value. Never knows whether the group exists, or its kind. Pure.
 
 mod rules;
 mod start;

@@ -41,7 +41,7 @@ pub struct PlannedMove {
 }
 
 /// The planner of the moves that begin by themselves. It remembers the last balanced image, because a creation must
-/// never move a partition (decision 53).
+/// never move a partition (`docs/design/moves.md`).
 #[derive(Debug, Default)]
 pub struct Balancer {
     balanced: Option<MetadataImage>,

@@ -1,4 +1,4 @@
-//! The object `owner`, and the decision whether a node may write to the bucket (decision 85).
+//! The object `owner`, and the decision whether a node may write to the bucket (`docs/design/tiered-storage.md`).
 //!
 //! A node writes only while the object has the id that its metadata has. Another bucket lacks the object, and a copy of
 //! the cluster gives itself another id.

@@ -1,4 +1,4 @@
-"""Only one copy of a cluster writes to its bucket, and only to one bucket (decision 85)."""
+"""Only one copy of a cluster writes to its bucket, and only to one bucket (docs/design/tiered-storage.md)."""
 import os
 import shutil
 from pathlib import Path

@@ -42,7 +42,7 @@ KNOWN = [
           [SETTING + r"min.cleanable.dirty.ratio.Value is (0, not 0.0|1, not 1.0|.5, not 0.5|1e-1, not 0.1)"]),
     Known("gzip level 0, `message.format.version`, tiering without a bucket, or a malformed list of throttled replicas",
           "`INVALID_CONFIG`", "accepted",
-          "Rejecting one setting would [block the others in the request](../decisions/0026-accept-kafkas-values-and-warn.md).",
+          "Rejecting one setting would [block the others in the request](../design/kafka-compatibility.md#topic-settings-are-accepted-with-a-warning).",
           [code(f"IncrementalAlterConfigs Name={name} Value={value}", 0, 40) for name, value in [
               ("compression.gzip.level", 0), ("message.format.version", 3.0), ("remote.storage.enable", "true"),
               ("leader.replication.throttled.replicas", 0)]]),

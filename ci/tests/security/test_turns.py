@@ -17,10 +17,10 @@ from . import costly, costly_batches
 pytestmark = pytest.mark.xdist_group("turns")
 
 USER, PREFIX = "tenant", "own-"
-# The longest turn that passes, in CPU time. Decision 63 says why it is above the 10 ms of a stall.
+# The longest turn that passes, in CPU time. docs/design/testing.md says why it is above the 10 ms of a stall.
 TURN_MS_MAX = 50
 DEBUG_TURN_MS_MAX = 1000
-# A turn is as long as the shortest of up to this many measurements, each on a node of its own (decision 63).
+# A turn is as long as the shortest of up to this many measurements, each on a node of its own (docs/design/testing.md).
 MEASUREMENT_COUNT_MAX = 3
 WITHIN_S = 120
 LOGIN_REQUEST_COUNT_MAX = 10

@@ -4,7 +4,7 @@
 //!
 //! Tasks never get a glommio waker. They get the core's own wakers ([`TaskWaker`]), which may cross threads and outlive
 //! the run, so a wake-up from another thread works as on our own executor. glommio's wakers are used on this thread
-//! only, and only to queue a runner. docs/decisions/0007-glommio-as-the-second-executor.md gives the reasons.
+//! only, and only to queue a runner. `docs/design/runtime.md` gives the reasons.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};

@@ -1,4 +1,4 @@
-//! The substitute for io_uring on hosts that deny it (docs/decisions/0016-epoll-where-io-uring-is-denied.md). Takes the
+//! The substitute for io_uring on hosts that deny it (`docs/design/runtime.md`). Takes the
 //! ring's submissions, performs them with ordinary system calls, and returns the ring's completions. Owns no memory of
 //! operations and wakes no task. Stays on its core.
 //!

@@ -1,4 +1,4 @@
-//! The proof of the cluster token on a link between two nodes (docs/decisions/0044-one-token-secures-a-cluster.md).
+//! The proof of the cluster token on a link between two nodes (`docs/design/security.md`).
 //!
 //! 1. Both sides complete TLS 1.3. The dialer checks the signature of the handshake, but not the certificate.
 //! 2. The dialer sends two proofs, one for its oldest token and one for its newest.

@@ -4,7 +4,7 @@
 //! If the pool is full, the oldest producer that cannot retry any more is forgotten, in whichever partition it is.
 //! Without such a producer, the new one is refused. A reserve of a further quarter is divided equally. It protects the
 //! partitions that have not filled the pool. The clients that have not filled it may exceed it too, up to twice its
-//! size, and so may those that have not filled a partition (decision 67).
+//! size, and so may those that have not filled a partition (`docs/design/memory.md`).
 
 use ouzel_protocol::ProducerId;
 use ouzel_protocol::holders::{Capacity, Holder, Holdings};

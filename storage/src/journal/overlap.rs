@@ -1,5 +1,5 @@
 //! Measures whether a disk serves several synced writes at once, as network disks do. Only then may commits overlap
-//! (docs/decisions/0005-one-commit-in-flight.md). Runs once at each start, on the owner shard.
+//! (`docs/design/journal.md`). Runs once at each start, on the owner shard.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Direct writes: large batches of one partition go straight into their segment, and the journal gets only a reference
-//! (rule J12, docs/decisions/0017-write-large-runs-once.md). The commit loop calls it. Lives on the owner shard.
+//! (rule J12, `docs/design/segments.md`). The commit loop calls it. Lives on the owner shard.
 //!
 //! A direct write covers the blocks that its batches complete. No write-back touches these blocks, because they are not
 //! durable yet. They count as part of the segment only after the reference is durable and a write-back task has noted

@@ -84,7 +84,7 @@ async fn sync_apart(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) 
     core.with_space(async || core.segments.sync_directories().await).await
 }
 
-/// Syncs many segments by one call for their file system (docs/decisions/0010-one-sync-for-many-segments.md). The call
+/// Syncs many segments by one call for their file system (`docs/design/journal.md`). The call
 /// also waits for the dirty pages of other programs. If that takes long, segments are synced one by one for a while.
 async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(), StorageError> {
     let file_system = core.segments.file_system().await?;

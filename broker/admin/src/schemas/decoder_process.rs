@@ -1,6 +1,6 @@
 //! The child process that decodes payloads, as the admin thread sees it. Owns the process, its time limit and the list
 //! of the schemas that it has parsed. A panic, a loop or a huge allocation in a decoder ends only that process
-//! (decision 29). `decoder.rs` is its program.
+//! (`docs/design/tools.md`). `decoder.rs` is its program.
 
 use std::collections::HashMap;
 use std::io;

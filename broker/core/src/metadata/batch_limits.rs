@@ -1,7 +1,7 @@
 //! The largest batch of a cluster: one number, whichever node leads a partition.
 //!
 //! Every member must have the memory to take the batch from a producer, so the smallest memory counts. The journal of a
-//! replica grows for a batch that does not fit, so the largest journal counts (decision 35).
+//! replica grows for a batch that does not fit, so the largest journal counts (`docs/design/replication.md`).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The id that the object `owner` in the bucket must have, so that the nodes may write there (decision 85).
+//! The id that the object `owner` in the bucket must have, so that the nodes may write there
+//! (`docs/design/tiered-storage.md`).
 
 use super::MetadataImage;
 use super::owner_id::OwnerId;

@@ -152,7 +152,7 @@ impl Command {
     /// Returns the lowest feature level whose binaries can read the record of the command.
     ///
     /// No command needs more than the oldest level yet. When one does, match on it here, but without recursion: Rust
-    /// 1.95 miscompiles a function that returns the `max` of its own call (decision 90).
+    /// 1.95 miscompiles a function that returns the `max` of its own call (`docs/design/testing.md`).
     pub(super) fn level(&self) -> FeatureLevel {
         FeatureLevel::OLDEST
     }

@@ -1,5 +1,5 @@
-//! The groups that have settings (decision 89). An entry lives from its first value to the removal of its last one,
-//! whether or not the group exists. It is charged to the client that has set the first value.
+//! The groups that have settings (`docs/design/groups.md`). An entry lives from its first value to the removal of its
+//! last one, whether or not the group exists. It is charged to the client that has set the first value.
 
 #[cfg(test)]
 mod tests;

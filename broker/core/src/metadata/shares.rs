@@ -1,6 +1,6 @@
-//! The share of each holder in the topics of a cluster, and the checks of the limits that all holders share (decision
-//! 67). A topic is charged to the client that has created it, with all its later partitions and settings. The
-//! settings of groups are counted here too, and share the memory of topics.
+//! The share of each holder in the topics of a cluster, and the checks of the limits that all holders share
+//! (`docs/design/memory.md`). A topic is charged to the client that has created it, with all its later partitions and
+//! settings. The settings of groups are counted here too, and share the memory of topics.
 
 use ouzel_protocol::holders::{Capacity, Holder, Holdings};
 use rpds::RedBlackTreeMapSync;

@@ -1,4 +1,4 @@
-//! Evens out the traffic of the nodes, and then of their shards (decision 79).
+//! Evens out the traffic of the nodes, and then of their shards (`docs/design/moves.md`).
 //!
 //! The plans by count never see the traffic, and a step is taken only if they have no move after it. So they cannot
 //! undo it, even if the load ends or a report is lost. `loads.rs` keeps the steps from undoing each other.
@@ -62,7 +62,8 @@ pub(super) fn plan(image: &MetadataImage, usage: &Usage) -> Vec<ExplainedMove> {
             continue;
         }
 
-        // New topics may have left the counts uneven (decision 53). Any move makes their moves due, so they go first.
+        // New topics may have left the counts uneven (`docs/design/moves.md`). Any move makes their moves due, so they
+        // go first.
         let by_count = super::plan(image, &none, Some(DRIFT));
         if !by_count.is_empty() {
             return reasons::explain(image, usage, by_count);

@@ -1,4 +1,4 @@
-//! Keeps a set serving while its disks are full (decision 39).
+//! Keeps a set serving while its disks are full (`docs/design/replication.md`).
 //!
 //! A follower with a full disk takes no records, and the others go on without it. If no majority is left, the leader
 //! has entries that it cannot commit. They would block log starts, and the first entry of the next leader. So the

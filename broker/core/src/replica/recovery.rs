@@ -9,7 +9,8 @@
 //! 3. The recovery ends when its own log reaches that entry. Until then that state is stored, so a restart repeats step
 //!    1.
 //!
-//! A leader that is asked forgets the entries that the replica has acknowledged. `docs/decisions/0031` has the reasons.
+//! A leader that is asked forgets the entries that the replica has acknowledged. `docs/design/repair.md` has the
+//! reasons.
 
 use std::collections::BTreeMap;
 

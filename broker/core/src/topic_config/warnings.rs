@@ -1,5 +1,6 @@
 //! The legal values that ouzel does not obey as written, and the reasons. Such a value is stored and described as it
-//! was given, because the caller of a refusal goes on with something worse (decision 26). Pure.
+//! was given, because the caller of a refusal goes on with something worse (`docs/design/kafka-compatibility.md`).
+//! Pure.
 
 use ouzel_protocol::Durability;
 

@@ -1,5 +1,5 @@
-//! The holders of groups (decision 66). Owns the rule by which a group passes to another holder, and the purge of a
-//! holder's groups. Lives on the shard that owns the partition.
+//! The holders of groups (`docs/design/memory.md`). Owns the rule by which a group passes to another holder, and the
+//! purge of a holder's groups. Lives on the shard that owns the partition.
 
 use std::ops::Bound;
 

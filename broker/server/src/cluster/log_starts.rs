@@ -1,5 +1,6 @@
-//! Lets a shard with a full disk learn of deleted records (decision 39). Its replicas may take no entries then, and the
-//! entry with a new log start is behind entries with records. So the shard asks the other replicas.
+//! Lets a shard with a full disk learn of deleted records (`docs/design/replication.md`). Its replicas may take no
+//! entries then, and the entry with a new log start is behind entries with records. So the shard asks the other
+//! replicas.
 //!
 //! Any replica can respond, because a log start is raised only once it is committed, and never falls.
 

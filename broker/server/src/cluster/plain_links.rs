@@ -1,5 +1,5 @@
 //! The links without a token, which a running cluster has while it becomes secure: limits their power, and ends them
-//! for good once all members prove the token (docs/decisions/0069-safe-security-procedures.md).
+//! for good once all members prove the token (`docs/design/security.md`).
 
 use std::rc::Rc;
 use std::time::Duration;

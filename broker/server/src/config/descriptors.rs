@@ -1,5 +1,5 @@
 //! The division of the limit of open files among a node's parts, so that connections never take the descriptors of
-//! storage or of the links to peers (docs/decisions/0025-shortages-pass-and-files-are-private.md). Values only:
+//! storage or of the links to peers (`docs/design/runtime.md`). Values only:
 //! `node/open_files.rs` applies them.
 
 /// Descriptors of the process as a whole: the standard streams, the lock, signals, the metadata log, and the admin

@@ -267,7 +267,7 @@ const OF_BROKERS: &[Setting] = &[
             "Executor that runs each shard: `own` uses io_uring if available and epoll otherwise; `io_uring` or \
              `epoll` forces that choice",
         )
-        .why("the fastest one that the host allows, see docs/decisions/0007 and 0016"),
+        .why("the fastest one that the host allows, see docs/design/runtime.md"),
 ];
 
 const OF_BUCKET: &[Setting] = &[

@@ -1,4 +1,4 @@
-//! Enforces a connection's produce and fetch quotas in both protocols (decision 68).
+//! Enforces a connection's produce and fetch quotas in both protocols (`docs/design/memory.md`).
 //!
 //! A produce request waits for its quota and pays before its body is read. A fetch waits before it reserves memory for
 //! records, but pays afterwards, when its size is known. Other requests are never throttled.

@@ -1,6 +1,6 @@
-//! A semaphore that no single principal can exhaust (decision 68). Permits are charged to the [`Account`] of the task
-//! that takes them. One account can hold at most the *share*, while all accounts together can hold the share plus a
-//! *reserve*.
+//! A semaphore that no single principal can exhaust (`docs/design/memory.md`). Permits are charged to the [`Account`]
+//! of the task that takes them. One account can hold at most the *share*, while all accounts together can hold the
+//! share plus a *reserve*.
 //!
 //! Each account's requests are served in order, and waiting accounts take turns. An account that is only waiting
 //! because it has used up its own share does not block anyone else. Otherwise a request cannot be overtaken once it is

@@ -3,7 +3,7 @@
 //! reports the rejections.
 //!
 //! The limits apply to the whole node rather than to each shard, because a large group lives on a single shard and has
-//! to fit however many shards there are (decision 24).
+//! to fit however many shards there are (`docs/design/memory.md`).
 
 mod takeover;
 

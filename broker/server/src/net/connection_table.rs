@@ -1,6 +1,6 @@
-//! Counts a node's client connections by holder (decision 67). When the node or a source address is at its limit, a new
-//! connection either evicts the newest connection of the largest holder there, or is rejected. The table only makes the
-//! decision, and `connection/admission.rs` acts on it.
+//! Counts a node's client connections by holder (`docs/design/memory.md`). When the node or a source address is at its
+//! limit, a new connection either evicts the newest connection of the largest holder there, or is rejected. The table
+//! only makes the decision, and `connection/admission.rs` acts on it.
 //!
 //! All shards share one table, but they only lock it when a connection opens, authenticates or closes.
 

@@ -1,4 +1,5 @@
-//! Slows down password guessing by delaying the result of each login after several failures (decision 70).
+//! Slows down password guessing by delaying the result of each login after several failures
+//! (`docs/design/security.md`).
 //!
 //! A correct password is delayed just as long as a wrong one. Otherwise an attacker would not need to wait, and could
 //! treat any short silence as a rejection.

@@ -1,4 +1,4 @@
-//! The account of one quota, shared by all connections on the node that the quota applies to (decision 68).
+//! The account of one quota, shared by all connections on the node that the quota applies to (`docs/design/memory.md`).
 //!
 //! The account stores the time until which past traffic has used up the quota. No bytes pass while it is in debt, so
 //! opening more connections or using more shards gains a client nothing. Waiting connections form a queue, in which the

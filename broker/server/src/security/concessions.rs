@@ -1,5 +1,5 @@
 //! The ways in which Kafka-style settings can relax security on a node with a token, such as listeners without TLS or
-//! passwords in the configuration (decision 75).
+//! passwords in the configuration (`docs/design/kafka-compatibility.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Lets a consumer read in its own rack (KIP-392). A follower needs no lease for that, because it has only committed
-//! records (`docs/decisions/0041-followers-serve-their-racks.md`). Owns no state. Runs on any shard.
+//! records (`docs/design/replication.md`). Owns no state. Runs on any shard.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The holders of transactional ids (decision 66). Owns the rule by which an id passes to another holder, and the purge
-//! of a holder's ids.
+//! The holders of transactional ids (`docs/design/memory.md`). Owns the rule by which an id passes to another holder,
+//! and the purge of a holder's ids.
 
 use ouzel_broker_core::allowance::Ledger;
 use ouzel_protocol::holders::Holder;

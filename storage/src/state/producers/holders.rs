@@ -1,5 +1,5 @@
-//! The holders of the producers in a shard's pool (decision 67). Only the leader that has admitted a producer knows its
-//! holder, and only in memory. All other producers have the unknown holder.
+//! The holders of the producers in a shard's pool (`docs/design/memory.md`). Only the leader that has admitted a
+//! producer knows its holder, and only in memory. All other producers have the unknown holder.
 //!
 //! A producer leaves its partition in many ways. So the count of a holder is the number of references to its name.
 

@@ -2,7 +2,7 @@
 //!
 //! The first way is usually faster. But a kernel worker completes it, on the core that got the disk's interrupt. If a
 //! busy thread runs there, the worker waits for milliseconds. That changes with the load, so the commit loop keeps
-//! timing both ways (docs/decisions/0005-one-commit-in-flight.md).
+//! timing both ways (`docs/design/journal.md`).
 
 use std::time::Duration;
 

@@ -166,7 +166,7 @@ impl Cluster {
         let shards = config.shards;
         tracing::info!(node, shards, "start");
         let process = SimulatedNode::start(&mut self.world, self.machines[node], &config, &self.sizes[node].store);
-        // Only a shard without a reserve may fail to start on a full disk (docs/decisions/0009).
+        // Only a shard without a reserve may fail to start on a full disk (`docs/design/disk-faults.md`).
         self.reserves[node] = if config.accept_loss { 0 } else { self.reserves[node].min(shards) };
         if self.reserves[node] < shards {
             process.allow_full_disk();

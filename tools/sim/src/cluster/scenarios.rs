@@ -174,7 +174,8 @@ fn a_new_leader_waits_for_the_missing_batch_of_a_producer_but_not_for_ever() {
     });
 }
 
-/// Decision 39. The disks fill one after the other under load, so that the leader has entries without a majority.
+/// See `docs/design/replication.md`. The disks fill one after the other under load, so that the leader has entries
+/// without a majority.
 #[test]
 fn full_disks_stop_neither_reads_nor_the_deletion_of_records() {
     for (full, is_restarted) in [(3, false), (3, true), (2, false), (1, false)] {
@@ -226,7 +227,7 @@ fn delete_all_records(cluster: &mut Cluster, ledger: &SharedLedger) {
     });
 }
 
-/// Decision 25: a new shard has no reserve yet, and uses that of another shard.
+/// See `docs/design/disk-faults.md`. A new shard has no reserve yet, and uses that of another shard.
 #[test]
 fn a_start_with_more_shards_on_a_full_disk_succeeds_and_loses_nothing() {
     play(|cluster| {

@@ -1,5 +1,6 @@
-//! The queries with which any node shows the whole cluster (decision 78). Each shard reports only the partitions that
-//! it leads, the groups that it coordinates, and its own clients, so sums count nothing twice. Runs on every shard.
+//! The queries with which any node shows the whole cluster (`docs/design/cluster.md`). Each shard reports only the
+//! partitions that it leads, the groups that it coordinates, and its own clients, so sums count nothing twice. Runs on
+//! every shard.
 //!
 //! A query begins with a byte for its kind. `reports.rs` has the encodings.
 

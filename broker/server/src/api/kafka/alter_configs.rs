@@ -166,7 +166,7 @@ fn to_alter(
 }
 
 /// Returns the command for changes that name this broker. Only the throttles are its own. Any other value becomes that
-/// of the cluster, unless that could cost data (decision 54).
+/// of the cluster, unless that could cost data (`docs/design/kafka-compatibility.md`).
 fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiError> {
     let image = state.topics.image();
     let before = image.traits(state.node);

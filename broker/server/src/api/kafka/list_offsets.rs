@@ -106,7 +106,8 @@ fn partition_response(
     let signed = |epoch: LeaderEpoch| i32::try_from(epoch.0).unwrap_or(i32::MAX);
     let named = names::named_epoch(partition.current_leader_epoch);
     if let Some(error) = error_map::of_epoch(named, outcome.current_epoch) {
-        // librdkafka's admin client forgets the epoch of a deleted topic only at this code (decision 51).
+        // librdkafka's admin client forgets the epoch of a deleted topic only at this code
+        // (`docs/design/kafka-compatibility.md`).
         let is_outlived = named.is_some_and(|named| {
             named < outcome.current_epoch && may_be_of_deleted_topic(&connection.state.topics, named)
         });

@@ -1,5 +1,5 @@
 //! Computes how much of its memory a node's coordinators may fill, leaving enough room to take over coordinators when
-//! any other node fails (decision 52). Every partition of an internal topic gets an equal part.
+//! any other node fails (`docs/design/memory.md`). Every partition of an internal topic gets an equal part.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 //! Copy-on-write in a data directory on btrfs: whether it is on, and whether `serve` turns it off with the attribute
-//! NOCOW. Reads `/sys/fs/btrfs`. Decision 83 has the reasons.
+//! NOCOW. Reads `/sys/fs/btrfs`. `docs/design/disk-faults.md` has the reasons.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! Translates the settings by which Kafka has less security than a token gives: `SASL_PLAINTEXT`, users in the
-//! settings, and `allow.everyone.if.no.acl.found` (decision 75).
+//! settings, and `allow.everyone.if.no.acl.found` (`docs/design/kafka-compatibility.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
