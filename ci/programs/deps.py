@@ -76,6 +76,12 @@ UNSAFE_CRATE = "ouzel-runtime"
 # The modules of the server that reach a log only through partitions/, and the parts of a shard that they must not name.
 HANDLERS = ("api/kafka", "api/native", "services/coordinators", "services/groups", "services/transactions")
 LOG_ACCESS = re.compile(r"\.store\b(?!\()|\.replica\(|\.replicas\s*\.borrow")
+# Features call other nodes through Rpc. Only these parts of the server may use a link: Rpc itself, replication, and the
+# code that connects the links.
+LINK_USERS = ("peers/", "shard/rpc.rs", "replication/", "cluster.rs", "cluster/connect.rs")
+LINK_ACCESS = re.compile(r"\bLink\b|peer_links\s*\.(link|connected|connected_to_node|relay_for)\(|\.links\s*\.borrow")
+# A feature keeps its state in its own service, and not in the struct that all code shares.
+SHARD_STATE_FIELDS_MAX = 25
 # A word in back quotes that looks like a path of this repository. It may be a glob.
 PATH = re.compile(r"(\.ci|bench|broker|ci|client|docs|protocol|runtime|security|storage|tools)/"
                   r"|[A-Za-z.-]+\.(md|toml|lock)$")
@@ -89,7 +95,7 @@ def main():
     root = asked.root.resolve()
     faults = list(circles.faults(root, asked.circles))
     if not asked.circles:
-        faults += [*crate_faults(root), *handler_faults(root), *bench_faults(root), *level_faults(root), *path_faults(root)]
+        faults += [*crate_faults(root), *handler_faults(root), *service_faults(root), *bench_faults(root), *level_faults(root), *path_faults(root)]
         faults += [*documents.guarantee_faults(root), *documents.limit_faults(root)]
     for line in [*faults, f"{len(faults)} fault(s)"]:
         print(f"ci/deps: {line}")
@@ -128,6 +134,20 @@ def handler_faults(root):
         for source in [server / f"{name}.rs", *sorted((server / name).rglob("*.rs"))]:
             if LOG_ACCESS.search(source.read_text()):
                 yield f"{source.relative_to(root)} must reach a log through PartitionLeader or PartitionLog"
+
+
+def service_faults(root):
+    """Yields the code that bypasses Rpc, and a ShardState that has grown too large."""
+    server = root / "broker/server/src"
+    for source in sorted(server.rglob("*.rs")):
+        code = circles.COMMENTS_AND_STRINGS.sub("", source.read_text())
+        if LINK_ACCESS.search(code) and not str(source.relative_to(server)).startswith(LINK_USERS):
+            yield f"{source.relative_to(root)} must call other nodes through Rpc"
+
+    struct = re.search(r"(?s)struct ShardState \{.*?\n\}", (server / "shard/state.rs").read_text())[0]
+    fields = len(re.findall(r"(?m)^    (?:pub\S* )?\w+:", struct))
+    if fields > SHARD_STATE_FIELDS_MAX:
+        yield f"ShardState has {fields} fields, but may have {SHARD_STATE_FIELDS_MAX}: move state into its service"
 
 
 def bench_faults(root):
