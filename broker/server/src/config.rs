@@ -1,4 +1,5 @@
-//! The broker's settings, and the configuration of each shard that follows from them.
+//! The broker's settings, and everything that is derived from them: the listeners to bind, the default sizes, and each
+//! shard's share of memory, journal space and file descriptors.
 
 pub(crate) mod advertise;
 pub(crate) mod broker;

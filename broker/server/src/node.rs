@@ -1,10 +1,16 @@
-//! A broker from the outside: start, addresses, stop. Owns the threads of the shards, and takes all of them through the
-//! steps of a start and of a stop, in order. Knows nothing of requests. Runs on the calling thread, which is blocked
-//! meanwhile.
+//! Starts and stops a broker. This is the entry point for the program that embeds it: the functions here spawn one
+//! thread per shard, and block the calling thread while they take all shards through startup or shutdown.
 //!
-//! Start: settings -> probe -> lock -> ports -> token -> admin server -> one thread for each shard -> shard 0 recovers
-//! -> every shard opens its store -> shard 0 commits `NodeStarted` (the switch to the new journals, which raises every
-//! epoch) -> every shard serves. A failure in any step ends the threads and changes no durable data.
+//! Startup goes like this:
+//! 1. Check the settings, lock the data directory and probe the host.
+//! 2. Bind the ports, load the token, and start the admin server, which can then answer health checks during recovery.
+//! 3. Spawn the shards. Shard 0 recovers the metadata and all partitions.
+//! 4. Every shard opens its store with a new journal.
+//! 5. Shard 0 switches the node to the new journals, and commits `NodeStarted`, which raises the leader epochs. A
+//!    cluster member commits that record later, because it needs a majority.
+//! 6. Every shard starts serving.
+//!
+//! If a step fails, the threads exit. The old journals stay valid until the switch, so a failed start loses no data.
 
 mod accept;
 mod bucket_owner;

@@ -1,4 +1,5 @@
-//! The state that the tasks of one shard share, and the links between shards.
+//! What the tasks of one shard share: its view of the metadata, its memory budgets, its access to the bucket, and the
+//! means to call other shards and nodes. Start reading at `shard/state.rs`, which ties these together.
 
 pub(crate) mod backups;
 pub(crate) mod bucket;

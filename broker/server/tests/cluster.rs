@@ -1,4 +1,5 @@
-//! Tests of three nodes with real sockets: clients are told the leaders and follow them, and nodes leave and return.
+//! Tests a cluster of three nodes over real sockets. The tests in this file check that clients find the leaders and
+//! follow them through a failover, and that nodes catch up when they come back. The modules cover one subject each.
 
 #[path = "cluster/assignments.rs"]
 mod assignments;

@@ -1,7 +1,8 @@
-//! Measures the costs of the steady paths in both protocols: allocations and system calls for each request, allocations
-//! for each record, and how often user space copies a byte of payload. The client's thread is not counted. All other
-//! threads of the process belong to the broker, with its background work. The test always uses our own executor,
-//! because glommio adds allocations of its own.
+//! Guards the cost of steady-state produce and fetch in both protocols. It measures allocations and system calls per
+//! request, allocations per record, and how often each payload byte is copied in user space.
+//!
+//! Everything but the client's thread is counted, so the figures include the broker's background work. The tests always
+//! use our own executor, because glommio makes allocations of its own.
 
 mod support;
 

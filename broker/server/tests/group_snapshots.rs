@@ -1,5 +1,6 @@
-//! Tests of the snapshots of groups in a broker. A snapshot is taken when the log has grown. A start reads the snapshot
-//! and the log after it. A damaged snapshot only costs time.
+//! Tests the snapshots that let a group coordinator load without replaying its whole log. A snapshot is taken once the
+//! log has grown enough, and after a restart the coordinator reads it and then the rest of the log. A damaged snapshot
+//! makes loading slower, but must not lose anything.
 
 mod support;
 

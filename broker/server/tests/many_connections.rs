@@ -1,5 +1,5 @@
-//! A test with as many connections as the process may open. It has a program of its own, because it leaves no files
-//! for other tests.
+//! Tests that thousands of stalled connections do not delay other clients. The test may use up the whole open file
+//! limit, which would starve any other test in the process, so it has its own binary.
 
 mod support;
 

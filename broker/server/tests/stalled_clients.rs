@@ -1,5 +1,5 @@
-//! Tests with hundreds of clients that stop within a large request at the same time. Other clients are served as usual.
-//! When memory runs short, the broker closes all stalled clients together.
+//! Tests hundreds of clients that all stall in the middle of a large request. Other clients must be served as usual,
+//! and when memory runs short, the broker must disconnect all stalled clients together rather than a few at a time.
 
 mod support;
 

@@ -1,5 +1,6 @@
-//! The listeners that a configuration asks for, and the address that clients are told for each. Values only:
-//! `startup/listeners.rs` binds the listeners.
+//! Works out which listeners a node needs and which address to advertise for each of them. The two can differ, because
+//! clients may reach the node through NAT, a published port or a load balancer. This module only plans and validates;
+//! `startup/listeners.rs` binds the sockets.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,5 +1,6 @@
-//! The broker's settings, and the sizes that follow from them. Owns no state. Read once, at the start, on the thread
-//! that starts the broker. The caller reads flags, files and the environment.
+//! [`BrokerConfig`], which holds all settings of a broker process. The caller fills it in from flags, files and the
+//! environment. At startup, this module checks that the settings work together, and divides the node's memory and
+//! journal space among the shards.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

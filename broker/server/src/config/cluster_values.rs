@@ -1,4 +1,5 @@
-//! Builds the configuration of the group and transaction coordinators from the cluster settings that are in force.
+//! Builds the configuration of the group and transaction coordinators from the current cluster settings. These come
+//! from the metadata rather than from the node's own configuration, because an operator can change them at runtime.
 
 use ouzel_broker_core::{ClusterKey, MetadataImage};
 use ouzel_groups::GroupConfig;

@@ -1,4 +1,5 @@
-//! The topics that the setting `topics` declares. Values only: `node/declared.rs` creates them.
+//! Parses the `topics` setting, which lists topics to create at startup, such as `orders:6` or `prices:3:1:compact`.
+//! `node/declared.rs` creates the ones that are missing.
 
 use ouzel_broker_core::limits::{REPLICATION_FACTOR_MAX, TOPIC_PARTITION_COUNT_MAX};
 use ouzel_broker_core::metadata::internal::is_internal;

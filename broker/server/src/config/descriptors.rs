@@ -1,6 +1,6 @@
-//! The division of the limit of open files among a node's parts, so that connections never take the descriptors of
-//! storage or of the links to peers (`docs/design/runtime.md`). Values only:
-//! `node/open_files.rs` applies them.
+//! Divides the process's open file limit among storage, peer links, the admin server and clients. Each of them gets a
+//! budget of its own, so that a flood of connections cannot take the descriptors that storage and replication need
+//! (`docs/design/runtime.md`). This module only does the arithmetic, and `node/open_files.rs` applies the result.
 
 /// Descriptors of the process as a whole: the standard streams, the lock, signals, the metadata log, and the admin
 /// server with its requests to other nodes.

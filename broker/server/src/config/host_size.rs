@@ -1,4 +1,6 @@
-//! The default sizes of memory and journal on a host. Values only: the caller measures the host.
+//! Chooses the shard count, the memory budget and the journal size when those settings are `auto`. The defaults grow
+//! with the number of shards, but are capped at a share of the host's memory and disk space, which the caller measures
+//! and passes in as a [`HostSize`].
 
 use crate::limits::{SHARD_JOURNAL_BYTES_MIN, SHARD_MEMORY_BYTES_MIN};
 

@@ -1,5 +1,6 @@
-//! The list of all broker settings, which `ouzel serve`, `ouzel config`, the admin API and DescribeConfigs read. Only
-//! node settings are declared here: cluster settings and topic defaults come from their tables in `ouzel_broker_core`.
+//! The table of all broker settings, with their types, defaults and help texts. `ouzel serve`, `ouzel config`, the
+//! admin API and DescribeConfigs all read it, so they cannot disagree. Only node settings are declared here; cluster
+//! settings and topic defaults are pulled in from their own tables in `ouzel_broker_core`.
 
 use std::sync::LazyLock;
 

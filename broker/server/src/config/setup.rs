@@ -1,4 +1,6 @@
-//! The configuration of a shard, which its thread gets at the start. Data alone.
+//! [`ShardSetup`], which is what a shard's thread is given at startup: its share of the node's resources, and handles
+//! to the few things that all shards share, such as the connection table. The settings for joining a cluster and the
+//! limits on clients are defined here too.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Accepts connections on all listeners of a shard. Owns the listening sockets. `kafka.rs` and `native.rs` read the
-//! requests of a connection. Runs on every shard.
+//! Runs a shard's accept loops, one for each client listener. Every admitted connection gets a task of its own, which
+//! does the TLS handshake if there is one, and then leaves it to `api/kafka.rs` or `api/native.rs` to read requests.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,7 @@
-//! Keeps the node's permission to write to the bucket up to date, by the decisions of [`Claimant`]. Its reads also show
-//! the outage of a bucket that is otherwise idle. Runs on shard 0.
+//! Decides whether this node may write to the bucket, so that a copy of a cluster cannot overwrite or delete the
+//! objects of the original. A task on shard 0 periodically compares the bucket's `owner` object with the id in the
+//! metadata, and does what [`Claimant`] decides. These reads also reveal an outage while nothing else is using the
+//! bucket.
 
 use std::rc::Rc;
 use std::time::Duration;

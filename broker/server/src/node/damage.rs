@@ -1,5 +1,8 @@
-//! Decides what a start does about damaged journals, as pure functions. A partition without other replicas needs the
-//! operator's decision. A replica starts as recovering, and its set restores it (rule G17).
+//! Decides what to do at startup when recovery has found damaged journals. If a partition has other replicas, the local
+//! one is marked as recovering and gets its records back from them (rule G17). If this was the only replica, the
+//! records are gone, so the node refuses to start until the operator accepts the loss.
+//!
+//! These functions only adjust the result of recovery in memory, and do not touch the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

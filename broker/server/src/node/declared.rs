@@ -1,4 +1,6 @@
-//! Creates the declared topics that are missing, once in each start. Changes no topic that exists. Runs on shard 0.
+//! Creates the topics in the `topics` setting that do not exist yet. Shard 0 does this once after each start, and the
+//! node does not report ready until it has finished. Existing topics are never changed, even if they differ from their
+//! declaration.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,9 @@
-//! The identity of a node: checks that node state, metadata log and settings belong together, and notices a copied or
-//! old data directory. `ouzel_storage` owns the files. Runs on shard 0 before the broker serves.
+//! Establishes who this node is before it starts serving. Shard 0 checks that the node state file, the metadata log and
+//! the settings belong together, and then either resumes as the same cluster member or joins as a new one.
+//!
+//! The hard part is detecting a data directory that is a copy or an old disk snapshot. It may be missing records that
+//! the original acknowledged, so it must not take the original's place (rules G2 and G27). The files themselves are
+//! read and written by `ouzel_storage`.
 
 use futures_util::future::{Either, select};
 use ouzel_broker_core::history::History;

@@ -1,6 +1,6 @@
-//! The lifecycle of a shard, from the first message to the last: starts its tasks and stops them. The thread that
-//! starts the broker drives each shard through `Control`, one step after another. `steps.rs` has the steps of all
-//! shards together.
+//! The main task of a shard, which opens its store, starts its services and background tasks, and stops them again.
+//! Shards have to do this in lockstep, so each one waits for a [`Control`] message, performs that step and reports
+//! back. `steps.rs` sends those messages in the right order.
 
 use std::pin::pin;
 use std::rc::{Rc, Weak};

@@ -1,9 +1,8 @@
-//! Checks whether the loop of every shard still turns, from a thread without a ring. Owns the question, and knows which
-//! shards still owe a response.
+//! Lets a watchdog on an ordinary thread check that no shard's event loop is stuck.
 //!
-//! Each shard responds from a task of its own for as long as it runs. A long recovery, or a stop that waits for
-//! requests, delays no response, but a loop that hangs does. A response says nothing about the disk: a failed write
-//! reports itself.
+//! Each shard answers probes from a dedicated task, so it keeps answering during a long recovery or while a shutdown
+//! waits for requests, and only goes silent if its loop really hangs. The probe does not check the disk, because failed
+//! writes are reported separately.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Replaces a metadata log that is damaged, missing or too old with the metadata of another node (rule G18). A node
-//! without peers is refused instead. Runs on shard 0 before the broker serves.
+//! Repairs a metadata log that is damaged, missing or too old by copying the metadata from another node (rule G18).
+//! Shard 0 does this during startup. A node without peers has nobody to copy from, so it refuses to start instead.
 
 use ouzel_broker_core::MetadataError;
 use ouzel_protocol::MetadataVersion;

@@ -1,5 +1,5 @@
-//! Keeps a shard within its part of the limit of open files, which can change while the node runs. `descriptors.rs`
-//! divides the limit. Lives on every shard.
+//! Keeps a shard within its share of the open file limit. The limit can change while the node runs, and so can the
+//! number of peers, so a task on every shard periodically recomputes the budget with `config/descriptors.rs`.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! The start of a node on shard 0, once the metadata is loaded: checks the disk space for a first start, recovers the
-//! partitions, commits the start, and removes the files of earlier starts. Owns these steps and the summary for people.
-//! `ouzel_storage` does the recovery itself. Runs before the broker serves.
+//! The part of startup that brings back a node's partitions, which shard 0 runs once the metadata is loaded.
+//!
+//! `ouzel_storage` replays the journals. This module checks the result against the metadata, hands each partition to
+//! its shard, and summarizes what was found for the operator. Once the shards have their new journals, it commits the
+//! start and removes the files of earlier runs. On a first start, it also checks that there is enough disk space.
 
 use std::collections::BTreeMap;
 use std::io;

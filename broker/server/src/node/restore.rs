@@ -1,7 +1,9 @@
-//! `cluster recover --from URL`: makes an empty data directory the only node of a new cluster, with the content of a
-//! backup (rules K9 and K10). Only reads the bucket. Runs on one shard of its own, without listeners.
+//! Implements `ouzel cluster recover --from URL`, which restores a backup into an empty data directory and makes that
+//! the only node of a new cluster (rules K9 and K10). The restore runs offline on a shard of its own, and never writes
+//! to the bucket.
 //!
-//! The node state names no real cluster until all records are durable. So an interrupted restore can only be repeated.
+//! The node state file holds a placeholder cluster id until all records are durable. A broker therefore refuses to
+//! start on a half-restored directory, and an interrupted restore has to be run again.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

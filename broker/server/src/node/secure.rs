@@ -1,4 +1,5 @@
-//! The security of a start: reads the token, issues the certificate, and compares the settings with the metadata.
+//! Sets up security at startup: loads or generates the cluster token, and prepares the node's TLS certificate. It also
+//! keeps a node that was secured before from starting without a token, so that a forgotten flag cannot expose its data.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! Watches the directories that are set aside (`shard/set_aside.rs`). Measures them for the status, and deletes one
-//! once it has verified the remaining replicas of all its records (rule V10). Lives on every shard.
+//! Cleans up directories that were set aside because they might hold the last copy of a record (`shard/set_aside.rs`).
+//! A task on every shard measures them for the status report, and deletes a directory only after verifying that the
+//! remaining replicas have all of its records (rule V10). If that can never be shown, the directory is kept for the
+//! operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,6 @@
-//! A node in a simulated world: the seam for `tools/sim` and `tools/fuzz`. It has the production shards, and their
-//! order of a start and a stop. It has no lock on the data directory, no probe of the host, and no admin server.
+//! Runs a node inside a simulated world, for `tools/sim` and `tools/fuzz`, and lets them inspect and drive its shards.
+//! The shards and their startup and shutdown sequence are the production code. Only the parts that need a real host are
+//! left out: the lock on the data directory, the host probe and the admin server.
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};

@@ -1,5 +1,5 @@
-//! Inodes that a node holds without using them, so that it can start on a file system that has no free one: empty
-//! directories in `spare-inodes`. Used on the thread that starts the broker.
+//! Reserves inodes so that a node can restart even if its file system has run out of them. The reserve is a set of
+//! empty directories in `spare-inodes`, which are removed when startup begins and created again when it ends.
 
 use std::fs;
 use std::path::{Path, PathBuf};

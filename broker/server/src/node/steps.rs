@@ -1,5 +1,6 @@
-//! Takes all shards of a node through the steps of a start and of a stop. Owns the order of these steps. Runs outside
-//! of the shards: on the thread that starts the broker, or on a core of the simulator.
+//! The order of the steps in which a node's shards start and stop. This code sends each step to the shards and waits
+//! for them to finish it, and `lifecycle.rs` carries it out. It runs outside the shards, on the thread that starts the
+//! broker or on a separate simulated core, so the simulator tests the same sequence that production uses.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Waits for the end of a broker: a signal, or a shard that ended by itself. Owns this wait and the time limit of the
-//! stop that follows. `node.rs` does the start and the stop. Runs on the thread that started the broker. During the
-//! start, that thread has no ring, because only the start finds out whether the host allows one. Afterwards it has a
-//! small ring of its own.
+//! Waits for a reason to stop the broker: a signal, a shard that has exited, or the node's removal from the cluster. It
+//! then runs the shutdown in `node.rs`, and gives up on it after a timeout or a second signal.
+//!
+//! This runs on the thread that started the broker. During startup that thread polls for signals, because we do not
+//! know yet whether the host allows io_uring. Afterwards it waits on a small executor of its own.
 
 use std::pin::Pin;
 use std::sync::mpsc::{self, RecvTimeoutError};

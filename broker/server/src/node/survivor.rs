@@ -1,6 +1,9 @@
-//! `ouzel cluster recover`: makes the surviving data directories of a cluster a new one. Owns the files with their
-//! inventories. `ouzel_broker_core` plans, and `survivor/directory.rs` changes each directory. Runs on one shard of its
-//! own, without a network.
+//! Implements `ouzel cluster recover`, which turns the surviving data directories of a lost cluster into a new cluster.
+//!
+//! The command runs offline on a shard of its own. It takes an *inventory* of each directory, has `ouzel_broker_core`
+//! plan the new cluster from them, and applies the plan with `survivor/directory.rs`. If the survivors are on several
+//! hosts, the inventories are saved to files that the operator copies around, so that every host computes the same
+//! plan.
 
 mod directory;
 

@@ -1,5 +1,8 @@
-//! The replicas that a start finds on the disk, although the metadata does not give them to this node (rule V10). The
-//! node has crashed before it could act on a change, or its metadata was replaced. Runs on shard 0 before it serves.
+//! Deals with replicas that are on disk at startup although the metadata does not assign them to this node. That
+//! happens if the node crashed before it could act on a change, or if its metadata was replaced.
+//!
+//! Replicas of deleted topics are removed. All others are set aside, because they may hold the last copy of some
+//! records (rule V10).
 
 use std::collections::BTreeMap;
 use std::io;

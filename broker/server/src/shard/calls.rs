@@ -1,6 +1,8 @@
-//! Calls to a shard, from another shard or from the admin thread: a closure is sent to the shard and runs there, and
-//! its result is sent back. Owns the limit on unfinished calls. The sender lives on the calling thread, the inbox on
-//! the called shard.
+//! Runs a closure on another shard and sends its result back. Shards do not share their state, so this is how one
+//! shard, or the admin thread, gets at the state of another.
+//!
+//! A calling shard holds a credit for each unfinished call, and the receiving mailbox has room for all credits. A busy
+//! shard therefore slows its callers down instead of building up an unbounded queue.
 
 use std::fmt;
 use std::rc::Rc;

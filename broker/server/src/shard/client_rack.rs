@@ -1,5 +1,7 @@
-//! Lets a consumer read in its own rack (KIP-392). A follower needs no lease for that, because it has only committed
-//! records (`docs/design/replication.md`). Owns no state. Runs on any shard.
+//! Follower fetching (KIP-392), which lets a consumer read from a replica in its own rack. This module chooses the
+//! follower that a leader redirects the consumer to, and decides whether a follower is fit to serve the read. Unlike a
+//! leader, a follower does not need a lease for that, because its log only contains committed records
+//! (`docs/design/replication.md`).
 
 use std::sync::Arc;
 

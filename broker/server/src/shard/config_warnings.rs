@@ -1,4 +1,6 @@
-//! Logs the settings in the metadata that ouzel does not obey as written. Owns no state. Runs on shard 0 of every node.
+//! Logs a warning for settings that do not have the effect that an operator would expect: topic settings that ouzel
+//! accepts but does not honor as written, and values in the node's configuration that the cluster overrides. Shard 0 of
+//! every node logs them at startup and whenever they change.
 
 use ouzel_broker_core::{MetadataImage, Record, Topic};
 

@@ -1,13 +1,11 @@
-//! The controller: propose -> committed -> apply, as one path. In a cluster, `cluster/proposing.rs` does the first
-//! two steps.
+//! The controller, which owns the node's metadata log and is the only writer of its metadata. It is a single task on
+//! shard 0, so changes happen one at a time. Each command is validated by the state machine in `broker/core`, made
+//! durable, and published to all shards. In a cluster, `cluster/proposing.rs` takes over validating and committing. The
+//! caller only gets its response once every live shard has applied the change (rule Q1).
 //!
-//! Owns the node's metadata log and its current image. Lives on shard 0, in one task, so commands are handled one after
-//! the other. The state machine in `broker/core` makes every decision that it can. The response to a change is sent
-//! only when every live shard has applied its version (rule Q1).
-//!
-//! All changes that wait when a turn begins are decided one after the other on a copy of the image, become durable by
-//! one append, and are published once. The copy is cheap, and each shard is told which topics changed, so the cost of a
-//! change does not depend on the number of topics.
+//! Commands are batched: all those that are waiting are applied in order to a copy of the image, and then share one
+//! append and one publication. Copying the image is cheap, and the shards are told which topics changed, so the cost of
+//! a change does not grow with the number of topics.
 
 use std::collections::BTreeSet;
 use std::path::Path;

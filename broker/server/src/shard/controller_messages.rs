@@ -1,4 +1,4 @@
-//! Requests to the controller, and its responses. Data alone.
+//! The requests that shards send to the controller (`controller.rs`), and the results and errors that they get back.
 
 use ouzel_broker_core::{Command, MetadataError, MetadataImage};
 use ouzel_protocol::{ErrorCode, MetadataVersion, TopicId};

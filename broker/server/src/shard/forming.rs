@@ -1,5 +1,6 @@
-//! Holds new topics back while the cluster forms, because a topic keeps the replicas that it gets. Owns no state. Runs
-//! on any shard.
+//! Holds back the creation of topics while a new cluster is still waiting for its nodes to join. A topic keeps the
+//! replicas that it is created with, so one that came too early would have too few of them, or have them all on the
+//! first nodes. Clients get a retriable error in the meantime.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Holds a request while it is open whether this node leads: its lease has lapsed, or an election runs. A refusal would
-//! send the client away, although the node usually stays the leader. Lives on every shard.
+//! Makes a request wait briefly while it is unclear whether this node is the leader, because its lease has lapsed or an
+//! election is running. The node usually turns out to still be the leader, so rejecting the request would only send the
+//! client off to look for another one.
 //!
-//! A held request keeps the memory that its connection has granted, and takes no more.
+//! A waiting request keeps the memory that its connection has already granted it, but does not take any more.
 
 use std::time::Duration;
 

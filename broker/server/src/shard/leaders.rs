@@ -1,4 +1,6 @@
-//! The leaders of replica sets and the nodes that run, as far as this node has heard. A plain value that no log has.
+//! A shard's current knowledge of which nodes are up and which node leads each replica set. The metadata says where a
+//! partition's replicas are, but leaders are elected and are not recorded there. This view is therefore pieced together
+//! in memory from links and status messages, and can be out of date.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The batch that stands in the place of lost records of `__transaction_state` (rule X13). Any core.
+//! Builds the batch that replaces lost records in `__transaction_state`. It tells the coordinator that its log has a
+//! gap, so that it retires the earlier producer ids, whose latest epochs it may no longer know (rule X13).
 
 use ouzel_protocol::batch::{check_batch, patched_prefix};
 use ouzel_protocol::records::{BatchBuilder, Dialect};

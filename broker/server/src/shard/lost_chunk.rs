@@ -1,4 +1,5 @@
-//! The advice about a missing or damaged chunk. It gives up no record that this shard's log has.
+//! Writes the advice that an operator gets when a chunk in the bucket is missing or damaged. Discarding records is the
+//! last resort, so the advice never suggests it for records that this shard's local log still holds.
 
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_remote::ChunkError;

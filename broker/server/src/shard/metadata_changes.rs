@@ -1,5 +1,6 @@
-//! Changes the metadata for requests: proposes commands to the controller and waits until every shard has applied
-//! them. Owns no state. Runs on any shard.
+//! The functions that code on any shard calls to change the metadata, for example to create a topic. They send commands
+//! to the controller on shard 0, wait until every shard has applied them, and turn failures into error codes. There are
+//! also helpers that wait for the newest metadata, for callers that must not answer from a stale image.
 
 use std::sync::Arc;
 

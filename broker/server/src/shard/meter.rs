@@ -1,4 +1,5 @@
-//! A counter that also knows its recent rate. Plain value: it needs no task, and costs nothing while it is idle.
+//! A counter that also tracks its recent rate. It moves on to a new time window when it is updated, so it needs no
+//! timer and costs nothing while it is idle.
 
 use ouzel_runtime::Instant;
 

@@ -1,8 +1,9 @@
-//! Measures the requests of a shard: their number and duration for each API, the stages of an acknowledgement, bytes,
-//! hops, refusals. Owns plain cells that only this shard changes. The admin server gets copies.
+//! A shard's request metrics: counts and latencies for each API, the time that a produce request spends in each stage,
+//! bytes transferred, hops to other shards, and rejected batches. Only this shard updates them, so they are plain cells
+//! rather than atomics, and the admin server reads snapshots.
 //!
-//! Durations are differences between times that the handling of a request reads anyway. Beyond those, the clock is read
-//! once for each message of responses that was sent, for each Kafka request, and for each fetched partition.
+//! To keep the overhead low, latencies are mostly computed from timestamps that request handling takes anyway. The only
+//! extra clock reads are one per write of responses, one per Kafka request and one per fetched partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

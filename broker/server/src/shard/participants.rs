@@ -1,5 +1,6 @@
-//! The partitions that this shard leads as participants of transactions, with one entry for each partition and
-//! producer. Holds the state; `partitions/participation.rs` acts on it. Lives on every shard.
+//! Tracks the partitions that this shard leads as participants in transactions, with one entry for each partition and
+//! producer. An entry records what the coordinator has verified in the current leader epoch, and keeps the producer's
+//! batches and markers in order. The logic that uses it is in `partitions/participation.rs`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,17 +1,20 @@
-//! The queues between shards: the senders to every shard. The senders live on the calling shard, the inboxes on the
-//! called one.
+//! The queues between the shards of a node. Every shard has an inbox for each queue, and a [`ShardLink`] with the
+//! senders to each shard.
 //!
-//! Separate queues ensure that no kind of message starves another. There are six: produce (in order, one message a
-//! turn), short calls, calls that wait for new records, markers, other calls about transactions, and metadata. A call
-//! holds one of the sender's credits until its result is back, so queues never overflow (rule T2). Calls have one
-//! direction only: connection -> owner, connection -> controller -> every shard. No queue waits for the queue that
-//! feeds it. Groups and the admin server have queues of their own, which `node/lifecycle.rs` opens.
+//! Each kind of traffic has its own queue, so that none can starve another: produce batches, which stay in order, short
+//! calls, long polls, transaction markers, other transaction calls, new metadata versions, and requests to the
+//! controller. The coordinators and the admin server have additional queues, which `node/lifecycle.rs` opens.
 //!
-//! Work for another shard is a closure (`calls.rs`). Four messages are typed instead, each for a reason:
-//! - [`ProduceMessage`] carries all batches of one turn, without a closure and a task for each.
-//! - [`ControllerMessage`] is data, so that the controller can make all waiting proposals durable together.
-//! - [`MetadataUpdate`] is handled with the groups, which this layer may not name in a closure.
-//! - The steps of a start (`node/lifecycle.rs`) arrive before the state exists that a closure would get.
+//! The queues can neither overflow nor deadlock (rule T2). A call holds one of its sender's credits until the result is
+//! back, and calls only flow one way: from a connection to a partition's owner, or from a connection to the controller
+//! and on to every shard. No queue ever waits for the queue that feeds it.
+//!
+//! Work for another shard is normally sent as a closure (`calls.rs`). There are four exceptions:
+//! - [`ProduceMessage`] carries all batches of one turn, which saves a closure and a task for each batch.
+//! - [`ControllerMessage`] is plain data, so that the controller can commit all waiting proposals together.
+//! - [`MetadataUpdate`] also has to reach the coordinators, which are in a higher layer that a closure here cannot
+//!   name.
+//! - The startup steps (`node/lifecycle.rs`) arrive before the state that a closure would run on exists.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! The batches that this shard has refused with a retriable error, until their producers have sent them again (rule
-//! J17). Pure: times are arguments, in milliseconds since 1970. Lives on every shard, and is usually empty.
+//! Remembers the batches that this shard has rejected with a retriable error, until their producers send them again. An
+//! idempotent producer may already have later batches in flight, and those must not overtake the rejected one
+//! (rule J17). The table is usually empty. It never reads the clock, so callers pass the time in milliseconds since
+//! 1970.
 //!
-//! The owner of a partition needs these facts. If the shard of a connection refuses a batch, the fact travels to the
-//! owner with the producer's next batch.
+//! It is the partition's owner that enforces the order. If a batch is rejected on the connection's shard instead, that
+//! fact is sent to the owner along with the producer's next batch.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};

@@ -1,5 +1,6 @@
-//! Takes a replica out of an assignment that will never serve again. Its replica may have stored entries without
-//! learning that they were committed. They may have been acknowledged, so they are applied.
+//! Salvages the last writes of a replica whose assignment will never serve again, for example in an unclean election or
+//! in `ouzel cluster recover`. The replica may have stored Raft entries without ever learning that they were committed.
+//! Producers may have had them acknowledged, so we apply them rather than drop them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,4 +1,5 @@
-//! One shard's part of a node's health report. Each service adds what it knows, and `services/reports` collects the parts.
+//! One shard's part of a node's health report. Each service adds what it knows, and `services/reports` collects the
+//! parts.
 
 use std::path::PathBuf;
 

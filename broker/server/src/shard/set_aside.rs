@@ -1,7 +1,8 @@
-//! Directories that the node does not use, and that may have the last replica of a record (rule V10). Their names get a
-//! prefix, which needs no space. Only `ouzel inspect` reads them. Lives on every shard.
+//! Sets directories aside instead of deleting them, when the node no longer uses them but they may hold the last copy
+//! of a record (rule V10). The directory is only renamed, which needs no disk space, and from then on only
+//! `ouzel inspect` reads it. The prefix of its new name says how long it is kept:
 //!
-//! | Prefix | Stays until |
+//! | Prefix | Kept until |
 //! |---|---|
 //! | `set-aside-<incarnation>-` | the remaining replicas of its records are verified (`node/set_aside.rs`) |
 //! | `kept-<incarnation>-` | the operator removes it |

@@ -1,5 +1,6 @@
-//! Gives the partitions that a cutover has put into another slot to their new shards (rule J16). The controller does
-//! that after the cutover is durable, and before any shard learns of it. So the partitions are still frozen.
+//! Hands partitions from one shard of this node to another, after a move has put them into a different slot (rule J16).
+//! The controller does this once the cutover is durable, but before it tells any shard about it, so the partitions are
+//! still frozen and no request can reach them halfway.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! The partitions whose only log ends below their tier, because it has lost records (rule B7). They do not serve until
-//! they have skipped the tiered offsets. Lives on every shard. `node/damage.rs` does the same for a start.
+//! Tracks partitions whose only replica has lost records, so that its log now ends before the end of its tier.
+//! Appending there would reuse offsets that are already in the bucket, so such a partition does not serve until its log
+//! has skipped to the end of the tier (rule B7). `node/damage.rs` handles the same case at startup.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

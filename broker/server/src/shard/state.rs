@@ -1,5 +1,6 @@
-//! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
-//! and the memory of connections. One thread, no locks. Lives on every shard.
+//! [`ShardState`], which holds what most code on a shard needs: the store, the metadata, the replicas, the links to
+//! other shards and nodes, and the memory budgets. All tasks of a shard run on one thread, so they share it through an
+//! `Rc` and need no locks for it.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;

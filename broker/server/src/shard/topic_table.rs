@@ -1,8 +1,8 @@
-//! A shard's view of the metadata: holds the newest image that the shard has applied, and opens, configures and drops
-//! partitions to apply the next one.
+//! A shard's view of the metadata, which request handlers use to look up topics and to find out who leads a partition.
 //!
-//! Owns the published image of this shard. Never changes metadata and never decides placement. Lives on every shard.
-//! The controller on shard 0 sends it one version after another through the publish queue.
+//! The controller on shard 0 sends each new image through the publish queue. The table compares it with the previous
+//! one, and opens, reconfigures or drops this shard's partitions to match. It only follows the metadata, and never
+//! changes it or decides where a partition goes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

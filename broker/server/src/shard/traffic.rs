@@ -1,4 +1,6 @@
-//! Counts the bytes of each partition that pass this shard in one period. `services/moves/measuring.rs` collects them.
+//! Counts the bytes that are produced to and fetched from each partition on this shard, so that the cluster can tell
+//! which partitions are busy. `services/moves/measuring.rs` collects the counts at the end of each period. To bound the
+//! memory, only the busiest partitions are kept.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;

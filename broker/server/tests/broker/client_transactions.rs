@@ -1,4 +1,5 @@
-//! Tests of the client's transactions against a real broker: their ends, their offsets, and the isolation levels.
+//! Tests the Rust client's transactions against a real broker: commits and aborts, fencing, offsets that are committed
+//! in a transaction, and what consumers see at each isolation level.
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
-//! Tests of the web console of a real broker, without a browser (`ci/tests/console` has one): how its files are served,
-//! which pages may create and delete topics, and how records are shown.
+//! Tests the web console's HTTP endpoints on a real broker: how its files are served, that other sites cannot use it to
+//! change topics or read records, and how records are shown and searched. The tests that need a browser are in
+//! `ci/tests/console`.
 
 use std::net::SocketAddr;
 use std::path::Path;

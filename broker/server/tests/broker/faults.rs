@@ -1,4 +1,4 @@
-//! Tests with faulty clients of the native protocol: only their own connection ends.
+//! Tests that a native client that sends malformed frames or disconnects halfway only affects its own connection.
 
 use std::io::Write;
 

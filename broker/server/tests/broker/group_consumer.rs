@@ -1,5 +1,5 @@
-//! Tests of the client's group consumers against a real broker: they share partitions, hand them over, continue at
-//! committed offsets, and lose partitions and get them back.
+//! Tests the Rust client's group consumer against a real broker. Members share partitions, hand them over in a
+//! rebalance, resume from committed offsets, and rejoin after they were fenced or the broker restarted.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

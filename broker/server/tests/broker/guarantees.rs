@@ -1,4 +1,4 @@
-//! Tests of the promises in `docs/reference/guarantees.md` that no test of a feature covers.
+//! Tests the promises in `docs/reference/guarantees.md` that are not already covered by the tests of some feature.
 
 use ouzel_broker_core::coordination::partition_for;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;

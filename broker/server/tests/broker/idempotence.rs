@@ -1,5 +1,5 @@
-//! Tests of idempotent producers on a real broker. A repeated batch gets the offset of its first copy, and no other
-//! batch out of sequence is appended.
+//! Tests idempotent producers against a real broker. A retried batch is stored only once and is acknowledged with its
+//! original offset, batches are never appended out of sequence, and no producer id is handed out twice.
 
 use std::collections::BTreeSet;
 

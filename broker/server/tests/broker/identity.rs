@@ -1,4 +1,5 @@
-//! Tests of the identity of a data directory, and of starts with files that do not belong together.
+//! Tests that a node recognizes its own data directory. A renamed directory keeps its id while a copy gets a new one,
+//! and a node whose files do not belong together refuses to start, without deleting any records.
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! Tests of `__consumer_offsets`, which belongs to the broker. Clients of both protocols may read it. They may not
-//! write to it, delete its records or change its number of partitions, because that number decides to which partition a
-//! group belongs.
+//! Tests that the broker protects `__consumer_offsets` from clients of both protocols. They can read it, but cannot
+//! write to it or delete its records. They cannot change its partition count either, because that determines which
+//! partition each group belongs to.
 
 use ouzel_protocol::kafka::{
     Array, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreatableConfig, CreatableTopic,

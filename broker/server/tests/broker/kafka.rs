@@ -1,4 +1,5 @@
-//! Tests of the Kafka listener. Batches come back byte for byte, and responses have the order of the requests.
+//! Tests the basics of the Kafka listener: batches are fetched exactly as they were produced, responses are sent in
+//! request order, and errors have the codes that Kafka uses.
 
 use std::io::Write;
 

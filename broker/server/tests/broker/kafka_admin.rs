@@ -1,5 +1,5 @@
-//! Tests of the administration of topics by Kafka's clients. Changes hold on every shard and after a restart, and
-//! refusals have Kafka's error codes.
+//! Tests Kafka's admin requests for creating and deleting topics, adding partitions and deleting records. Changes must
+//! be visible on every shard and survive a restart, and invalid requests must get the same error codes as from Kafka.
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{

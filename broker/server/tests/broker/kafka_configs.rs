@@ -1,5 +1,5 @@
-//! Tests of settings as Kafka's clients see and change them: the keys and their sources, the values after a change and
-//! after a restart, and refused changes.
+//! Tests Kafka's requests for describing and changing settings: which keys and sources are reported, that changes take
+//! effect and survive a restart, and which changes are rejected.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Tests of consumer groups over the Kafka protocol, request by request, with groups on every shard and across
-//! restarts.
+//! Tests consumer groups over the Kafka protocol by sending the individual requests by hand. The groups are spread over
+//! all shards, and their members and offsets must survive a restart.
 
 mod consumer_protocol;
 

@@ -1,4 +1,4 @@
-//! Tests of the list of invalid records in the response to a refused batch (KIP-467).
+//! Tests that when a batch is rejected, the response says which of its records were invalid (KIP-467).
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

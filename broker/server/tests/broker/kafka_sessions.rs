@@ -1,5 +1,5 @@
-//! Tests of Kafka's fetch sessions (KIP-227). A session remembers its partitions, and a response has only those with
-//! changes.
+//! Tests Kafka's incremental fetch sessions (KIP-227). The broker remembers the partitions of a session, so requests
+//! and responses only need to list the ones that have changed.
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -1,5 +1,5 @@
-//! Tests of ListOffsets by time. The timestamps of the records count, even if the header of their batch has another
-//! one.
+//! Tests record timestamps, and looking up offsets by time with ListOffsets. A lookup must go by the timestamps of the
+//! records themselves, even if the batch header claims something else.
 
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, with_max_timestamp};
 use ouzel_protocol::kafka::{

@@ -1,5 +1,5 @@
-//! Tests of named listeners. A client is told the addresses of the listener that it connected to, by every request that
-//! reports addresses.
+//! Tests named listeners and advertised addresses. Every response that contains addresses must give those of the
+//! listener that the client connected to.
 
 use std::net::SocketAddr;
 

@@ -1,5 +1,6 @@
-//! Tests of a real broker through its ports. They are modules of one program, because each program takes seconds to
-//! build. A test that counts the log lines or the allocations of its whole process needs a program of its own.
+//! Integration tests that talk to a real broker over its ports. They are all modules of one test binary, because every
+//! additional binary takes seconds to build. A test only needs its own binary if it measures something process-wide,
+//! such as log lines or allocations.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,5 +1,5 @@
-//! Tests of requests with many topics. All topics share one entry of the metadata log, each has an outcome of its own,
-//! and all exist after a restart.
+//! Tests requests that create or delete many topics. The topics of a request share a single metadata log entry, and so
+//! a single fsync, but each one gets its own result, and the changes survive a restart.
 
 use std::path::Path;
 

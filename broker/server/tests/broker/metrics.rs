@@ -1,5 +1,5 @@
-//! Tests of the metrics of a real broker, which a foreign parser reads. Every request must be counted once, in the
-//! right series.
+//! Tests the Prometheus metrics of a real broker, which are read with a third-party parser to check the format too.
+//! Every request must be counted exactly once, in the right series.
 
 use std::net::SocketAddr;
 use std::path::Path;

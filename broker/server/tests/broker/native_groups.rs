@@ -1,5 +1,6 @@
-//! Tests of groups over the native protocol, request by request, on every shard. Also tests groups of Kafka's clients
-//! as native tools see them, and groups with members of both protocols.
+//! Tests consumer groups over the native protocol by sending the individual requests by hand, with groups on every
+//! shard. It also covers how groups of Kafka clients look to native tools, and groups that mix members of both
+//! protocols.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Tests of the counters of each shard in the cluster status.
+//! Tests that the per-shard counters in the status report reflect the writes and requests that each shard has handled.
 
 use ouzel_protocol::counters;
 

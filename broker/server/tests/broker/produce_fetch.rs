@@ -1,4 +1,5 @@
-//! Tests of produce and fetch through real sockets, on the port of the owner and across shards.
+//! Tests produce and fetch over real sockets, both when the client is connected to the shard that owns the partition
+//! and when the request has to hop to another shard.
 
 use bytes::Bytes;
 use ouzel_protocol::kafka::KafkaError;

@@ -1,4 +1,5 @@
-//! Tests of starts and stops: records survive, leader epochs rise, and illegal starts are refused.
+//! Tests starting and stopping a broker. A restart keeps every record and raises the leader epochs, a shutdown finishes
+//! the requests in flight, and a start that cannot work fails cleanly.
 
 use ouzel_broker::{BrokerConfig, PreviousShutdown, StartError, StopError};
 use ouzel_protocol::{ErrorCode, OffsetSpec};

@@ -1,5 +1,5 @@
-//! Tests of retention on a real broker. Old records are deleted by size and by age, in whole segments, and clients
-//! learn the new log start.
+//! Tests retention and compaction on a real broker. Old segments are deleted by size and by age, clients see the new
+//! log start offset, and a compacted topic keeps the latest record for each key.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The Rust client at a node with a token: logins, least rights, prompt denials, and the replacement of connections.
+//! Tests the Rust client against a secured node. It must be able to log in, work with minimal permissions, report a
+//! denial immediately instead of retrying, and replace its connections before their sessions expire.
 
 use std::path::Path;
 use std::time::Duration;

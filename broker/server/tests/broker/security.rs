@@ -1,5 +1,6 @@
-//! A node with a token, over TLS: the gate of each API, revoked rights, quotas, and the start. `ci/tests/security`
-//! compares the permissions with Kafka's, and has the real clients.
+//! Tests a secured node over TLS: every API requires authentication and permission, revoking access also affects
+//! requests that are already waiting, quotas are enforced, and the node never restarts without its token.
+//! `ci/tests/security` compares the permissions with Kafka's, and runs real clients.
 
 mod sharing;
 

@@ -1,5 +1,5 @@
-//! Tests of large requests and batches: their limits follow from the node and not from a shard, and a request beyond
-//! them gets an error.
+//! Tests large requests and batches. Their size limits depend on the whole node rather than on one shard's share of it,
+//! and a request that exceeds them gets an error response.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Tests of the memory limits for groups, members and topics in a broker: the refusals, their metrics and log lines,
-//! and a start with more state than the limits allow.
+//! Tests the memory limits for groups, members and topics: what is rejected at the limit, how that shows up in metrics
+//! and logs, and that a node still starts if it has stored more than its limits now allow.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Tests of the life of topics: they are created, altered, described and deleted, and illegal requests are refused.
+//! Tests creating, altering, describing and deleting topics over the native protocol, including the errors for invalid
+//! requests.
 
 use std::time::SystemTime;
 

@@ -1,4 +1,5 @@
-//! Replicas that a client places by hand.
+//! Tests manual replica assignments. If a client lists two replicas, the broker adds a third, whether the request
+//! creates a topic, adds partitions or reassigns them.
 
 use super::*;
 

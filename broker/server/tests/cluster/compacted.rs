@@ -1,4 +1,5 @@
-//! Tests of a compacted topic on three nodes: its erasure, and its copy on a new disk.
+//! Tests compaction on three nodes. Old values must be erased from the replicas without waiting for a node that is
+//! down, and a node with a new disk must be able to copy the compacted log.
 
 use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::producer::restamp;

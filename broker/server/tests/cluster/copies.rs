@@ -1,4 +1,6 @@
-//! Copies and clones of data directories at other addresses (rule G27).
+//! Tests nodes that start on copied or cloned data directories (rule G27). Copies of all directories can form the
+//! cluster again at new addresses, but a copy must not start while its original is running, and an old snapshot must
+//! not pass for the current directory.
 
 use std::process::Command;
 

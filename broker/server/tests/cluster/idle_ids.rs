@@ -1,4 +1,5 @@
-//! Tests of idle transactional ids on three nodes: a full table while a node is down, and their tombstones.
+//! Tests idle transactional ids on three nodes. A flood of ids must not lock out known producers, even while a node is
+//! down, and an expired id must disappear from all replicas for good.
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_broker_core::coordination::partition_for;

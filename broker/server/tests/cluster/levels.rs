@@ -1,4 +1,5 @@
-//! Starts on the data of other feature levels.
+//! Tests starting a node on data from another feature level. Metadata from a level that is too new is rejected rather
+//! than treated as damage, and a node at the oldest supported level stays at that level.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Three brokers in this process. Each has a loopback address of its own, so that its peer ports are free at a restart.
+//! The fixture for the cluster tests, which runs three brokers in this process. Each has its own loopback address, so
+//! that nothing else can take its peer ports while it restarts.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU8, Ordering};

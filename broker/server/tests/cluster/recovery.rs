@@ -1,5 +1,5 @@
-//! The runbook of `docs/guides/disaster-recovery.md`: the survivors become a cluster again, and growth restores the
-//! copies.
+//! Tests the runbook in `docs/guides/disaster-recovery.md`: the surviving nodes are turned into a new cluster, and
+//! adding empty nodes then restores the replicas.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Tests that a refusal holds back the later batches of its producer and its partition, and no others (rule J17).
+//! Tests that a rejected batch only holds back later batches from the same producer to the same partition (rule J17).
 
 use ouzel_protocol::ErrorCode::{self, NotEnoughReplicas, OutOfOrderSequence};
 

@@ -1,4 +1,5 @@
-//! Tests of damaged files on real disks.
+//! Tests repair by corrupting segment files on a real disk. A cluster restores the damaged records from other replicas,
+//! and records that have no intact copy are only discarded once the operator accepts the loss.
 
 use std::fs;
 use std::path::{Path, PathBuf};

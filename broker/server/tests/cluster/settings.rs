@@ -1,5 +1,5 @@
-//! Every topic setting of Kafka 4.4 with its extreme values, on one node and on three. The table follows the responses
-//! of Kafka's own validation.
+//! Tries every topic setting of Kafka 4.4 with its extreme values, on a single node and on a cluster of three. The
+//! table of accepted and rejected values is based on how Kafka itself responds to them.
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_client::{Admin, Client, ClientConfig, NewTopic, TopicChange};

@@ -1,4 +1,5 @@
-//! The first start of a cluster, the settings that its nodes share, and new partitions while a node is down.
+//! Tests how a cluster forms: the nodes must end up in a single cluster, use the bootstrap node's settings, and hold
+//! back new topics until enough of them have joined. It also checks that new partitions avoid a node that is down.
 
 use std::net::TcpStream;
 

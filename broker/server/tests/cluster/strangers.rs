@@ -1,4 +1,5 @@
-//! Programs that speak the protocol of peers, but are no members (rule G26), or open half a link.
+//! Tests the peer port with programs that speak the peer protocol but must not get a link, because they are not members
+//! (rule G26), are too old, or open only one of a link's two connections.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! Tests of the warnings and the metrics of bounded tables on three nodes.
+//! Tests that when one node's bounded table is nearly full, here that of its connections, every node warns about it and
+//! the metrics show the usage.
 
 use crate::nodes::{Nodes, until};
 use crate::support::http::{self, Metrics};

@@ -1,4 +1,5 @@
-//! Tests of the comparison of replicas, with a difference that no checksum shows.
+//! Tests the comparison of replicas by changing one of them in a way that keeps all checksums valid. The difference
+//! must be found, both in the background and on demand, and then repaired.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt;

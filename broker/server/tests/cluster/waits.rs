@@ -1,4 +1,5 @@
-//! Tests of requests that wait while their partition moves (rule Q3).
+//! Tests requests that are waiting while a reassignment changes their partition's leader epoch or leader. Whatever they
+//! checked before the wait has to be checked again afterwards (rule Q3).
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::kafka::*;

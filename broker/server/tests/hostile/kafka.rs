@@ -1,6 +1,6 @@
-//! Tests with clients that send other protocols to the Kafka port, send malformed requests, stall, or never read. The
-//! broker waits for them, or closes their connection and logs the reason. They delay no other client, and their memory
-//! is released.
+//! Tests the Kafka port with clients that speak another protocol, send malformed requests, stall, or never read their
+//! responses. The broker either waits for them or closes the connection and logs why. In both cases, other clients must
+//! not be delayed, and the memory must be released.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

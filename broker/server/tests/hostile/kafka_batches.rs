@@ -1,6 +1,6 @@
-//! Tests with malformed batches from clients of Kafka's protocol. Each one is refused with Kafka's error code and a
-//! message, no part of it is stored, and the connection stays open. The broker decompresses records once, before it
-//! stores them.
+//! Tests malformed batches and decompression bombs from Kafka clients. A bad batch is rejected with Kafka's error code
+//! and a message, nothing of it is stored, and the connection stays open. To catch these, the broker decompresses the
+//! records once before storing them, which must not delay other connections.
 
 use std::net::SocketAddr;
 

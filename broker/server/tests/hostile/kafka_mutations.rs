@@ -1,7 +1,8 @@
-//! Sends mutated requests of Kafka's protocol through a real listener: valid requests of every API and version, and
-//! seeded mutations of them. The broker must survive each of them, respond or close the connection, go on serving other
-//! clients, and release all memory. `OUZEL_FUZZ_SEED` replays the mutations of a failure or selects others.
-//! `OUZEL_FUZZ_TIMES` multiplies their number.
+//! Fuzzes a real Kafka listener with valid requests of every API and version, and with random mutations of them. The
+//! broker must either respond or close the connection, keep serving other clients, and release all memory.
+//!
+//! Set `OUZEL_FUZZ_SEED` to replay a failure or to try other mutations, and `OUZEL_FUZZ_TIMES` to multiply their
+//! number.
 
 use std::io::{Read, Write};
 use std::net::Shutdown;

@@ -1,4 +1,5 @@
-//! Tests with requests that the broker handles in several events, or off the shard. Their results must not show that.
+//! Tests requests that are so large that the broker splits them into several steps, or handles them off the shard's
+//! thread. The client must get the same result as if they had been handled in one go.
 
 use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::*;

@@ -1,5 +1,5 @@
-//! Tests with requests of Kafka's protocol that have nearly as many elements as allowed. Each element gets an outcome,
-//! the memory is released, and other clients are served at the same time.
+//! Tests Kafka requests that list almost as many topics, partitions or other elements as the broker allows. Every
+//! element must get a result, other clients must be served in the meantime, and the memory must be released afterwards.
 
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{

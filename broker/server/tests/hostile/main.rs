@@ -1,4 +1,4 @@
-//! Tests with clients that try to harm the broker. The honest client beside them must still be served.
+//! Tests with clients that try to harm the broker, which must keep serving a well-behaved client at the same time.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,5 +1,5 @@
-//! Tests with clients that are idle, silent, slow or too many. The broker closes them, they cost little, and they delay
-//! no other client.
+//! Tests the native port with clients that are idle, slow or too numerous, or that never read their responses. They
+//! must use few resources and not delay other clients, and the broker must eventually disconnect them.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

@@ -1,4 +1,5 @@
-//! Tests with requests that need more memory than one request may have, and with large ones that need less.
+//! Tests the limit on the memory of a single request. Every API must reject a request that exceeds it, while large
+//! requests that stay below it must still succeed.
 
 use std::io::Write;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! A search for bytes in the files of a data directory.
+//! Searches the files of a data directory for some text, so that a test can check whether a record is still on disk.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! A broker under hostile clients, with a well-behaved client and one that reads the broker's counters.
+//! The fixture for tests with hostile clients: a small broker, well-behaved clients to check that it still serves, and
+//! access to its counters.
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};

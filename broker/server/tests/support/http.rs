@@ -1,5 +1,5 @@
-//! An HTTP client for the tests of the admin server, over a plain socket, and the metrics as a foreign parser reads
-//! them.
+//! A minimal HTTP client for testing the admin server over a plain socket. Metrics are read with a third-party
+//! Prometheus parser, so every scrape also checks their format.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

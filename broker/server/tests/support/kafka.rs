@@ -1,4 +1,5 @@
-//! A plain client of the Kafka protocol over a `std` socket. Sends real frames, with every message in any version.
+//! A minimal blocking Kafka client. It sends real frames over a `std` socket, and lets a test choose the exact message
+//! and version.
 #![allow(dead_code, unreachable_pub, reason = "a module of several test crates, each of which uses a part of it")]
 
 use std::io::{Read, Write};

@@ -1,5 +1,5 @@
-//! The log lines of all brokers in a test process. Owns the only subscriber of the process. Lines about a connection
-//! are found by the address of the client.
+//! Captures the log output of all brokers in a test process, by installing the process's global tracing subscriber.
+//! Tests run concurrently and share that log, so they find the lines about a connection by the client's address.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};

@@ -1,5 +1,6 @@
-//! Shared parts of the broker's tests: a real broker on free ports with a directory on a real file system, and a plain
-//! client over `std` sockets that sends real frames. Each test crate uses a part of it.
+//! Helpers that the broker's integration tests share. They start a real broker on free ports with a temporary data
+//! directory, and talk to it through a minimal blocking client that sends real frames. Each test binary only uses some
+//! of them.
 #![allow(dead_code, unreachable_pub, reason = "a module of several test crates, each of which uses a part of it")]
 
 pub mod files;

@@ -1,4 +1,4 @@
-//! A client of the Kafka protocol over TLS.
+//! A minimal Kafka client that connects over TLS, for the tests of secured nodes.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Tests of all values that follow from the number of shards. `docs/internals/memory-and-time.md` has the same floors.
+//! Checks that dividing a node's memory and journal space leaves every shard enough to work with, whatever the number
+//! of shards. The minimum sizes asserted here are also documented in `docs/internals/memory-and-time.md`.
 
 use ouzel_broker_core::limits::SHARD_COUNT_MAX;
 

@@ -1,9 +1,12 @@
-//! One data directory in a recovery. It makes two starts that end before they serve:
+//! Converts one surviving data directory for `ouzel cluster recover`. It reuses the normal startup code, and runs it
+//! twice without ever serving:
 //!
-//! 1. With the old metadata: applies the entries that the replicas have only stored. The new metadata follows.
-//! 2. With the new metadata: forgets the replica sets, and sets the unused replicas aside.
+//! 1. With the old metadata, to apply the entries that the replicas had stored but not applied yet. The new metadata is
+//!    installed afterwards.
+//! 2. With the new metadata, to forget the old replica sets and set the unused replicas aside.
 //!
-//! Between the two, the node state names no real cluster. So an interrupted recovery can only be repeated.
+//! In between, the node state file holds a placeholder cluster id. A broker therefore refuses to start on a
+//! half-converted directory, and an interrupted recovery has to be run again.
 
 use std::collections::BTreeMap;
 

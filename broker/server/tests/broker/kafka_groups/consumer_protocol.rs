@@ -1,4 +1,4 @@
-//! Tests of groups whose partitions the broker assigns (KIP-848).
+//! Tests Kafka's new consumer protocol (KIP-848), in which the broker assigns the partitions.
 
 use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::{

@@ -1,5 +1,5 @@
-//! One user's quota, and the memory that one user holds, make no other user wait. `ci/tests/security` measures the
-//! rates.
+//! Tests that users are isolated from each other, so that one who exceeds a quota or holds a lot of memory does not
+//! make the others wait. The actual rates are measured in `ci/tests/security`.
 
 use std::time::Duration;
 
