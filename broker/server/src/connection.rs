@@ -165,7 +165,7 @@ impl Connection {
         self.refund_unused();
         match read {
             Ok(()) => {
-                // The client may still read. Its requests get their responses, long polls at once.
+                // The client may still be reading, so its requests get their responses. Long polls return immediately.
                 self.ended.set();
                 drop(self.slots.acquire(limits::CONNECTION_REQUEST_COUNT_MAX).await);
                 drop(self.bulk_slots.acquire(limits::CONNECTION_BULK_COUNT_MAX).await);
@@ -275,7 +275,7 @@ impl Connection {
         self.transport.peer_progress().unwrap_or_default()
     }
 
-    /// Ends the connection at once, because the broker stops.
+    /// Closes the connection immediately, because the broker is stopping.
     pub(crate) fn shut(&self) {
         self.transport.socket.shutdown();
     }
@@ -358,12 +358,13 @@ impl Connection {
         Ok(permit)
     }
 
-    /// Ends the connection at once, and logs the reason within the limits of [`LogLimit`](crate::log_limit::LogLimit).
+    /// Closes the connection immediately, and logs the reason, rate-limited by
+    /// [`LogLimit`](crate::log_limit::LogLimit).
     pub(crate) fn fail(&self, error: &ConnectionError) {
         if !self.ended.is_set() {
             self.ended.set();
             let shard = self.state.index.0;
-            // A client that disconnects is no error.
+            // It is not an error for a client to disconnect.
             let is_lost =
                 matches!(error, ConnectionError::Socket(_) | ConnectionError::Cut { .. } | ConnectionError::Closed);
             if matches!(error, ConnectionError::NoTls | ConnectionError::NoLogin) {

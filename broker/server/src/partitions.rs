@@ -28,7 +28,7 @@ use ouzel_protocol::kafka::Gap;
 
 pub(crate) use self::tiered::upkeep::run as maintain_tiered_reads;
 
-/// Reused memory for the requests of a shard that are handled at once. Empty between two requests.
+/// Buffers that a shard reuses for the requests that it handles without waiting. They are empty between requests.
 #[derive(Default)]
 pub(crate) struct Scratch {
     /// The records that a fetch has read.

@@ -70,8 +70,8 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         _ => {}
     }
 
-    // The size of these responses is known only once they are made. So only a few are made at once, and none while many
-    // wait to be sent.
+    // We only know the size of these responses once they are built, so only a few are built at a time, and none while
+    // many are waiting to be sent.
     let state = &connection.state;
     let _one_of_few = connection.permits.describing.acquire(1).await;
     state.memory.connections.responses_allowed().await;
@@ -219,7 +219,7 @@ async fn read_header(
     }
 
     connection.gate.count_request()?;
-    // The Hello gets a response that says what the client lacks.
+    // A Hello is let through, so that its response can tell the client what it is missing.
     if header.api != Api::Hello {
         connection.gate.admit(api_table::of_native(header.api))?;
     }

@@ -12,7 +12,7 @@ const OF_BUCKET: usize = ouzel_remote::REQUEST_COUNT_MAX + 32;
 const OF_SHARD_AT_START_MAX: usize = 256;
 /// Descriptors for the segments of a shard, at least.
 const SEGMENTS_MIN: usize = 8;
-/// Connections to a shard's peer port that are no links yet.
+/// Connections to a shard's peer port that have not become links yet.
 const GREETINGS_MIN: usize = 4;
 const GREETINGS_MAX: usize = 256;
 /// Connections of the admin server, at least.
@@ -41,7 +41,7 @@ pub struct DescriptorNeeds {
 pub struct DescriptorBudget {
     /// Descriptors for the segments of each shard.
     pub(crate) segments: usize,
-    /// Connections to the peer port of each shard that are no links yet.
+    /// Connections to each shard's peer port that have not become links yet.
     pub(crate) greetings: usize,
     /// Connections of the admin server.
     pub(crate) admin_connections: usize,

@@ -81,7 +81,7 @@ impl SharedHistory {
 pub(crate) enum Exit {
     /// The shard with this index has ended.
     ShardEnded(u16),
-    /// The cluster has removed this node. That is no failure.
+    /// The cluster has removed this node, which is not a failure.
     Removed,
 }
 
@@ -105,7 +105,8 @@ pub struct ClusterConfig {
 /// Limits after which connections are refused or closed.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Connections that the node has at once. Beyond that, the largest holder loses one or is refused.
+    /// Maximum number of open connections on the node. At the limit, the holder with the most connections loses one or
+    /// is refused.
     pub count_max: usize,
     /// Connections from one address at each shard.
     pub count_per_source_max: usize,

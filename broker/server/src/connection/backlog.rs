@@ -14,13 +14,13 @@ const MARK_SPACING: Duration = Duration::from_secs(1);
 const HIDDEN_REQUEST_COUNT: u64 = 4;
 /// Least `timeout_ms` that counts. Clients with a short one usually wait longer themselves.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
-/// The same for a request with no bytes behind it, so that the node would see its client leave.
+/// The same for a request with no bytes after it, in which case the node would notice if the client disconnected.
 const LAST_TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
 /// The bytes of one connection that have waited for its quota.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// The position of the present request in the stream.
+    /// The position of the current request in the stream.
     frame: Range<u64>,
     /// The sum of all waits.
     waited: Duration,
@@ -38,7 +38,7 @@ impl Backlog {
         !self.marks.is_empty()
     }
 
-    /// Notes a wait of the present request, after which the kernel has `received` bytes of the stream.
+    /// Records that the current request has waited, and that the kernel had `received` bytes of the stream by then.
     pub(super) fn note_wait(&mut self, wait: Duration, received: u64) {
         let Range { start, end } = self.frame;
         let sent = if received < end { end + HIDDEN_REQUEST_COUNT * (end - start) } else { received };
@@ -50,7 +50,7 @@ impl Backlog {
         self.waited += wait;
     }
 
-    /// Notes that the present request was read. Returns whether it has waited for less than its timeout.
+    /// Records that the current request has been read. Returns whether it waited for less than its timeout.
     pub(super) fn finish(&mut self, timeout: Duration, received: u64) -> bool {
         let wait = self.marks.front().map_or(Duration::ZERO, |(_, at)| self.waited.saturating_sub(*at));
         if received > self.frame.end {

@@ -28,8 +28,8 @@ const TLS_LARGE_BYTES_MIN: usize = 4 * 1024;
 pub(crate) struct FrameReader {
     transport: Transport,
     chunk: Option<PoolBuf>,
-    /// Set if the last frame was large and no byte behind it has arrived yet. The next frame is then expected to be
-    /// large too: its header is received alone, so that no part of its body passes through a buffer of the ring.
+    /// Set if the last frame was large and nothing has arrived after it yet. The next frame is then expected to be
+    /// large too, so its header is received separately, which keeps all of its body out of the ring's buffers.
     is_steady: bool,
     /// Memory for headers that are received alone.
     header: BytesMut,
@@ -43,8 +43,8 @@ impl FrameReader {
         Self { transport, chunk: first, is_steady: false, header: BytesMut::new(), position: 0 }
     }
 
-    /// Returns whether the last frame was large, with no byte behind it yet. The client probably sends more of this
-    /// kind.
+    /// Returns whether the last frame was large and nothing has arrived after it yet. Such a client will probably send
+    /// more large frames.
     pub(crate) fn is_steady(&self) -> bool {
         self.is_steady
     }

@@ -32,7 +32,7 @@ use crate::shard::state::ShardState;
 
 /// Decisions about topics that a connection remembers.
 const DECISION_COUNT_MAX: usize = 1024;
-/// Time after which a permissive node notes the violations of a connection again.
+/// Time after which a permissive node records a connection's violations again.
 const VIOLATION_PAUSE: Duration = Duration::from_secs(5);
 
 /// The gate of one connection.
@@ -57,14 +57,14 @@ pub(crate) struct Gate {
     standing: RefCell<ClientAccess>,
     /// Set if the session has expired while the next request waited for its quota.
     is_expiry_excused: Cell<bool>,
-    /// The time at which a permissive node notes violations next.
+    /// When a permissive node will next record violations.
     violations_due: Cell<Instant>,
 }
 
 /// Everything that follows from the client, the metadata and the keys.
 struct ClientAccess {
     authorizer: Authorizer,
-    /// The version of the metadata and the generation of the keys; `None` after a change of the client.
+    /// The metadata version and the generation of the keys; `None` after the client has changed.
     basis: Option<(MetadataVersion, u64)>,
     is_revoked: bool,
     /// Whether each operation on each topic is allowed.
@@ -109,7 +109,7 @@ impl Gate {
         }
     }
 
-    /// Notes a successful authentication, which holds for `lifetime`.
+    /// Records a successful authentication, which is valid for `lifetime`.
     pub(crate) fn log_in(&self, identity: Identity, lifetime: Option<Duration>) {
         let ClientAccess { authorizer, basis, .. } = &mut *self.standing.borrow_mut();
         let access = Arc::clone(&authorizer.access);
@@ -123,13 +123,13 @@ impl Gate {
         self.count_as(authorizer.holder());
     }
 
-    /// Notes an authentication by a certificate, which expires after `lifetime`.
+    /// Records an authentication with a certificate, which expires after `lifetime`.
     pub(crate) fn log_in_by_certificate(&self, identity: Identity, lifetime: Duration) {
         self.log_in(identity, Some(lifetime));
         self.has_certificate.set(true);
     }
 
-    /// Notes the name that the client gives itself.
+    /// Sets the name that the client has given itself.
     pub(crate) fn set_client_id(&self, client_id: &str) {
         let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_NAME_BYTES_MAX)];
         let mut standing = self.standing.borrow_mut();
@@ -295,7 +295,7 @@ impl Gate {
         self.violations_due.set(now + VIOLATION_PAUSE);
         self.count_as(&self.holder());
         let mut standing = self.standing();
-        // The missing ACLs are noted when they are checked.
+        // Missing ACLs are recorded when they are checked.
         standing.decisions.clear();
         if !self.has_tls {
             standing.authorizer.note_violation(MissingSecurity::Tls);

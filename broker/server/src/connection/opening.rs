@@ -142,7 +142,7 @@ fn certificate_of(security: &Security, stream: &TlsStream) -> Option<ClientCerti
         .ok()?;
 
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-    // An issuer that has expired already is no part of the verified path.
+    // An issuer that has already expired cannot be part of the verified path.
     let of_issuers = issuers.iter().filter_map(|issuer| certificate::expiry(issuer)).filter(|expiry| *expiry >= now);
     let expiry = of_issuers.fold(certificate::expiry(own)?, i64::min);
     let lifetime = Duration::from_secs((expiry - now).clamp(0, LIFETIME_S_MAX).cast_unsigned());

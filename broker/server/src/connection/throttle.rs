@@ -27,7 +27,8 @@ pub(super) struct Throttle {
     fetches: Semaphore,
     /// The time until which the metric has the pauses of this connection.
     counted_until: Cell<Instant>,
-    /// The payment for the present produce request, until the client turns out to have the right to one of its batches.
+    /// The payment for the current produce request, which is refundable until the client turns out to be allowed to
+    /// write one of its batches.
     refundable: Cell<Option<(Rc<BucketUser>, usize)>>,
     backlog: RefCell<Backlog>,
 }
@@ -70,7 +71,7 @@ impl Connection {
         }
     }
 
-    /// Notes the position of the next request's body in the stream.
+    /// Records where the next request's body is in the stream.
     pub(crate) fn begin_body(&self, position: u64, bytes: usize) {
         self.throttle.backlog.borrow_mut().begin(position..position + bytes as u64);
     }
@@ -83,7 +84,7 @@ impl Connection {
         is_paid
     }
 
-    /// Makes the payment for the present produce request final.
+    /// Makes the payment for the current produce request final.
     pub(crate) fn keep_payment(&self) {
         self.throttle.refundable.set(None);
     }
@@ -95,8 +96,8 @@ impl Connection {
         }
     }
 
-    /// Fails if the client may have given a produce request up while it waited for the quota. The retry would be a
-    /// duplicate. Call it after the body is read, because the client's FIN is behind the body.
+    /// Fails if the client may have given up on a produce request while it waited for the quota, since the retry would
+    /// be a duplicate. Call it after reading the body, because the client's FIN only arrives after the body.
     pub(crate) fn check_awaited(&self, has_response: bool, timeout_ms: u32) -> Result<(), ConnectionError> {
         let mut backlog = self.throttle.backlog.borrow_mut();
         if !has_response || !backlog.has_waited() {

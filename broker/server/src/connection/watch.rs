@@ -45,7 +45,7 @@ pub(crate) struct Frame {
     waits_since: Option<Instant>,
 }
 
-/// The notes of one connection.
+/// What one connection is waiting for, and since when.
 #[derive(Debug)]
 pub(crate) struct Watch {
     receiving: Cell<ReceiveState>,
@@ -77,21 +77,21 @@ impl Watch {
         self.receiving.set(receiving);
     }
 
-    /// Notes that the next `bytes` bytes of the stream, from `position` on, belong to one frame.
+    /// Records that the next `bytes` bytes of the stream, starting at `position`, belong to one frame.
     pub(crate) fn frame(&self, now: Instant, position: u64, bytes: usize) {
         let ends_at = position + bytes as u64;
         self.receiving.set(ReceiveState::Frame(Frame { since: now, bytes, ends_at, waits_since: None }));
         self.received.set(Some((now, position)));
     }
 
-    /// Notes that the frame waits for memory. The client may be unable to send more meanwhile.
+    /// Records that the frame is waiting for memory. The client may be unable to send more in the meantime.
     pub(crate) fn waits_for_memory(&self, now: Instant) {
         if let ReceiveState::Frame(frame) = self.receiving.get() {
             self.receiving.set(ReceiveState::Frame(Frame { waits_since: Some(now), ..frame }));
         }
     }
 
-    /// Notes that the frame has its memory. The time that the frame has waited does not count against the client.
+    /// Records that the frame has its memory. The time that it spent waiting does not count against the client.
     pub(crate) fn has_memory(&self, now: Instant, position: u64) {
         if let ReceiveState::Frame(Frame { since, waits_since: Some(waits_since), bytes, ends_at }) =
             self.receiving.get()
@@ -107,7 +107,8 @@ impl Watch {
         self.acked.set(None);
     }
 
-    /// Notes locks on jobs. They would end with the connection, so it is not idle while they last.
+    /// Records that the client holds locks on jobs. Closing the connection would release them, so it does not count as
+    /// idle while they last.
     pub(crate) fn has_locks(&self, until: Instant) {
         self.locked_until.update(|earlier| earlier.max(Some(until)));
     }
@@ -146,7 +147,7 @@ impl Watch {
     }
 }
 
-/// The notes of a connection at one check.
+/// A connection's state at the time of one check.
 #[derive(Clone, Copy, Debug)]
 struct Observation {
     receiving: ReceiveState,

@@ -274,7 +274,7 @@ impl Drop for QueuedRequest<'_> {
         if state.queues[index].1.is_empty() {
             state.queues.remove(index);
         }
-        // A smaller request may have waited behind this one.
+        // A smaller request may have been queued after this one.
         state.release(self.account, 0);
     }
 }

@@ -112,7 +112,7 @@ impl TlsStream {
         bytes + bytes.div_ceil(RECORD_BYTES) * RECORD_OVERHEAD_BYTES
     }
 
-    /// Returns a lower bound for the received bytes that were no plain bytes.
+    /// Returns a lower bound on how many of the received bytes were TLS overhead rather than plaintext.
     pub(crate) fn received_overhead(&self) -> u64 {
         self.overhead.get()
     }

@@ -21,7 +21,8 @@ use crate::startup::error::StartError;
 
 /// Topics that an error names.
 const NAMED_COUNT_MAX: usize = 10;
-/// Offsets that a loss record skips. A snapshot may include lost records, and a load must find the record behind it.
+/// Offsets to skip before writing a loss record. A snapshot may include lost records, and the loss record must come
+/// after the snapshot for a load to find it.
 const LOST_RECORD_COUNT_MAX: u64 = 1 << 24;
 
 /// Returns how recovery treats damage. In a cluster, [`give_up_lost_records`] decides afterwards.
@@ -33,9 +34,9 @@ pub(super) fn policy(setup: &ShardSetup, image: &MetadataImage) -> LossPolicy {
     }
 }
 
-/// Logs every range that a partition without other replicas has lost, and lets it skip these offsets, so that no new
-/// record gets one (rule J10). A replica stays short, and copies the records behind its end. Returns whether the
-/// operator has given any records up.
+/// Logs every range that a partition without other replicas has lost, and skips these offsets so that no new record
+/// reuses them (rule J10). A replicated partition stays short instead, and copies the records after its end. Returns
+/// whether the operator has given up any records.
 pub(super) fn give_up_lost_records(
     setup: &ShardSetup,
     image: &MetadataImage,
@@ -137,7 +138,8 @@ pub(super) fn mark_replicas_recovering(
 ) {
     let Some(id) = image.members().get(&node).map(|member| member.id) else { return };
     if origin == Origin::Restored && image.plan(SetId::METADATA).learners.contains(&id) {
-        // The backups of the voters may lack its last entries. All nodes have installed their effects.
+        // The voters' backups may be missing this learner's last entries. All nodes have already installed their
+        // effects.
         recovered.sets.remove(&SetId::METADATA);
     }
     let short = sets_with_lost_records(image, recovered);

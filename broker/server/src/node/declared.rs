@@ -13,11 +13,11 @@ use crate::shard::metadata_changes::{propose, refresh};
 use crate::shard::state::ShardState;
 
 const RETRY: Duration = Duration::from_millis(200);
-/// Topics that are proposed at once, and can share a commit.
+/// Topics that are proposed concurrently, so that they can share a commit.
 const AT_ONCE_COUNT_MAX: usize = 16;
 
-/// Creates the topics as soon as the cluster can, and then marks them as done. A refused topic keeps the
-/// node from being ready. It gets another try when the number of nodes changes, because it may have lacked nodes.
+/// Creates the topics as soon as the cluster can, and then marks them as done. A rejected topic keeps the node from
+/// becoming ready. It is retried when the number of nodes changes, because there may have been too few.
 pub(super) async fn create_all(state: Rc<ShardState>) {
     state.topics.until(|| state.topics.leaders().is_started).await;
     let node_count = || state.topics.image().members().len();

@@ -70,7 +70,7 @@ pub(crate) struct Identity {
     fingerprint: Fingerprint,
 }
 
-/// Opens the history of a node with a peer port. The history of another directory or cluster counts as none.
+/// Opens the history of a node with a peer port. A history from another directory or cluster is ignored.
 pub(super) async fn open_history(
     shard: &Shard,
     setup: &ShardSetup,
@@ -89,8 +89,8 @@ pub(super) async fn store_history(setup: &ShardSetup, file: &mut HistoryFile) ->
     Ok(file.write(&content).await?)
 }
 
-/// Finds the id of the data directory, and joins the cluster if that does not know the id. A copy or an old image may
-/// lack records that its original has acknowledged, so it gets an id of its own (rules G2 and G27).
+/// Finds the id of the data directory, and joins the cluster if the cluster does not know that id. A copy or an old
+/// disk snapshot may be missing records that its original acknowledged, so it gets a new id (rules G2 and G27).
 ///
 /// Returns `None` after it has installed newer metadata. Call it again then.
 pub(crate) async fn establish(

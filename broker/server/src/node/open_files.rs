@@ -12,7 +12,7 @@ use crate::shard::state::ShardState;
 /// The pause between two looks at the limit.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Divides the present limit periodically until the broker stops.
+/// Periodically divides the current open file limit, until the broker stops.
 pub(crate) async fn follow_limit(state: Rc<ShardState>, needs: DescriptorNeeds) {
     loop {
         if let Some(limit) = open_files_max() {

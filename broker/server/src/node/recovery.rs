@@ -46,7 +46,7 @@ pub enum PreviousShutdown {
     Unknown,
 }
 
-/// The results of recovery, for people and for scripts.
+/// The results of recovery, for operators and scripts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoverySummary {
     /// How the start before this one ended. Recovery checks the same bytes in each case.

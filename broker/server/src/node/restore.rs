@@ -185,7 +185,7 @@ impl Restore {
         while let Some(unpacked) = pieces.try_next().await.map_err(RestoreError::Bucket)? {
             let UnpackedPiece { partition: id, piece, batches: bytes } = unpacked;
             match bytes.map_err(|error| PartitionFault::new(backup, id, error)) {
-                // Behind a lost abort marker, a later commit marker would commit the aborted records.
+                // If an abort marker was lost, a later commit marker would commit the aborted records.
                 _ if losses.contains_key(&id) => {}
                 Ok(bytes) => {
                     let from = backup.partitions[&id].from;

@@ -15,7 +15,7 @@ use crate::security::maintenance;
 use crate::security::node_security::{Security, SecurityMode};
 use crate::startup::error::StartError;
 
-/// An address behind the default route (RFC 5737). Nothing is sent to it.
+/// An address that can only be reached through the default route (RFC 5737). Nothing is sent to it.
 const FAR_AWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
 
 /// Returns the security of a node whose data directory is locked and whose listeners are bound. Blocks.

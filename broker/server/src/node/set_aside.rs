@@ -91,7 +91,7 @@ async fn add_existing(state: &ShardState) {
     }
 }
 
-/// Notes the size of each directory, and forgets those that are gone.
+/// Records the size of each directory, and forgets those that are gone.
 async fn measure(state: &ShardState) {
     let directories = &state.topics.set_aside.directories;
     let paths: Vec<_> = directories.borrow().keys().cloned().collect();

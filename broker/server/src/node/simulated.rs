@@ -174,7 +174,7 @@ impl SimulatedShard {
         self.0.topics.image()
     }
 
-    /// Returns the most work memory that requests had at once since the last call, in bytes.
+    /// Returns the peak work memory of all requests together since the last call, in bytes.
     pub fn take_work_bytes_max(&self) -> usize {
         self.0.memory.work.used_bytes_max.take()
     }

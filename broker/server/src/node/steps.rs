@@ -76,7 +76,7 @@ pub(crate) async fn shut_down(shards: &[ShardSenders]) -> Result<(), StopError> 
     outcome
 }
 
-/// Begins a step of a start at once. The future waits for its end.
+/// Begins a startup step immediately, and returns a future that waits for it to finish.
 fn step<T: Send>(
     up: &ShardSenders,
     request: impl FnOnce(Sender<Result<T, StartError>>) -> Control,

@@ -38,7 +38,7 @@ struct Erasures {
 }
 
 impl Erasures {
-    /// Notes that a compaction with these rules has removed records.
+    /// Records that a compaction with these rules has removed something.
     fn note_removal(&mut self, rules: Compaction) {
         // Kafka's default stands for no bound.
         if rules.lag_ms_max < i64::MAX as u64 {
@@ -202,8 +202,9 @@ async fn agree_with_replicas(
     candidates
 }
 
-/// Returns the offset from which the tombstones of an internal topic must stay in the next run. Removes the snapshot
-/// that a follower has from its time as the leader: without the tombstones behind it, deleted state would come back.
+/// Returns the offset from which the tombstones of an internal topic must stay in the next run. Also removes any
+/// snapshot that a follower still has from its time as the leader, because without the tombstones that come after the
+/// snapshot, loading it would bring deleted state back.
 async fn release_tombstones(
     state: &ShardState,
     due: &CompactionCandidate,

@@ -37,9 +37,9 @@ impl DispatchedBatch {
         Self { outcome: AppendOutcome::refused(error, now), ack: None }
     }
 
-    /// Returns a batch that the owner of its partition has not appended, and notes that for the producer's next batches
-    /// (rule J17). The error for a wrong sequence makes a producer reset its sequences, and a successor may have the
-    /// missing batches. So that error waits (rule G22).
+    /// Returns a batch that the partition's owner has not appended, and remembers the refusal for the producer's next
+    /// batches (rule J17). A sequence error makes the producer reset its sequences, although a newer leader may have
+    /// the missing batches, so that error waits until our leadership is confirmed (rule G22).
     pub(crate) fn refused_by_owner(
         state: &ShardState,
         at: PartitionRef,

@@ -64,7 +64,7 @@ impl PartitionLeader {
         state.store.refuses_appends() || self.replica.as_ref().is_some_and(|replica| replica.state().is_full())
     }
 
-    /// Returns the bytes of the journal that a batch needs if it is appended at once; `None` if it has to wait.
+    /// Returns the journal bytes that a batch needs if it can be appended immediately, or `None` if it has to wait.
     pub(crate) fn journal_bytes(&self, batch_bytes: usize) -> Option<usize> {
         match &self.replica {
             Some(replica) => replica.has_capacity().then_some(0),
@@ -94,7 +94,8 @@ impl PartitionLeader {
         self.log.expect_append(batch_bytes);
     }
 
-    /// Gives a batch its position in the log, in the present leader epoch. `taken` is the time of its arrival here.
+    /// Gives a batch its position in the log, in the current leader epoch. `taken` is the time at which it arrived
+    /// here.
     ///
     /// # Errors
     /// The batch is not in the log. Pass the error to [`DispatchedBatch::refused_by_owner`].
@@ -229,7 +230,8 @@ impl PartitionLeader {
         })
     }
 
-    /// Returns the code for a batch that the log has not admitted, and notes an attempt to overtake.
+    /// Returns the error code for a batch that the log has rejected, and records any attempt to overtake a refused
+    /// batch.
     fn rejected(&self, state: &ShardState, header: &BatchHeader, error: &StorageError) -> ErrorCode {
         if let StorageError::Producer { reason: ProducerError::Overtakes, .. } = error
             && let Some(stamp) = header.producer()

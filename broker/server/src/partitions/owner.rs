@@ -229,7 +229,7 @@ async fn delete(state: &ShardState, Deletion { at, partition, to, of_tier }: Del
     }
     let log_start = state.store.advance_log_start(id, to).await.map_err(|error| error_map::of_storage(&error))?;
 
-    // The end of a move may lack a log start that is raised here after the freeze.
+    // If the log start is raised here after a move has frozen the partition, the move's target may not get it.
     let is_included = partition.set.is_some() || state.topics.owned(at) == Ok(partition);
     if is_included { Ok(tier().visible_start(log_start)) } else { Err(ErrorCode::NotLeader) }
 }

@@ -92,7 +92,8 @@ pub(crate) async fn read(
     outcomes
 }
 
-/// Begins the disk reads of the first partitions at once, as far as `bytes_max` is sure to reach. Returns their number.
+/// Starts the disk reads of the first partitions concurrently, as many as are sure to fit into `bytes_max`. Returns
+/// their number.
 fn prefetch(state: &ShardState, requests: &[ReadRequest], mut bytes_max: usize) -> usize {
     let mut count = 0;
     for request in requests.iter().take(limits::PREFETCH_COUNT_MAX) {

@@ -63,7 +63,7 @@ struct Target {
 #[derive(Default)]
 pub(crate) struct TargetScratch(RefCell<Vec<Target>>);
 
-/// The batches of a request that may be dispatched at once. Empties the list when it is dropped.
+/// The batches of a request that can be dispatched without waiting. Empties the list when it is dropped.
 pub(crate) struct Targets<'s> {
     list: RefMut<'s, Vec<Target>>,
     bytes: usize,
@@ -383,8 +383,8 @@ struct RequestChecks {
 }
 
 impl RequestChecks {
-    /// Inspects the records of a batch. If the batch is refused for some of them, notes these (KIP-467). Also
-    /// returns the size of the records without compression.
+    /// Inspects the records of a batch. If some of them cause the batch to be rejected, remembers which ones (KIP-467).
+    /// Also returns the uncompressed size of the records.
     async fn inspect(
         &mut self,
         state: &ShardState,
@@ -444,7 +444,8 @@ async fn check_whole(
 
     let rules = topic.config.rules();
     let recompression = rules.compression().filter(|(codec, _)| header.codec() != Ok(*codec));
-    // Recompression, compaction and the conversion for a Kafka client hold all records of a batch at once.
+    // Recompression, compaction and the conversion for a Kafka client each hold all records of a batch in memory at the
+    // same time.
     let is_unpacked_whole = recompression.is_some()
         || rules.compaction.is_some()
         || (header.magic == Magic::Native && header.codec() != Ok(Codec::None));
@@ -459,8 +460,8 @@ async fn check_whole(
         }
         let made = Box::pin(recompress(state, topic, (header, &batch), unpacked_bytes, (codec, level))).await?;
 
-        // The new batch may be much larger than the old one, whose memory is granted already. Clients retry only if
-        // both can fit at once.
+        // The new batch may be much larger than the old one, which already has its memory. Clients should only retry if
+        // there can ever be room for both.
         let can_fit = state.memory.budget.can_hold_both(batch.len(), made.len());
         let error = if can_fit { ErrorCode::Overloaded } else { ErrorCode::MessageTooLarge };
         checks.compressed.push(state.memory.connections.try_reserve_batch(made.len()).ok_or(error)?);

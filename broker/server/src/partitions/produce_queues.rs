@@ -159,7 +159,7 @@ impl<R> ProduceQueues<R> {
         self.spare.borrow_mut().pop().unwrap_or_default()
     }
 
-    /// Queues a request behind the connection's earlier ones. Returns the index of its queue if no task serves that
+    /// Queues a request after the connection's earlier ones. Returns the index of its queue if no task is serving that
     /// queue yet.
     fn push(&self, request: DispatchedProduce<R>) -> Option<usize> {
         let is_disk =

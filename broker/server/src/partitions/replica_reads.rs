@@ -31,7 +31,7 @@ const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 /// The responses of all other replicas together.
 pub(crate) enum Found {
     Proven(ProvenRange),
-    /// Each of them lacks the offsets up to `end`.
+    /// None of them has the offsets up to `end`.
     Nowhere {
         end: Offset,
     },
@@ -50,8 +50,8 @@ pub(crate) struct FailedRead {
     pub(crate) at_least_one: bool,
 }
 
-/// Returns the records of another replica, if the disk has caused the `error` of a read. Fails with
-/// [`StorageError::AwaitsRepair`] unless all replicas are known to lack the records.
+/// Returns the records from another replica, if the `error` of a read was caused by the disk. Fails with
+/// [`StorageError::AwaitsRepair`] unless we know that no replica has the records.
 pub(crate) async fn read_instead(
     state: &ShardState,
     read: FailedRead,
@@ -99,8 +99,8 @@ pub(crate) async fn ask_all(state: &ShardState, peers: &[Peer], request: RepairR
     }
 }
 
-/// Returns the records of the first node that has them. The error has the end of the gap of each node that lacks them.
-/// Cancel-safe.
+/// Returns the records from the first node that has them. On failure, returns where the gap ends on each node that is
+/// missing them. Cancel-safe.
 pub(crate) async fn ask_in_turn(
     state: &ShardState,
     peers: &[Peer],

@@ -85,8 +85,8 @@ async fn look(state: &ShardState, grace_ms: u64) -> usize {
     visited_count
 }
 
-/// Deletes the old segments of several partitions at once, so that they share journal commits. Returns how many
-/// of them have a new log start.
+/// Deletes the old segments of several partitions concurrently, so that they share journal commits. Returns how many of
+/// them have a new log start.
 async fn expire(state: &ShardState, expired: Vec<RetentionCandidate>) -> usize {
     let outcomes = join_all(expired.iter().map(|(partition, keep)| expire_one(state, partition, *keep))).await;
     for ((Partition { partition_id: id, .. }, _), outcome) in expired.iter().zip(&outcomes) {

@@ -29,7 +29,7 @@ pub(crate) enum Class {
     Records,
     /// Has a small response, and waits for no other request.
     Immediate,
-    /// May have a large response, so only a few are handled at once.
+    /// May have a large response, so only a few are handled concurrently.
     Description,
     /// Waits for a majority of the nodes.
     Change,

@@ -180,7 +180,7 @@ pub(crate) fn of_acknowledgement(error: AcknowledgeError) -> KafkaError {
     }
 }
 
-/// Maps a refused change of the metadata to the native code.
+/// Maps the error of a rejected metadata change to the native code.
 pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
     match error {
         MetadataError::TopicExists { .. } => ErrorCode::TopicAlreadyExists,
@@ -205,7 +205,7 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::LevelTooLow { .. }
         | MetadataError::LevelTooHigh { .. } => ErrorCode::PolicyViolation,
         MetadataError::NoNode => ErrorCode::LeaderNotAvailable,
-        // The next attempt draws another id, or names the present member.
+        // The next attempt draws another id, or names the current member.
         MetadataError::TopicIdTaken { .. } | MetadataError::Replaced { .. } => ErrorCode::Overloaded,
         MetadataError::StaleIncarnation { .. }
         | MetadataError::InvalidShards { .. }

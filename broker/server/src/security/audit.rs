@@ -77,7 +77,8 @@ impl AuditLog {
         }
     }
 
-    /// Writes or counts a failed authentication. A stranger can invent names, so all that are no users share one limit.
+    /// Logs or counts a failed authentication. An attacker can invent any number of names, so all names that do not
+    /// belong to a user share one limit.
     pub(super) fn failed_login(&self, line: &AuditLine<'_>, is_user: bool) {
         self.failed_login_count.fetch_add(1, Ordering::Relaxed);
         write_limited(&self.failed_logins, if is_user { line.principal } else { "" }, line);

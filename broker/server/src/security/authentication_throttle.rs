@@ -14,9 +14,9 @@ const FREE_FAILURE_COUNT: usize = 5;
 /// connection only 2 s.
 const PAUSE_MIN: Duration = Duration::from_millis(125);
 const DOUBLING_COUNT_MAX: usize = 3;
-/// Time that each delayed verdict takes from its source, on however many connections.
+/// Least time between two delayed results for the same source, however many connections it uses.
 const SPACING: Duration = Duration::from_millis(100);
-/// Longest wait for a verdict. A client has 10 s for its whole authentication.
+/// Longest wait for a result. A client has 10 s for its whole authentication.
 const WAIT_MAX: Duration = Duration::from_secs(6);
 /// Time without a further failure after which the failures of a user at a source are forgotten.
 const FAILURE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -39,8 +39,8 @@ pub(super) struct AuthenticationThrottle {
 }
 
 impl AuthenticationThrottle {
-    /// Counts a checked password. Returns the pause before the client may learn the verdict. Returns `None` if too many
-    /// verdicts of this source wait: the client must not learn this one at all.
+    /// Counts a checked password, and returns the pause before the client may learn the result. Returns `None` if too
+    /// many results for this source are already waiting, in which case the client must not learn this one at all.
     pub(super) fn count(&mut self, source: IpAddr, user: UserHash, is_right: bool, now: Instant) -> Option<Duration> {
         let mut pause = self.pause(source, user);
         if !pause.is_zero() {
@@ -65,7 +65,7 @@ impl AuthenticationThrottle {
         Some(pause)
     }
 
-    /// Returns the least pause of the next verdict.
+    /// Returns the minimum pause before the next result.
     pub(super) fn pause(&self, source: IpAddr, user: UserHash) -> Duration {
         let count_max = FREE_FAILURE_COUNT + DOUBLING_COUNT_MAX;
         let mut count = self.failures.get(&(source, user)).map_or(0, |(count, _)| count_max.min(*count));

@@ -25,11 +25,11 @@ use crate::security::violations::MissingSecurity;
 pub struct Denial {
     /// The code for the type of the resource.
     pub code: ErrorCode,
-    /// The missing permission, for people. It names the resource.
+    /// A human-readable description of the missing permission, which names the resource.
     pub message: String,
 }
 
-/// A client, and the ACLs of one version of the metadata.
+/// A client, and the ACLs of one metadata version.
 #[derive(Clone, Debug)]
 pub struct Authorizer {
     security: Arc<Security>,
@@ -156,7 +156,7 @@ impl Authorizer {
         if writes { Ok(()) } else { self.check(Operation::IdempotentWrite, Resource::CLUSTER) }
     }
 
-    /// Checks an operation on all present and future topics whose names begin with `prefix`.
+    /// Checks an operation on all existing and future topics whose names begin with `prefix`.
     pub(crate) fn check_prefix(&self, operation: Operation, prefix: &str) -> Result<(), Denial> {
         let on_all = self.has_acl(|access, subject| {
             access.allows_all(subject, operation, Resource::topic(prefix))
@@ -190,7 +190,7 @@ impl Authorizer {
         resource.0.operations().iter().copied().filter(|operation| self.allows(*operation, resource)).collect()
     }
 
-    /// Records that a permissive node lets the client pass although it lacks something.
+    /// Records that a permissive node has let the client through although it does not meet a requirement.
     pub fn note_violation(&self, lack: MissingSecurity) {
         let client = (self.address.ip().to_canonical(), self.client_id.clone(), self.principal.clone());
         self.security.violations.note(client, lack);

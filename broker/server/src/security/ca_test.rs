@@ -14,7 +14,8 @@ use std::time::Instant;
 
 use ouzel_protocol::peer::CaClient;
 
-/// Clients that a node notes one by one. As many more entries stand for all further clients of one principal each.
+/// Clients that a node tracks individually. Any further clients are grouped by principal, in up to as many entries
+/// again.
 const CA_CLIENT_COUNT_MAX: usize = 2048;
 /// Abandoned connections of a host without an excuse that count as a refusal. Any client sometimes abandons one.
 const ABANDONED_COUNT_MAX: u32 = 2;
@@ -72,14 +73,14 @@ impl CaTest {
             && self.abandoned.get(&host).is_none_or(|abandoned| !abandoned.is_refusal)
     }
 
-    /// Notes a connection from before the test that the node closes.
+    /// Records that the node is closing a connection from before the test.
     pub(super) fn note_closed(&mut self, host: IpAddr) {
         let closed = self.closed.entry(host).or_default();
         closed.awaited_count += 1;
         closed.cancelable_count += ABANDONED_PER_CLOSED;
     }
 
-    /// Notes the first request of a connection with the new CA.
+    /// Records the first request on a connection with the new CA.
     pub(super) fn note_accepted(&mut self, host: IpAddr) {
         let Some(closed) = self.closed.get_mut(&host) else { return };
         closed.awaited_count = closed.awaited_count.saturating_sub(1);
@@ -93,7 +94,7 @@ impl CaTest {
         }
     }
 
-    /// Notes a connection with the new CA that has ended before its first request.
+    /// Records that a connection with the new CA has ended before its first request.
     pub(super) fn note_abandoned(&mut self, host: IpAddr, has_tls_error: bool) {
         let excused_count = self.closed.get(&host).map_or(0, |closed| closed.awaited_count);
         let abandoned = self.abandoned.entry(host).or_default();

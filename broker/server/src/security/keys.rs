@@ -121,7 +121,7 @@ pub(crate) fn generate_token(path: &Path) -> io::Result<()> {
     if path.try_exists()? { Ok(()) } else { write_token_file(path, &Token::generate().into()) }
 }
 
-/// Replaces a token file at once and durably. Only its owner can read it.
+/// Replaces a token file atomically and durably. Only its owner can read it.
 ///
 /// # Errors
 /// The directory cannot be written.

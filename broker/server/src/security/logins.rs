@@ -17,7 +17,7 @@ use crate::security::authentication_thread::source_of;
 use crate::security::authentication_throttle::UserHash;
 use crate::security::node_security::{Security, SecurityMode};
 
-/// The reason why a client learns no verdict on its password.
+/// The reason that a client is given when it is not told whether its password was correct.
 pub const TOO_MANY_FAILURES: &str = "too many failed authentication attempts from this address";
 
 /// The place and the way of an authentication.
@@ -45,7 +45,7 @@ impl Security {
         self.throttle.lock().count(source_of(client), user, is_right, Instant::now())
     }
 
-    /// Returns whether the next verdict on this user's password would be delayed for this client.
+    /// Returns whether the result of this client's next password check for this user would be delayed.
     pub fn delays_verdict(&self, client: IpAddr, user: &str) -> bool {
         let user = self.user_hash(user);
         !self.throttle.lock().pause(source_of(client), user).is_zero()

@@ -119,7 +119,7 @@ impl Security {
         Ok((Self { config, keyed: Some(keyed), is_enforcing, ..Self::default() }, requests))
     }
 
-    /// Returns the present mode. It changes only from permissive to enforcing.
+    /// Returns the current mode. It only ever changes from permissive to enforcing.
     pub fn mode(&self) -> SecurityMode {
         match &self.keyed {
             None => SecurityMode::Open,
@@ -128,7 +128,7 @@ impl Security {
         }
     }
 
-    /// Returns the present keys; `None` without a token.
+    /// Returns the current keys; `None` without a token.
     pub fn keys(&self) -> Option<Arc<Keys>> {
         self.keyed.as_ref().map(|keyed| Arc::clone(&keyed.keys.read()))
     }
@@ -172,7 +172,7 @@ impl Security {
         }
     }
 
-    /// Takes note of newer metadata.
+    /// Applies the users, ACLs and security mode from newer metadata.
     pub(crate) fn follow(&self, access: &Arc<Access>) {
         if access.is_enforced()
             && let Some(keyed) = &self.keyed
@@ -238,14 +238,15 @@ impl Security {
             return Some(first);
         }
         let (sender, refreshed) = remote_oneshot::channel();
-        // If the request is dropped, the wait ends at once.
+        // If the request is dropped, the wait ends immediately.
         drop(self.keyed.as_ref()?.maintenance.try_send(UpkeepRequest::KeySet(sender)));
         let _ = refreshed.await;
         attempt().await
     }
 
-    /// Checks a password that has come over HTTP. Returns the verdict, and the pause before the client may learn it, if
-    /// it may. Returns `None` if too many clients wait. Cancel-safe: a checked password counts even then.
+    /// Checks a password that was sent over HTTP. Returns the result and, if the client may learn it at all, the pause
+    /// before it does. Returns `None` if too many clients are waiting. Cancel-safe: a checked password counts even
+    /// then.
     pub async fn check_password(
         self: &Arc<Self>,
         client: IpAddr,

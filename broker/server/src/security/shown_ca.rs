@@ -23,7 +23,7 @@ pub(crate) struct ShownCa {
     test_end: Option<Instant>,
     is_test: bool,
     is_accepted: Cell<bool>,
-    /// The generation of the keys in which the client was noted last.
+    /// The generation of the keys in which the client was last recorded.
     noted_generation: Cell<Option<u64>>,
     is_outdated: Cell<bool>,
 }
@@ -51,7 +51,7 @@ impl ShownCa {
         (Arc::clone(in_test.unwrap_or(&keys.clients)), shown.map(Box::new))
     }
 
-    /// Notes that the client has accepted the certificate. Returns whether that is new.
+    /// Records that the client has accepted the certificate. Returns whether this is the first time.
     pub(crate) fn accept(&self) -> bool {
         let is_new = !self.is_accepted.replace(true);
         if is_new && self.is_test {
@@ -65,14 +65,14 @@ impl ShownCa {
         self.is_accepted.set(true);
     }
 
-    /// Notes that the handshake has ended with an error of TLS.
+    /// Records that the handshake has failed with a TLS error.
     pub(crate) fn refuse(&self) {
         if self.is_test {
             self.security.ca_test.lock().note_abandoned(self.host, true);
         }
     }
 
-    /// Takes note of a change of the client or of the keys.
+    /// Updates this connection's part in the CA test after the client or the keys have changed.
     pub(crate) fn follow(&self, client: &Authorizer) {
         let generation = Some(self.security.generation());
         let Some(keys) = self.security.keys().filter(|_| self.noted_generation.get() != generation) else { return };

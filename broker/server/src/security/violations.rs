@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 
 /// Time for which a client stays in the list.
 const MEMORY: Duration = Duration::from_secs(60);
-/// Entries of a node. The list is for people, and it is not empty when it is full.
+/// Maximum number of entries on a node. Dropping further ones is harmless, because the list is only for operators to
+/// read, and a full list still shows that there are violations.
 const VIOLATION_COUNT_MAX: usize = 1024;
 
-/// The thing that a client lacks.
+/// The requirement that a client does not meet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MissingSecurity {
     /// It does not use TLS.
@@ -44,7 +45,7 @@ impl Violations {
         self.0.lock().retain(|_, at| at.elapsed() < MEMORY);
     }
 
-    /// Returns the recent violations, except those that an ACL has mended since.
+    /// Returns the recent violations, except those that an ACL has fixed since.
     pub(super) fn list(&self, access: &Access) -> Vec<Violation> {
         let seen = self.0.lock().clone();
         let violation = |(((host, client_id, principal), lack), at): ((Client, MissingSecurity), Instant)| {

@@ -19,7 +19,7 @@ pub(crate) trait Callee: 'static {
     /// Returns the shard on which the calls run.
     fn shard(&self) -> &Shard;
 
-    /// Waits until the shard has applied this version of the metadata, which the caller knows.
+    /// Waits until the shard has applied this metadata version, which the caller already knows.
     fn reached(&self, version: MetadataVersion) -> impl Future<Output = ()>;
 }
 
@@ -98,7 +98,8 @@ impl<S: Callee> CallLink<S> {
     }
 
     /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
-    /// The credit returns at once, so dropped calls can fill the mailbox of a shard that hangs. It then counts as gone.
+    /// The credit is released immediately in that case, so dropped calls can fill the mailbox of a shard that hangs,
+    /// which then counts as gone.
     pub(crate) async fn call<R, F>(
         &self,
         version: MetadataVersion,

@@ -43,7 +43,7 @@ impl ClientRack {
         Some(Route { shard, topic: Arc::clone(topic) })
     }
 
-    /// Returns a partition that this shard serves without leading it, and notes that its replica has a reader.
+    /// Returns a partition that this shard serves without leading it, and records that its replica has a reader.
     pub(crate) fn followed(self, state: &ShardState, at: PartitionRef) -> Option<Partition> {
         if self.0 != Some(state.node) && !Mutation::ReadsWhileSealed.is_active() {
             return None;

@@ -7,7 +7,8 @@ use ouzel_broker_core::{MetadataImage, Record, Topic};
 /// Largest number of topics whose warnings a start logs.
 const TOPIC_COUNT_MAX: usize = 10;
 
-/// Logs the warnings for the stored settings. A recovery does not call it, because it lacks the node's configuration.
+/// Logs the warnings for the stored settings. An offline recovery does not call this, because it does not have the
+/// node's configuration.
 pub(crate) fn log_at_start(image: &MetadataImage) {
     log_defaults(image);
     // The only member of a cluster is about to record its configuration again.

@@ -93,7 +93,8 @@ impl ConnectionMemory {
         }
     }
 
-    /// Limits the large bodies that one principal has at once. `state_bytes` is this shard's part of the node's state.
+    /// Limits the large bodies that one principal can hold at the same time. `state_bytes` is this shard's part of the
+    /// node's state.
     pub(crate) fn follow_state(&self, state_bytes: usize) {
         let [.., largest] = &self.bodies;
         largest.set_concurrent_max(self.budget.concurrent_body_bytes(state_bytes));

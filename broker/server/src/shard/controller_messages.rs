@@ -29,7 +29,7 @@ pub(crate) struct AppliedChange {
 pub(crate) struct Shortfall {
     /// The topic; `None` if the step concerns every topic.
     pub(crate) topic_id: Option<TopicId>,
-    /// Message for people.
+    /// A human-readable message.
     pub(crate) detail: String,
 }
 
@@ -42,7 +42,7 @@ pub(crate) enum ProposeError {
     /// The metadata log could not store the change.
     #[error("{0}")]
     Log(#[from] StorageError),
-    /// The leader of the metadata refused the command, or did not respond.
+    /// The metadata leader rejected the command, or did not respond.
     #[error("{1}")]
     Cluster(ErrorCode, String),
 }

@@ -18,7 +18,8 @@ pub struct Leaders {
     own: (NodeId, u16),
     /// Set once the metadata has this start of the node. Before, partitions without replicas have an old epoch.
     pub is_started: bool,
-    /// Unset if this node would not see new topics: it knows no leader of the metadata, or stays behind that leader.
+    /// Unset if this node would not see new topics, because it does not know the metadata leader or is lagging behind
+    /// it.
     pub(crate) is_informed: bool,
     /// The other nodes to which there is a link.
     pub(crate) linked: BTreeSet<NodeId>,
@@ -85,7 +86,7 @@ impl Leaders {
         self.statuses.retain(|set, _| !image.is_retired(*set));
     }
 
-    /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
+    /// Returns a partition of `image` with its current leader, the leader's shard, and the leader epoch (rule G10).
     pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
         // The next assignment may not reach the epochs of later terms (rule V6).
         if image.freeze(partition.partition_id).is_some() {

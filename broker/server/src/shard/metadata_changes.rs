@@ -163,8 +163,8 @@ pub(crate) async fn refresh(state: &ShardState) {
     }
 }
 
-/// Waits until this node has every change that the cluster had committed before the call. Returns false if the leader
-/// of the metadata does not confirm that.
+/// Waits until this node has every change that the cluster had committed before the call. Returns false if the metadata
+/// leader does not confirm that.
 pub(crate) async fn catch_up(state: &ShardState) -> bool {
     // A command without an effect writes nothing, but its response waits for the leader's version.
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()

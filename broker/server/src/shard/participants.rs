@@ -40,7 +40,7 @@ pub(crate) struct Turn {
 }
 
 impl Participant {
-    /// Takes the place behind all batches so far.
+    /// Takes a place in line after all earlier batches.
     pub(crate) fn line_up(&self) -> Turn {
         let own = Rc::new(Event::new());
         Turn { before: self.last_batch.replace(Some(Rc::clone(&own))), own }

@@ -70,7 +70,7 @@ pub(crate) struct ShardAddress {
     pub(crate) markers: Mailbox<Call<ShardState>>,
     /// Calls of participants to their coordinators.
     pub(crate) coordinators: Mailbox<Call<ShardState>>,
-    /// New versions of the metadata.
+    /// New metadata versions.
     pub(crate) publish: Mailbox<MetadataUpdate>,
     /// Only the inbox of shard 0 is read.
     pub(crate) controller: Mailbox<ControllerMessage>,
@@ -84,7 +84,7 @@ pub(crate) struct ShardInboxes {
     pub(crate) parked: Inbox<Call<ShardState>>,
     pub(crate) markers: Inbox<Call<ShardState>>,
     pub(crate) coordinators: Inbox<Call<ShardState>>,
-    /// New versions of the metadata.
+    /// New metadata versions.
     pub(crate) publish: Inbox<MetadataUpdate>,
     /// Requests to the controller.
     pub(crate) controller: Inbox<ControllerMessage>,
@@ -158,8 +158,8 @@ impl ShardLink {
         }
     }
 
-    /// Queues a part behind all earlier ones. Its position among them is fixed when this returns. If the other shard
-    /// has ended, the part is dropped, and the task that waits for its result gets an error.
+    /// Queues a part after all earlier ones. Its position among them is fixed when this returns. If the other shard has
+    /// exited, the part is dropped, and the task that is waiting for its result gets an error.
     pub(crate) fn dispatch(&self, part: ProducePart) {
         if self.is_gone.get() {
             return;

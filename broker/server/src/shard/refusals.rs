@@ -49,7 +49,7 @@ impl Refusals {
         self.entries.get(&key(at, stamp)).map(|entry| entry.refused)
     }
 
-    /// Gives a topic the refusals that were noted under the [`placeholder_id`] of its name.
+    /// Gives a topic the refusals that were recorded under the [`placeholder_id`] of its name.
     pub(crate) fn adopt(&mut self, name: &str, topic_id: TopicId) {
         if self.entries.is_empty() {
             return;
@@ -67,7 +67,7 @@ impl Refusals {
         self.entries.remove(&key(at, stamp)).map(|entry| entry.refused)
     }
 
-    /// Notes a batch that was not appended, if its producer is idempotent and sends it again after this error. A batch
+    /// Records a batch that was not appended, if its producer is idempotent and will retry after this error. A batch
     /// that must abort its transaction counts too, because its response may be lost.
     pub(crate) fn note_refused(
         &mut self,
@@ -106,7 +106,7 @@ impl Refusals {
         self.insert(key(at, stamp), holder.clone(), merged, now_ms);
     }
 
-    /// Notes that a batch has tried to overtake the refused ones. The wait for them is bounded from then on.
+    /// Records that a batch has tried to overtake the refused ones. From then on, the wait for them is bounded.
     pub(crate) fn note_overtaken(&mut self, at: PartitionRef, stamp: ProducerStamp, now_ms: i64) {
         if let Some(Entry { mut refused, holder, .. }) = self.entries.remove(&key(at, stamp)) {
             refused.overtaken_ms.get_or_insert(now_ms);
@@ -114,7 +114,7 @@ impl Refusals {
         }
     }
 
-    /// Notes that the log has a batch. Only the refusals of later batches remain.
+    /// Records that a batch is now in the log. Only the refusals of later batches remain.
     pub(crate) fn note_appended(&mut self, at: PartitionRef, stamp: ProducerStamp, header: &BatchHeader, now_ms: i64) {
         let Some(Entry { refused, holder, .. }) = self.entries.remove(&key(at, stamp)) else { return };
         let next = end_of(stamp, header);

@@ -60,7 +60,7 @@ pub(crate) async fn apply_stored(
     store.forget_awaited_producers(is_wanted).await
 }
 
-/// Removes the snapshots of coordinators durably, for partitions that may lose the tombstones behind them.
+/// Durably removes the coordinator snapshots of partitions that may lose the tombstones written after those snapshots.
 pub(crate) async fn remove_group_snapshots(
     fs: &Fs,
     store: &Store,
@@ -82,7 +82,7 @@ pub(crate) fn is_late(image: &MetadataImage, id: PartitionId, operation: &Operat
     operation.epoch().is_some_and(|epoch| epoch < partition.leader_epoch)
 }
 
-/// Returns the stored operations for the present partitions of each set, without the late ones.
+/// Returns the stored operations for the current partitions of each set, without the late ones.
 fn stored_operations<'a>(
     sets: &'a StoredSets,
     image: &'a MetadataImage,

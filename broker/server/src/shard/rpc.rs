@@ -226,7 +226,7 @@ impl Rpc<'_> {
             return Ok(self.handle(call, caller).await??);
         }
 
-        // Without a limit, the calls of other nodes would pile up behind a shard that hangs.
+        // Without a limit, calls from other nodes would pile up waiting for a shard that hangs.
         let output = self.enqueue(shard, version, call, caller);
         self.within(C::TIME_LIMIT, async { Ok(output.await??) }).await
     }

@@ -49,7 +49,8 @@ impl ShortLogs {
 }
 
 async fn skip_to(store: &Store, id: PartitionId, end: Offset) -> Result<(), StorageError> {
-    // The log lacks the markers of its last batches, so no crash may leave those in front of the placeholders.
+    // The markers for the log's last batches are missing, so a crash must not leave those batches in front of the
+    // placeholders.
     store.raise_log_start(id, store.offsets(id)?.high_watermark.min(end)).await?;
     store.fill(id, end).await?;
     store.raise_log_start(id, end).await

@@ -82,12 +82,12 @@ impl TopicTable {
         }
     }
 
-    /// Returns the leaders that this shard has heard of. The pointer changes only with the content.
+    /// Returns the leaders as this shard knows them. The pointer only changes when the content does.
     pub(crate) fn leaders(&self) -> Arc<Leaders> {
         Arc::clone(&self.leaders.borrow())
     }
 
-    /// Notes news of leaders or links.
+    /// Applies a change to the known leaders or links.
     pub(crate) fn hear(&self, change: impl FnOnce(&mut Leaders)) {
         let old = self.leaders();
         let mut new = Leaders::clone(&self.leaders());
@@ -101,7 +101,7 @@ impl TopicTable {
         }
     }
 
-    /// Notes news of replica sets.
+    /// Applies new statuses of replica sets.
     pub(crate) fn hear_of(&self, statuses: impl IntoIterator<Item = SetStatus>) {
         self.hear(|leaders| leaders.merge(&self.image(), statuses));
     }
@@ -125,7 +125,7 @@ impl TopicTable {
         }
     }
 
-    /// Returns a partition of the metadata with its present leader, the leader's shard, and the leader epoch.
+    /// Returns a partition from the metadata with its current leader, the leader's shard, and the leader epoch.
     pub(crate) fn resolve(&self, partition: &Partition) -> Partition {
         let present = self.leaders.borrow().resolve(&self.image.borrow(), partition);
         if self.short_logs.contains(partition.partition_id) { Partition { leader: None, ..present } } else { present }
@@ -154,7 +154,7 @@ impl TopicTable {
         Arc::clone(&self.image.borrow())
     }
 
-    /// Returns the value of a setting of the cluster.
+    /// Returns the value of a cluster setting.
     pub(crate) fn setting(&self, key: ClusterKey) -> u64 {
         self.image.borrow().setting(key)
     }
@@ -164,8 +164,8 @@ impl TopicTable {
         self.image.borrow().tier(id).copied()
     }
 
-    /// Writes the operation that must precede a log start of a partition with a tier: its receiver first waits for
-    /// this version of the metadata (rule B5).
+    /// Writes the operation that must precede a new log start for a partition with a tier. It makes the receiver wait
+    /// for this metadata version first (rule B5).
     pub(crate) fn write_tier_barrier(&self, id: PartitionId, out: &mut Vec<u8>) {
         if self.tier(id).is_some() && !Mutation::LogStartBeforeTier.is_active() {
             write_barrier(id, self.version(), out);
@@ -182,7 +182,7 @@ impl TopicTable {
         self.image.borrow().members().keys().copied().filter(|node| !self.leaders.borrow().is_live(*node)).collect()
     }
 
-    /// Returns the version of the metadata that this shard has applied.
+    /// Returns the metadata version that this shard has applied.
     pub(crate) fn version(&self) -> MetadataVersion {
         self.image.borrow().version()
     }
@@ -266,7 +266,7 @@ impl TopicTable {
         if !plan.rescued.is_empty() {
             self.complete_elected(&old, &plan.rescued, (shard, store)).await;
         }
-        // The metadata that this node had at its start may have lacked the newest chunks.
+        // The metadata that this node started with may have been missing the newest chunks.
         let has_started = |image: &MetadataImage| has_start(image, self.node, self.incarnation);
         if !plan.rescued.is_empty() || (has_started(&image) && !has_started(&old)) {
             self.short_logs.find(&image, self.node, store).await;
@@ -279,7 +279,7 @@ impl TopicTable {
         if image.begun_moves().any(|(id, _)| image.freeze(id) > old.freeze(id) && store.has_partition(id)) {
             self.resigned.notify_all();
         }
-        // A member of a cluster has the changes of the metadata in its journal too (rule G18).
+        // A cluster member also has the metadata changes in its journal (rule G18).
         if image.members().is_empty() {
             store.note_metadata_version(image.version());
         }

@@ -135,7 +135,7 @@ pub(crate) struct WorkMemory {
     pub(crate) tasks: Semaphore,
     /// Signals that a request has begun to wait for memory, or has got a large permit.
     pub(crate) changed: Notify,
-    /// The most bytes that were granted at once.
+    /// The peak number of bytes that were granted at the same time.
     #[cfg(feature = "sim")]
     pub(crate) used_bytes_max: Cell<usize>,
 }

@@ -29,9 +29,9 @@ pub(crate) struct BoundSockets {
     pub(crate) admin: Option<TcpListener>,
 }
 
-/// Binds all listeners, or returns the reason why one cannot be bound. Waits a while for ports in use: when a broker is
-/// killed, its ring releases the sockets a moment after the process has ended, and the broker may be started again at
-/// once.
+/// Binds all listeners, or returns the reason why one cannot be bound. Waits a while for ports that are in use, because
+/// a killed broker's ring only releases its sockets a moment after the process has exited, and the broker may be
+/// restarted immediately.
 pub(crate) fn bind(config: &BrokerConfig) -> Result<BoundSockets, StartError> {
     let deadline = Instant::now() + Duration::from_millis(PORT_WAIT_MS_MAX);
     loop {
@@ -117,7 +117,8 @@ impl Binding {
     fn kafka(&mut self, listen: BindFn<'_>, planned: ListenerPlan, wants_both: bool) -> Result<(), StartError> {
         let (bound, sockets) = shared(listen, &planned.name, planned.bind, self.shards.len())?;
         self.hand_out(sockets, WireProtocol::Kafka);
-        // Clients that are told `localhost` try either family, and some give up at once if nothing listens on it.
+        // Clients that are told `localhost` may try either address family, and some give up immediately if nothing is
+        // listening on it.
         match other_loopback(bound).map(|other| shared(listen, &planned.name, other, self.shards.len())) {
             Some(Err(error @ StartError::PortInUse { .. })) if wants_both => return Err(error),
             Some(Ok((_, sockets))) => self.hand_out(sockets, WireProtocol::Kafka),

@@ -165,8 +165,8 @@ fn to_alter(
     }
 }
 
-/// Returns the command for changes that name this broker. Only the throttles are its own. Any other value becomes that
-/// of the cluster, unless that could cost data (`docs/design/kafka-compatibility.md`).
+/// Returns the command for changes that name this broker. Only the throttles are set per broker. Any other value is
+/// applied to the whole cluster, unless that could lose data (`docs/design/kafka-compatibility.md`).
 fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiError> {
     let image = state.topics.image();
     let before = image.traits(state.node);

@@ -124,7 +124,7 @@ pub(crate) enum PendingFetch {
     WithinSession(FetchSession, FetchLimits, ResponsePermit),
 }
 
-/// Queues a request behind the connection's earlier fetches. One task handles them, because they share a session.
+/// Queues a request after the connection's earlier fetches. One task handles them all, because they share a session.
 pub(crate) fn queue(connection: &Rc<KafkaConnection>, waiting: PendingFetch) {
     if connection.fetches.push(waiting) {
         let connection = Rc::clone(connection);

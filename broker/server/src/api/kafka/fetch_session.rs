@@ -62,7 +62,7 @@ pub(crate) struct FetchSession {
     positions: Vec<u32>,
     keys_free: Vec<u32>,
     name_bytes: usize,
-    /// The version of the metadata in which every name was found. `None` if a name is unknown or was not looked up yet.
+    /// The metadata version in which every name was found. `None` if a name is unknown or has not been looked up yet.
     /// Ids need no lookup.
     found_at: Option<MetadataVersion>,
 }
@@ -418,7 +418,7 @@ impl FetchSession {
         Ok(())
     }
 
-    /// Removes partitions. A partition that the session does not have is no error.
+    /// Removes partitions, and ignores those that are not in the session.
     fn forget<'a>(&mut self, forgotten: impl Iterator<Item = ForgottenTopic<'a>>) {
         let mut has_gone = false;
         for topic in forgotten {
@@ -439,7 +439,7 @@ impl FetchSession {
         }
     }
 
-    /// Returns whether every name was looked up in this version of the metadata.
+    /// Returns whether every name was looked up in this metadata version.
     pub(crate) fn is_found_at(&self, version: MetadataVersion) -> bool {
         self.topics_by() == TopicNaming::Id || self.found_at == Some(version)
     }
@@ -453,8 +453,8 @@ impl FetchSession {
         named.into_iter().flat_map(|topics| topics.keys().map(|name| &**name))
     }
 
-    /// Looks up the topic id of every partition in this version of the metadata. The id is 0 if the name is unknown. An
-    /// id that was found earlier is replaced, because another topic may have the name now.
+    /// Looks up the topic id of every partition in this metadata version. The id is 0 if the name is unknown. An id
+    /// that was found earlier is replaced, because another topic may have the name now.
     pub(crate) fn find(&mut self, version: MetadataVersion, topic_id: impl Fn(&str) -> TopicId) {
         let mut last: Option<(Rc<str>, TopicId)> = None;
         let mut has_all = true;
@@ -470,8 +470,8 @@ impl FetchSession {
         self.found_at = has_all.then_some(version);
     }
 
-    /// Notes the result for the partition at `position`. Returns whether the result is news for the client: records,
-    /// an error, a follower, or an offset that the client does not know. The first result after an error is news.
+    /// Records the result for the partition at `position`. Returns whether it tells the client anything new: records,
+    /// an error, a follower to read from, or a changed offset. The first result after an error always counts as new.
     pub(crate) fn note(&mut self, position: usize, partition_result: &PartitionResult) -> bool {
         let cached = self.partitions.get_mut(position).expect("a finding is of a partition that was read");
         let PartitionResult { error, high_watermark, last_stable, log_start, records_bytes, preferred, .. } =

@@ -176,8 +176,9 @@ async fn authorize(
     Ok(checked.map_err(ApiError::from))
 }
 
-/// Waits until a request may be handled. Only a few descriptions and changes are handled at once, and none while many
-/// responses wait to be sent. A request about groups may wait for other members, so it takes none of these permits.
+/// Waits until a request may be handled. Only a few descriptions and changes are handled concurrently, and none while
+/// many responses are waiting to be sent. A group request may wait for other members, so it does not take one of these
+/// permits.
 async fn wait_until_allowed(
     connection: &KafkaConnection,
     request: &KafkaRequest,

@@ -109,7 +109,7 @@ pub(super) fn creates_on_first_use(state: &ShardState) -> bool {
     state.topics.setting(ClusterKey::AutoCreate) > 0
 }
 
-/// Returns whether this node is alone, or knows a leader of the metadata.
+/// Returns whether this is a single node, or one that knows the metadata leader.
 fn has_controller(state: &ShardState) -> bool {
     state.topics.image().members().is_empty() || state.topics.leaders().leader(SetId::METADATA).is_some()
 }
@@ -128,7 +128,7 @@ pub(super) fn node(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// Returns the node for administrative requests: the leader of the metadata, or else this node, which forwards them.
+/// Returns the node for admin requests: the metadata leader, or else this node, which forwards them.
 pub(super) fn controller(state: &ShardState, nodes: &[AdvertisedNode]) -> i32 {
     let leader = state.topics.leaders().leader(SetId::METADATA);
     node(leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).unwrap_or(state.node))
@@ -209,7 +209,7 @@ fn topic_metadata<'a>(
     }
 }
 
-/// Describes a partition of the metadata. A leader that is not among `nodes` counts as none.
+/// Describes a partition for a Metadata response. If its leader is not among `nodes`, it is reported as leaderless.
 pub(super) fn partition_metadata<'a>(
     state: &ShardState,
     nodes: &[AdvertisedNode],

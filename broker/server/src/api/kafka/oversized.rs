@@ -89,7 +89,7 @@ impl StrippedFrame<'_> {
             self.tags().await?;
         }
         self.tags().await?;
-        // The decoder judges any bytes behind the message.
+        // Keep any bytes after the message, and let the decoder decide whether they are valid.
         self.keep(self.left_bytes).await
     }
 

@@ -142,7 +142,7 @@ impl KafkaConnection {
     }
 }
 
-/// Dispatches a request if `partitions/produce.rs` can do that at once. Otherwise returns the request.
+/// Dispatches a request if `partitions/produce.rs` can do that without waiting. Otherwise returns the request.
 pub(crate) fn try_dispatch(
     connection: &Rc<KafkaConnection>,
     header: Header,
@@ -252,8 +252,8 @@ fn topic_id(connection: &KafkaConnection, topic: &ProduceTopic<'_>, version: i16
     }
 }
 
-/// Returns whether a request must not take `bytes` of work memory yet. Its response would hold them behind an earlier
-/// fetch, which may wait for the same memory.
+/// Returns whether a request must not take `bytes` of work memory yet. Its response would hold that memory while it is
+/// queued after an earlier fetch, which may be waiting for the same memory.
 fn must_wait_for_fetches(connection: &KafkaConnection, header: Header, bytes: usize) -> bool {
     bytes > WORK_FREE_BYTES && connection.fetches.is_served() && !connection.response_order.is_turn_of(header.slot)
 }

@@ -10,7 +10,7 @@ use crate::connection::watch::ReceiveState;
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::net::connection_error::ConnectionError;
 
-/// Position of the client id's length, behind the API key, the version and the correlation id.
+/// Position of the client id's length, after the API key, the version and the correlation id.
 const CLIENT_ID_AT: usize = 8;
 const HEAD_BYTES_MAX: usize = CLIENT_ID_AT + size_of::<i16>() + CLIENT_NAME_BYTES_MAX;
 

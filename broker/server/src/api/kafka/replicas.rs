@@ -10,8 +10,8 @@ use crate::shard::state::ShardState;
 /// Nodes of a list that are looked at. No partition has that many.
 const NODE_COUNT_MAX: usize = 6;
 
-/// Checks the nodes that a client has chosen for a partition, and returns them. Rounds an even list up, if possible
-/// with one of the partition's `present` nodes.
+/// Checks the nodes that a client has chosen for a partition, and returns them. A list of even length gets one more
+/// node, preferably one of the partition's current replicas (`present`).
 pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Vec<NodeId>, ApiError> {
     let image = state.topics.image();
     if image.members().is_empty() {

@@ -42,7 +42,7 @@ impl MarkerLog for RecordLog<'_> {
     }
 }
 
-/// Parks a batch behind the earlier ones of its producer.
+/// Parks a batch after its producer's earlier ones.
 pub(super) fn park(
     state: &Rc<ShardState>,
     request: AppendRequest,
@@ -106,7 +106,7 @@ async fn produce(
     batch[0].outcome
 }
 
-/// Returns the error at which every producer sends a batch again, if the obstacle is the coordinator.
+/// Translates an error from the coordinator into one that makes every producer retry the batch.
 fn for_producer(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::CoordinatorNotAvailable | ErrorCode::ConcurrentTransactions => ErrorCode::NotEnoughReplicas,

@@ -35,7 +35,8 @@ impl<'a> TieredRetention<'a> {
         let id = partition.partition_id;
         let tier = image.deletes_in_tier(topic, id).then(|| image.tier_or_default(id))?;
 
-        // An old segment stays behind chunks that may be young. No record counts as younger than its upload.
+        // An old segment has to stay while the chunks before it may still be young. No record counts as younger than
+        // its upload.
         if let Some(newest) = tier.newest.filter(|_| state.store.log_start(id).is_ok_and(|start| start > tier.start)) {
             let now_ms = state.shard.wall_ms();
             total.age_ms_max = total.age_ms_max.filter(|ms| newest.uploaded_ms.saturating_add_unsigned(*ms) < now_ms);
@@ -63,8 +64,8 @@ impl<'a> TieredRetention<'a> {
             || store.has_expired(id, self.local)?)
     }
 
-    /// Ends an old segment, and notes expired records for the next report to the metadata. Returns the log start that
-    /// the replicas may have now, if it is a new one.
+    /// Rolls an old segment, and remembers which records have expired for the next report to the metadata. Returns the
+    /// log start that the replicas may have now, if it is a new one.
     pub(super) fn roll(self) -> Result<Option<Offset>, StorageError> {
         let Self { state, partition, tier, total, local } = self;
         let id = partition.partition_id;

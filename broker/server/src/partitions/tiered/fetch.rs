@@ -24,7 +24,7 @@ use crate::shard::state::ShardState;
 
 /// Longest time of a load, with its waits for a turn and for memory.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// Time after which a failed load reports its failure. Some clients fetch again at once.
+/// Delay before a failed load reports its failure, because some clients retry a fetch immediately.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whole batches of one block.

@@ -18,7 +18,7 @@ use crate::shard::state::ShardState;
 
 /// Longest time of a lookup, with the wait for its turn. The next attempt finds the footers so far in the cache.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Time after a failure of the bucket for which lookups fail at once.
+/// How long lookups fail immediately after a bucket failure.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns the first record with a timestamp or a later one. `local` is that of the local log.
@@ -108,8 +108,8 @@ async fn only_in_bucket(
     Ok(Some((TierReader::new(state, id).ok_or_else(|| no_reader(state))?, tier.start..end)))
 }
 
-/// Runs a lookup in its turn, for a limited time. After a failure of the bucket, one lookup at a time tries it again,
-/// and the others fail at once. Otherwise they would hold the permits that lookups in local logs need.
+/// Runs a lookup in its turn, with a timeout. After a bucket failure, only one lookup at a time tries the bucket again.
+/// The others fail immediately, because they would otherwise hold the permits that lookups in local logs need.
 async fn limited<T>(
     reader: &TierReader<'_>,
     lookup: impl Future<Output = Result<T, ChunkError>>,

@@ -41,7 +41,7 @@ pub(super) fn after(state: &Rc<ShardState>, reader: &TierReader<'_>, finished: &
     });
 }
 
-/// Notes that a consumer has waited for a block until now. That time does not make the consumer a slow one.
+/// Records that a consumer has been waiting for a block until now, so that this time does not make it look slow.
 pub(super) fn note_wait(reader: &TierReader<'_>, block: &BlockEntry) {
     if let Some(window) = reader.reads.windows.borrow_mut().get_mut(&reader.key(block.offsets.start)) {
         window.begun_at = reader.state.shard.now();
@@ -55,7 +55,7 @@ fn next_block_count(window: Window, now: Instant) -> usize {
     if now < window.begun_at + PROTECTION_TIME / doubled as u32 { doubled } else { (window.block_count - 1).max(1) }
 }
 
-/// Loads about `block_count` blocks from an offset on, as far as the local log lacks them.
+/// Loads about `block_count` blocks starting at an offset, but stops where the local log begins.
 async fn load(state: &ShardState, id: PartitionId, from: Offset, mut block_count: usize) -> Option<()> {
     let offsets = Some(from..state.store.log_start(id).ok()?).filter(|offsets| !offsets.is_empty())?;
     let reader = TierReader::new(state, id)?;

@@ -204,7 +204,7 @@ impl<'a> TierReader<'a> {
         block.map_err(|fault| self.chunks.error(chunk, fault))
     }
 
-    /// Notes the error of a read at an offset for the status, and returns it. The bucket reports its own failures.
+    /// Records the error of a read at an offset for the status, and returns it. The bucket reports its own failures.
     fn failed(&self, offset: Offset, error: ChunkError) -> ChunkError {
         let mut unreadable = self.reads.unreadable.borrow_mut();
         let is_known = unreadable.contains_key(&self.id);

@@ -24,13 +24,13 @@ pub(crate) struct RemoteReads {
     pub(crate) loads: RefCell<BTreeMap<(PartitionId, Offset), Load>>,
     /// Limits `loads`.
     pub(crate) load_places: FairSemaphore,
-    /// Limits the loads and lookups that use the bucket at once.
+    /// Limits the loads and lookups that use the bucket concurrently.
     pub(crate) turns: FairSemaphore,
     /// The read-ahead of each consumer that has just finished a block, by the end of that block.
     pub(crate) windows: RefCell<BTreeMap<PartKey, Window>>,
     /// Limits the tasks that read ahead.
     pub(crate) read_aheads: Semaphore,
-    /// Limits the requests that may wait for a lookup in the bucket. Other descriptions do not wait behind them.
+    /// Limits the requests that may wait for a lookup in the bucket, so that they do not hold up other descriptions.
     pub(crate) lookup_requests: FairSemaphore,
     /// After a failure of the bucket, the time until which lookups fail immediately, and the error they get.
     pub(crate) lookups_paused_until: Cell<Option<(Instant, ErrorCode)>>,

@@ -16,7 +16,8 @@ pub struct BucketStatus {
     pub access: WriteAccess,
     /// The requests since the start, by kind.
     pub requests: [RequestCounts; KIND_COUNT],
-    /// The outage with the newest failure, if any lasts. A missing or short object is none.
+    /// The ongoing outage with the most recent failure, if any. A missing or truncated object does not count as an
+    /// outage.
     pub fault: Option<Outage>,
 }
 
@@ -54,7 +55,7 @@ pub enum WriteAccess {
     Granted,
     /// The node has `remote.storage.read.only`.
     ReadOnly,
-    /// The cluster has used a bucket, but this one lacks its object `owner`.
+    /// The cluster has used a bucket before, but its `owner` object is missing from this one.
     OwnerMissing,
     /// The object `owner` is damaged.
     OwnerDamaged,

@@ -52,7 +52,8 @@ impl<'a> CommitPlan<'a> {
         std::mem::take(&mut self.full_events).into_iter().chain([std::mem::take(&mut self.last_event)])
     }
 
-    /// Returns the code of each partition of the request. The offsets behind `outcomes` have the error of their event.
+    /// Returns the error code for each partition in the request. Offsets past the end of `outcomes` get `error`, with
+    /// which their event failed.
     pub(super) fn codes(&self, outcomes: &[TopicOutcomes], error: KafkaError) -> impl Iterator<Item = KafkaError> {
         let results = outcomes.iter().flat_map(|topic| &topic.partitions);
         let mut codes = results.map(|result| result.outcome.as_ref().err().map_or(KafkaError::NONE, errors::of_commit));

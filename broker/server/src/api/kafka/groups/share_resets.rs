@@ -75,7 +75,8 @@ async fn reset(
 ) -> Result<ShareStarts, ApiError> {
     check_count("partitions", offsets.len(), SHARE_PARTITION_COUNT_MAX, KafkaError::POLICY_VIOLATION)?;
 
-    // A load cuts a state at the end of its epoch. So a start needs the present epoch, and cannot exceed the log's end.
+    // Loading a state truncates it at the end of its leader epoch, so a start offset needs the current epoch and cannot
+    // be past the end of the log.
     let begun = coordinator.state().shard.now();
     let all_at = |spec: OffsetSpec| offsets.keys().map(move |at| (*at, spec));
     let look_up = |spec| share_calls::look_up(&coordinator.host, all_at(spec), begun);

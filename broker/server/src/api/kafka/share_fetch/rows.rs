@@ -80,7 +80,7 @@ impl Rows {
         self.0.len() * SHARE_PARTITION_BYTES
     }
 
-    /// Passes the acknowledgements to the owners, and notes their outcomes.
+    /// Passes the acknowledgements to the owners, and records their outcomes.
     pub(super) async fn acknowledge(&mut self, connection: &KafkaConnection, worker: &Worker) {
         let mut requests = Vec::new();
         let mut waiting = Vec::new();

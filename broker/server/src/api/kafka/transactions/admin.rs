@@ -112,7 +112,7 @@ async fn state_of(
     found.map_err(|error| error_map::kafka(error.into()))?.ok_or(KafkaError::TRANSACTIONAL_ID_NOT_FOUND)
 }
 
-/// The conditions of a list. `None` is no condition.
+/// The filters for listing transactions. A field that is `None` matches everything.
 struct Filter {
     phases: Option<Vec<TransactionPhase>>,
     producers: Option<BTreeSet<i64>>,
@@ -258,7 +258,8 @@ async fn partitions_here(transactions: &Rc<Transactions>) -> Result<Vec<Partitio
     Ok(transactions.serving().await?.iter().map(CoordinatorRef::partition).collect())
 }
 
-/// Returns the wanted ids in the next slice of a coordinator, and the position behind it; `None` after the last slice.
+/// Returns the matching ids in a coordinator's next slice, and the position after that slice, which is `None` if it was
+/// the last one.
 fn slice_here(
     transactions: &Rc<Transactions>,
     at: PartitionRef,
