@@ -1,6 +1,6 @@
-//! The division of the limit of open files among a node's parts, so that connections never take the descriptors of
-//! storage or of the links to peers (`docs/design/runtime.md`). Values only:
-//! `node/open_files.rs` applies them.
+//! Divides the process's open file limit among storage, peer links, the admin server and clients. Each of them gets a
+//! budget of its own, so that a flood of connections cannot take the descriptors that storage and replication need
+//! (`docs/design/runtime.md`). This module only does the arithmetic, and `node/open_files.rs` applies the result.
 
 /// Descriptors of the process as a whole: the standard streams, the lock, signals, the metadata log, and the admin
 /// server with its requests to other nodes.
@@ -12,7 +12,7 @@ const OF_BUCKET: usize = ouzel_remote::REQUEST_COUNT_MAX + 32;
 const OF_SHARD_AT_START_MAX: usize = 256;
 /// Descriptors for the segments of a shard, at least.
 const SEGMENTS_MIN: usize = 8;
-/// Connections to a shard's peer port that are no links yet.
+/// Connections to a shard's peer port that have not become links yet.
 const GREETINGS_MIN: usize = 4;
 const GREETINGS_MAX: usize = 256;
 /// Connections of the admin server, at least.
@@ -41,7 +41,7 @@ pub struct DescriptorNeeds {
 pub struct DescriptorBudget {
     /// Descriptors for the segments of each shard.
     pub(crate) segments: usize,
-    /// Connections to the peer port of each shard that are no links yet.
+    /// Connections to each shard's peer port that have not become links yet.
     pub(crate) greetings: usize,
     /// Connections of the admin server.
     pub(crate) admin_connections: usize,

@@ -1,4 +1,6 @@
-//! The configuration of a shard, which its thread gets at the start. Data alone.
+//! [`ShardSetup`], which is what a shard's thread is given at startup: its share of the node's resources, and handles
+//! to the few things that all shards share, such as the connection table. The settings for joining a cluster and the
+//! limits on clients are defined here too.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -79,7 +81,7 @@ impl SharedHistory {
 pub(crate) enum Exit {
     /// The shard with this index has ended.
     ShardEnded(u16),
-    /// The cluster has removed this node. That is no failure.
+    /// The cluster has removed this node, which is not a failure.
     Removed,
 }
 
@@ -103,7 +105,8 @@ pub struct ClusterConfig {
 /// Limits after which connections are refused or closed.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Connections that the node has at once. Beyond that, the largest holder loses one or is refused.
+    /// Maximum number of open connections on the node. At the limit, the holder with the most connections loses one or
+    /// is refused.
     pub count_max: usize,
     /// Connections from one address at each shard.
     pub count_per_source_max: usize,

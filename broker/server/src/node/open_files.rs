@@ -1,5 +1,5 @@
-//! Keeps a shard within its part of the limit of open files, which can change while the node runs. `descriptors.rs`
-//! divides the limit. Lives on every shard.
+//! Keeps a shard within its share of the open file limit. The limit can change while the node runs, and so can the
+//! number of peers, so a task on every shard periodically recomputes the budget with `config/descriptors.rs`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::shard::state::ShardState;
 /// The pause between two looks at the limit.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Divides the present limit periodically until the broker stops.
+/// Periodically divides the current open file limit, until the broker stops.
 pub(crate) async fn follow_limit(state: Rc<ShardState>, needs: DescriptorNeeds) {
     loop {
         if let Some(limit) = open_files_max() {

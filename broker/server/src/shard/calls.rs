@@ -1,6 +1,8 @@
-//! Calls to a shard, from another shard or from the admin thread: a closure is sent to the shard and runs there, and
-//! its result is sent back. Owns the limit on unfinished calls. The sender lives on the calling thread, the inbox on
-//! the called shard.
+//! Runs a closure on another shard and sends its result back. Shards do not share their state, so this is how one
+//! shard, or the admin thread, gets at the state of another.
+//!
+//! A calling shard holds a credit for each unfinished call, and the receiving mailbox has room for all credits. A busy
+//! shard therefore slows its callers down instead of building up an unbounded queue.
 
 use std::fmt;
 use std::rc::Rc;
@@ -17,7 +19,7 @@ pub(crate) trait Callee: 'static {
     /// Returns the shard on which the calls run.
     fn shard(&self) -> &Shard;
 
-    /// Waits until the shard has applied this version of the metadata, which the caller knows.
+    /// Waits until the shard has applied this metadata version, which the caller already knows.
     fn reached(&self, version: MetadataVersion) -> impl Future<Output = ()>;
 }
 
@@ -96,7 +98,8 @@ impl<S: Callee> CallLink<S> {
     }
 
     /// Runs `work` on the other shard. If the returned future is dropped, the work continues but its result is lost.
-    /// The credit returns at once, so dropped calls can fill the mailbox of a shard that hangs. It then counts as gone.
+    /// The credit is released immediately in that case, so dropped calls can fill the mailbox of a shard that hangs,
+    /// which then counts as gone.
     pub(crate) async fn call<R, F>(
         &self,
         version: MetadataVersion,

@@ -1,5 +1,7 @@
-//! Lets a consumer read in its own rack (KIP-392). A follower needs no lease for that, because it has only committed
-//! records (`docs/design/replication.md`). Owns no state. Runs on any shard.
+//! Follower fetching (KIP-392), which lets a consumer read from a replica in its own rack. This module chooses the
+//! follower that a leader redirects the consumer to, and decides whether a follower is fit to serve the read. Unlike a
+//! leader, a follower does not need a lease for that, because its log only contains committed records
+//! (`docs/design/replication.md`).
 
 use std::sync::Arc;
 
@@ -41,7 +43,7 @@ impl ClientRack {
         Some(Route { shard, topic: Arc::clone(topic) })
     }
 
-    /// Returns a partition that this shard serves without leading it, and notes that its replica has a reader.
+    /// Returns a partition that this shard serves without leading it, and records that its replica has a reader.
     pub(crate) fn followed(self, state: &ShardState, at: PartitionRef) -> Option<Partition> {
         if self.0 != Some(state.node) && !Mutation::ReadsWhileSealed.is_active() {
             return None;

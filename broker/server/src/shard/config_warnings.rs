@@ -1,11 +1,14 @@
-//! Logs the settings in the metadata that ouzel does not obey as written. Owns no state. Runs on shard 0 of every node.
+//! Logs a warning for settings that do not have the effect that an operator would expect: topic settings that ouzel
+//! accepts but does not honor as written, and values in the node's configuration that the cluster overrides. Shard 0 of
+//! every node logs them at startup and whenever they change.
 
 use ouzel_broker_core::{MetadataImage, Record, Topic};
 
 /// Largest number of topics whose warnings a start logs.
 const TOPIC_COUNT_MAX: usize = 10;
 
-/// Logs the warnings for the stored settings. A recovery does not call it, because it lacks the node's configuration.
+/// Logs the warnings for the stored settings. An offline recovery does not call this, because it does not have the
+/// node's configuration.
 pub(crate) fn log_at_start(image: &MetadataImage) {
     log_defaults(image);
     // The only member of a cluster is about to record its configuration again.

@@ -1,4 +1,6 @@
-//! The leaders of replica sets and the nodes that run, as far as this node has heard. A plain value that no log has.
+//! A shard's current knowledge of which nodes are up and which node leads each replica set. The metadata says where a
+//! partition's replicas are, but leaders are elected and are not recorded there. This view is therefore pieced together
+//! in memory from links and status messages, and can be out of date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,8 @@ pub struct Leaders {
     own: (NodeId, u16),
     /// Set once the metadata has this start of the node. Before, partitions without replicas have an old epoch.
     pub is_started: bool,
-    /// Unset if this node would not see new topics: it knows no leader of the metadata, or stays behind that leader.
+    /// Unset if this node would not see new topics, because it does not know the metadata leader or is lagging behind
+    /// it.
     pub(crate) is_informed: bool,
     /// The other nodes to which there is a link.
     pub(crate) linked: BTreeSet<NodeId>,
@@ -83,7 +86,7 @@ impl Leaders {
         self.statuses.retain(|set, _| !image.is_retired(*set));
     }
 
-    /// Returns a partition of `image` with its present leader, the leader's shard, and the leader epoch (rule G10).
+    /// Returns a partition of `image` with its current leader, the leader's shard, and the leader epoch (rule G10).
     pub fn resolve(&self, image: &MetadataImage, partition: &Partition) -> Partition {
         // The next assignment may not reach the epochs of later terms (rule V6).
         if image.freeze(partition.partition_id).is_some() {

@@ -1,5 +1,6 @@
-//! Changes the metadata for requests: proposes commands to the controller and waits until every shard has applied
-//! them. Owns no state. Runs on any shard.
+//! The functions that code on any shard calls to change the metadata, for example to create a topic. They send commands
+//! to the controller on shard 0, wait until every shard has applied them, and turn failures into error codes. There are
+//! also helpers that wait for the newest metadata, for callers that must not answer from a stale image.
 
 use std::sync::Arc;
 
@@ -162,8 +163,8 @@ pub(crate) async fn refresh(state: &ShardState) {
     }
 }
 
-/// Waits until this node has every change that the cluster had committed before the call. Returns false if the leader
-/// of the metadata does not confirm that.
+/// Waits until this node has every change that the cluster had committed before the call. Returns false if the metadata
+/// leader does not confirm that.
 pub(crate) async fn catch_up(state: &ShardState) -> bool {
     // A command without an effect writes nothing, but its response waits for the leader's version.
     propose(state, Command::AlterCluster { configs: Vec::new() }).await.is_ok()

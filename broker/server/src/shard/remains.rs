@@ -1,5 +1,6 @@
-//! Takes a replica out of an assignment that will never serve again. Its replica may have stored entries without
-//! learning that they were committed. They may have been acknowledged, so they are applied.
+//! Salvages the last writes of a replica whose assignment will never serve again, for example in an unclean election or
+//! in `ouzel cluster recover`. The replica may have stored Raft entries without ever learning that they were committed.
+//! Producers may have had them acknowledged, so we apply them rather than drop them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -59,7 +60,7 @@ pub(crate) async fn apply_stored(
     store.forget_awaited_producers(is_wanted).await
 }
 
-/// Removes the snapshots of coordinators durably, for partitions that may lose the tombstones behind them.
+/// Durably removes the coordinator snapshots of partitions that may lose the tombstones written after those snapshots.
 pub(crate) async fn remove_group_snapshots(
     fs: &Fs,
     store: &Store,
@@ -81,7 +82,7 @@ pub(crate) fn is_late(image: &MetadataImage, id: PartitionId, operation: &Operat
     operation.epoch().is_some_and(|epoch| epoch < partition.leader_epoch)
 }
 
-/// Returns the stored operations for the present partitions of each set, without the late ones.
+/// Returns the stored operations for the current partitions of each set, without the late ones.
 fn stored_operations<'a>(
     sets: &'a StoredSets,
     image: &'a MetadataImage,

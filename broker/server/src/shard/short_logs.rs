@@ -1,5 +1,6 @@
-//! The partitions whose only log ends below their tier, because it has lost records (rule B7). They do not serve until
-//! they have skipped the tiered offsets. Lives on every shard. `node/damage.rs` does the same for a start.
+//! Tracks partitions whose only replica has lost records, so that its log now ends before the end of its tier.
+//! Appending there would reuse offsets that are already in the bucket, so such a partition does not serve until its log
+//! has skipped to the end of the tier (rule B7). `node/damage.rs` handles the same case at startup.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -48,7 +49,8 @@ impl ShortLogs {
 }
 
 async fn skip_to(store: &Store, id: PartitionId, end: Offset) -> Result<(), StorageError> {
-    // The log lacks the markers of its last batches, so no crash may leave those in front of the placeholders.
+    // The markers for the log's last batches are missing, so a crash must not leave those batches in front of the
+    // placeholders.
     store.raise_log_start(id, store.offsets(id)?.high_watermark.min(end)).await?;
     store.fill(id, end).await?;
     store.raise_log_start(id, end).await
