@@ -21,7 +21,7 @@ use ouzel_protocol::ShardIndex;
 
 use self::backups::{schedule, upkeep};
 use self::reports::Reporter;
-use self::tiers::{audit, reporter, uploader};
+use self::tiers::{audit, proposer, uploader};
 use self::transactions::ShardCoordinators;
 use crate::cluster::member::ShardPeers;
 use crate::shard::state::ShardState;
@@ -54,7 +54,7 @@ impl Services {
             tasks.spawn_vital("uploads", uploader::run(Rc::clone(state), Rc::clone(bucket)));
         }
         if state.index == ShardIndex(0) {
-            tasks.spawn_vital("reports of tiers", reporter::run(Rc::clone(state)));
+            tasks.spawn_vital("reports of tiers", proposer::run(Rc::clone(state)));
         }
         if let Some(bucket) = state.bucket.as_ref().filter(|_| state.index == ShardIndex(0)) {
             tasks.spawn_vital("audits of tiers", audit::run(Rc::clone(state), Rc::clone(bucket)));

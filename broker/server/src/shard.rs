@@ -1,6 +1,5 @@
 //! The state that the tasks of one shard share, and the links between shards.
 
-pub(crate) mod backups;
 pub(crate) mod bucket;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
@@ -43,5 +42,4 @@ pub(crate) mod status;
 pub(crate) mod tasks;
 pub(crate) mod topic_table;
 pub(crate) mod traffic;
-pub(crate) mod uploads;
 pub(crate) mod work_memory;

@@ -16,7 +16,9 @@ mod packing;
 mod pinning;
 mod round;
 pub(crate) mod schedule;
+pub(crate) mod status;
 pub(crate) mod upkeep;
+pub(crate) mod warnings;
 
 use std::rc::Rc;
 

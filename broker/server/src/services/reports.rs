@@ -3,7 +3,6 @@
 //!
 //! Each step waits a little longer than the step below it, so that a fault is blamed on the part that has it.
 
-pub(crate) mod bucket;
 pub(crate) mod node;
 mod reporter;
 pub(crate) mod security;

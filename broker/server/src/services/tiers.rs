@@ -7,11 +7,12 @@
 //! | `audit` | Finds missing chunks, and has their tiers uploaded anew. |
 //! | `discard` | Gives a tier up once every replica has its records on disk. |
 //! | `switch_off` | Makes the same check before a client switches tiered storage off. |
-//! | `reporter` | Tells the metadata about the work of all shards, with one command. |
+//! | `proposer` | Tells the metadata about the work of all shards, with one command. |
 
 pub(crate) mod audit;
 mod discard;
 mod expiry;
-pub(crate) mod reporter;
+pub(crate) mod proposer;
+pub(crate) mod stuck;
 pub(crate) mod switch_off;
 pub(crate) mod uploader;

@@ -29,7 +29,8 @@ use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
-use crate::shard::backups::Backups;
+use crate::services::backups::status::Backups;
+use crate::services::tiers::stuck::Uploads;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -43,7 +44,6 @@ use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::requests_in_flight::RequestsInFlight;
 use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
-use crate::shard::uploads::Uploads;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {

@@ -20,7 +20,7 @@ use super::writable_bucket;
 use crate::peers::call::PeerCall;
 use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
-use crate::shard::backups::Plans;
+use crate::services::backups::status::Plans;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 

@@ -14,10 +14,11 @@ use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
 use super::reporter::Reporter;
-use super::{bucket, tables, waits};
+use super::{tables, waits};
 use crate::partitions::log::unreadable_chunks;
 use crate::peers::call::{Queue, ShardCall};
 use crate::peers::links::Peer;
+use crate::services::backups::warnings as bucket;
 use crate::shard::forming;
 use crate::shard::probes::PROBE_WAIT;
 use crate::shard::report::ShardReport;

@@ -16,9 +16,9 @@ use ouzel_remote::{ChunkError, ChunkReader, ManifestWalk, Span};
 use ouzel_runtime::pace;
 
 use super::discard::{self, Cause};
+use crate::services::tiers::stuck::Obstacle;
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
-use crate::shard::uploads::Obstacle;
 
 /// Manifests that a shard reads at once.
 const READ_COUNT_MAX: usize = 8;

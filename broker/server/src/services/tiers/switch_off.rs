@@ -18,9 +18,9 @@ use ouzel_runtime::{Instant, timeout_at};
 
 use super::discard::{self, TierNeeded};
 use crate::services::comparisons::remaining;
+use crate::services::tiers::stuck::SwitchOff;
 use crate::shard::leaving::VERIFICATION_LIFETIME;
 use crate::shard::state::ShardState;
-use crate::shard::uploads::SwitchOff;
 
 /// Longest time for which a request waits for the verification.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(6);

@@ -16,11 +16,11 @@ use ouzel_runtime::pace;
 use ouzel_storage::{RangeSize, StorageError};
 
 use crate::partitions::retention::cleanup_pause;
+use crate::services::tiers::stuck::Obstacle;
 use crate::shard::bucket::ShardBucket;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
-use crate::shard::uploads::Obstacle;
 
 /// Ratio of the largest chunk to the bytes at which one is due.
 const CHUNK_GROWTH_MAX: usize = 4;

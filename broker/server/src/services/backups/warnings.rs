@@ -9,8 +9,8 @@ use ouzel_protocol::units::human_age;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_remote::overtaken_warning;
 
-use super::waits::WARNING_COUNT_MAX;
 use crate::partitions::log::unreadable_chunks;
+use crate::services::reports::waits::WARNING_COUNT_MAX;
 use crate::shard::bucket::status::{BucketStatus, Outage};
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
@@ -42,7 +42,7 @@ pub(crate) fn snapshot(state: &ShardState) -> Option<BucketSnapshot> {
 }
 
 /// Returns the warnings about this shard's partitions. Shard 0 adds those about the node and the cluster.
-pub(super) fn warnings(state: &ShardState) -> Vec<Finding> {
+pub(crate) fn warnings(state: &ShardState) -> Vec<Finding> {
     let mut warnings = if state.index == ShardIndex(0) { of_node(state) } else { Vec::new() };
     warnings.extend(of_partitions(state));
     warnings
