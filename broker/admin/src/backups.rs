@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::extract::State;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use ouzel_admin_api as api;
-use ouzel_broker::admin::NoResponse;
+use ouzel_broker::admin::{MadeBackup, NoResponse};
 use tokio::time::timeout;
 
 use super::gate::HttpClient;
@@ -20,8 +20,8 @@ const BACKUP_REQUEST_COUNT_MAX: usize = 16;
 /// Time for which a response waits for the outcome.
 const OUTCOME_WAIT: Duration = Duration::from_secs(1);
 
-/// The time of a backup and the number of its overtaken partitions, or the reason why it has failed.
-type Outcome = Shared<BoxFuture<'static, Result<(i64, u32), String>>>;
+/// A backup, or the reason why it failed.
+type Outcome = Shared<BoxFuture<'static, Result<MadeBackup, String>>>;
 
 /// The last requests, by their rising ids.
 #[derive(Debug, Default)]
@@ -59,8 +59,8 @@ pub(super) async fn report(
     Ok(Json(api::RequestedBackup {
         id,
         is_done: outcome.is_some(),
-        time_ms: made.map(|(time_ms, _)| time_ms),
-        overtaken_partitions: made.map_or(0, |(_, count)| count),
+        time_ms: made.map(|made| made.time_ms),
+        overtaken_partitions: made.map_or(0, |made| made.overtaken_count),
         error: outcome.and_then(Result::err),
     }))
 }
@@ -100,7 +100,8 @@ mod tests {
         let requests = Requests::default();
         let add_running = || requests.add(|| Ok(pending().boxed().shared())).ok();
         let oldest = add_running().expect("room");
-        assert_eq!(requests.add(|| Ok(ready(Ok((7, 0))).boxed().shared())).ok(), Some(oldest + 1));
+        let made = MadeBackup { time_ms: 7, overtaken_count: 0 };
+        assert_eq!(requests.add(|| Ok(ready(Ok(made)).boxed().shared())).ok(), Some(oldest + 1));
 
         assert_eq!(std::iter::from_fn(add_running).take(100).count(), BACKUP_REQUEST_COUNT_MAX - 1);
         assert!(requests.lock().contains_key(&oldest));

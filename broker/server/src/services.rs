@@ -17,11 +17,9 @@ pub(crate) mod transactions;
 
 use std::rc::Rc;
 
-use ouzel_protocol::ShardIndex;
-
-use self::backups::{schedule, upkeep};
+use self::backups::Backups;
 use self::reports::Reporter;
-use self::tiers::{audit, proposer, uploader};
+use self::tiers::Tiers;
 use self::transactions::ShardCoordinators;
 use crate::cluster::member::ShardPeers;
 use crate::shard::state::ShardState;
@@ -29,6 +27,8 @@ use crate::shard::tasks::Tasks;
 
 /// The services of one shard. They handle calls for as long as this value exists.
 pub(crate) struct Services {
+    pub(crate) tiers: Rc<Tiers>,
+    pub(crate) backups: Rc<Backups>,
     pub(crate) coordinators: Rc<ShardCoordinators>,
     pub(crate) reporter: Rc<Reporter>,
 }
@@ -49,20 +49,8 @@ impl Services {
         state.shard.spawn(repair::run(Rc::clone(state), member.cloned()));
 
         // Tiered storage and backups.
-        backups::add_routes(state);
-        if let Some(bucket) = &state.bucket {
-            tasks.spawn_vital("uploads", uploader::run(Rc::clone(state), Rc::clone(bucket)));
-        }
-        if state.index == ShardIndex(0) {
-            tasks.spawn_vital("reports of tiers", proposer::run(Rc::clone(state)));
-        }
-        if let Some(bucket) = state.bucket.as_ref().filter(|_| state.index == ShardIndex(0)) {
-            tasks.spawn_vital("audits of tiers", audit::run(Rc::clone(state), Rc::clone(bucket)));
-            tasks.spawn_vital("backups", schedule::make_backups(Rc::clone(state)));
-            tasks.spawn_vital("deletion in the bucket", upkeep::delete_objects(Rc::clone(state)));
-            tasks.spawn(upkeep::take_over_chunks(Rc::clone(state)));
-            tasks.spawn_vital("expiry of pins", schedule::expire_pins(Rc::clone(state)));
-        }
+        let tiers = Tiers::start(state, tasks);
+        let backups = Backups::start(state, &tiers, tasks);
 
         // Coordinators.
         coordinators.add_routes();
@@ -71,7 +59,7 @@ impl Services {
         let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
         tasks.spawn_vital("watch of ongoing transactions", watch);
 
-        let reporter = Reporter::start(state);
-        Rc::new(Self { coordinators, reporter })
+        let reporter = Reporter::start(state, &tiers, &backups);
+        Rc::new(Self { tiers, backups, coordinators, reporter })
     }
 }

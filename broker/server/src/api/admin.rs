@@ -23,8 +23,8 @@ pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use share_progress::ShareProgress;
 pub use snapshots::{
-    ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
-    ShardSnapshot, TopicTotals, TopicsSnapshot,
+    BucketSnapshot, ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics,
+    PartitionCommit, ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
 pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
 pub use view::{SetSummary, View};
@@ -33,6 +33,7 @@ pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::memory::state_memory::StateUsage;
+pub use crate::peers::calls::MadeBackup;
 pub use crate::requests::change_log::Requester;
 pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
@@ -41,7 +42,6 @@ pub use crate::security::keys::Keys;
 pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::MissingSecurity;
-pub use crate::services::backups::warnings::BucketSnapshot;
 pub use crate::services::coordinators::{CoordinatorError, partition_of};
 pub use crate::services::reports::security::SecurityReports;
 pub use crate::services::reports::survey::Reports;

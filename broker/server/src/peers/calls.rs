@@ -35,8 +35,17 @@ const COMPARISON_WAIT: Duration = Duration::from_secs(300);
 
 /// A node's report, with its warnings and the usage of its tables.
 pub(crate) type FullReport = (NodeReport, (Vec<Finding>, Vec<TableReport>));
-/// The time of a backup, and the number of partitions that retention overtook while it ran (rule K6).
-pub(crate) type MadeBackup = (i64, u32);
+
+structures! {
+    /// A backup that has been written to the bucket.
+    #[derive(Copy)]
+    MadeBackup: extensible {
+        /// The time of the backup, in milliseconds since 1970.
+        time_ms: i64;
+        /// The number of partitions whose records were deleted before the backup could pack them (rule K6).
+        overtaken_count: u32;
+    }
+}
 
 /// Work that needs the type of a call, but knows only its number.
 pub(crate) trait CallVisitor {

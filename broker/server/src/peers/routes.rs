@@ -69,12 +69,12 @@ mod tests {
 
     use super::*;
     use crate::peers::call::CallResult;
-    use crate::peers::calls::CreateBackup;
+    use crate::peers::calls::{CreateBackup, MadeBackup};
 
     const CALLER: Caller = Caller { node: NodeId(1), is_plain: false };
 
-    async fn create(time_ms: Rc<i64>, _: CreateBackup, caller: Caller) -> CallResult<(i64, u32)> {
-        Ok((*time_ms, caller.node.0))
+    async fn create(time_ms: Rc<i64>, _: CreateBackup, caller: Caller) -> CallResult<MadeBackup> {
+        Ok(MadeBackup { time_ms: *time_ms, overtaken_count: caller.node.0 })
     }
 
     #[test]
@@ -86,7 +86,7 @@ mod tests {
         routes.add(&service, create);
         assert!(!routes.unhandled().contains(&type_name::<CreateBackup>()));
         let started = routes.start(CreateBackup { is_full: true }, CALLER);
-        assert_eq!(started.and_then(FutureExt::now_or_never), Some(Ok((7, 1))));
+        assert_eq!(started.and_then(FutureExt::now_or_never), Some(Ok(MadeBackup { time_ms: 7, overtaken_count: 1 })));
 
         drop(service);
         assert!(routes.start(CreateBackup { is_full: true }, CALLER).is_none());

@@ -1,83 +1,118 @@
-//! Backups to the bucket (`docs/rules/backups.md`). The leader of the metadata makes one in each *round*. Other nodes
-//! only handle its calls, and keep nothing between two rounds. Lives on shard 0.
+//! Backups to the bucket (`docs/rules/backups.md`). The metadata leader makes each backup in one *round*: it fixes the
+//! end of every partition (a *cut*), has the nodes upload the records that are not in the bucket yet (in *packs*), and
+//! then writes the backup object. Apart from reading and pinning partitions, all of this happens on shard 0.
 //!
 //! | File | Runs on | Job |
 //! |---|---|---|
-//! | `schedule` | every node | Begins the rounds that are due. |
+//! | `schedule` | every node | Starts a round when one is due and this node is the leader. |
 //! | `round` | the leader | Has the missing offsets packed, and writes the backup object. |
-//! | `cut` | the leader | Holds commits, and asks for the ends of all partitions. |
+//! | `cut` | the leader | Pauses transaction commits, and asks for the ends of all partitions. |
 //! | `upkeep` | the leader | Takes over the chunks of earlier clusters, and deletes unused objects. |
 //! | `pinning` | every node | Reports the ends, and keeps the records until they are packed. |
 //! | `packing` | every node | Reads records into a pack, and uploads it. |
+//! | `status` | every node | Remembers the newest backup and the last failure. |
+//! | `warnings` | every node | Warns about the bucket, and about late or failed backups. |
 
 mod cut;
 mod error;
 mod packing;
 mod pinning;
 mod round;
-pub(crate) mod schedule;
-pub(crate) mod status;
-pub(crate) mod upkeep;
-pub(crate) mod warnings;
+mod schedule;
+mod status;
+mod upkeep;
+mod warnings;
 
 use std::rc::Rc;
 
-use futures_util::future::join_all;
-use ouzel_protocol::MetadataVersion;
+use ouzel_protocol::ShardIndex;
 use ouzel_protocol::peer::{Caller, PackOutcome, PartitionCut};
-use ouzel_remote::Bucket;
 
 use self::error::RoundError;
-use self::round::Trigger;
+use self::round::{Rounds, Trigger};
+use self::status::KnownStatus;
+use self::upkeep::Upkeep;
 use crate::peers::call::CallResult;
 use crate::peers::calls::{CreateBackup, CutPartitions, EndBackup, MadeBackup, WritePack};
+use crate::services::tiers::Tiers;
+use crate::shard::report::ShardReport;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
+use crate::shard::tasks::Tasks;
 
-pub(crate) fn add_routes(state: &Rc<ShardState>) {
-    state.routes.add(state, make_backup);
-    state.routes.add(state, cut_partitions);
-    state.routes.add(state, write_pack);
-    state.routes.add(state, end_backup);
+/// The backup service of one shard.
+pub(crate) struct Backups {
+    state: Rc<ShardState>,
+    status: Rc<KnownStatus>,
+    rounds: Rc<Rounds>,
+    upkeep: Rc<Upkeep>,
 }
 
-/// Makes a backup with everything that was acknowledged before the call. A backup that `is_full` uses no earlier pack.
-/// Cancel-safe.
-pub(crate) async fn create(state: &ShardState, is_full: bool) -> CallResult<MadeBackup> {
-    state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
-    Ok(state.rpc().call(Target::MetadataLeader, CreateBackup { is_full }).await?)
-}
+impl Backups {
+    /// Registers the handlers and starts the background tasks.
+    pub(crate) fn start(state: &Rc<ShardState>, tiers: &Rc<Tiers>, tasks: &mut Tasks) -> Rc<Self> {
+        let status = KnownStatus::new(tiers);
+        let rounds = Rounds::new(state, &status);
+        let upkeep = Upkeep::new(state, &rounds);
 
-async fn make_backup(state: Rc<ShardState>, call: CreateBackup, _: Caller) -> CallResult<MadeBackup> {
-    Ok(round::run(&state, Trigger::Operator { is_full: call.is_full }).await?)
-}
+        if state.index == ShardIndex(0)
+            && let Some(bucket) = &state.bucket
+        {
+            let schedule = schedule::run(Rc::clone(state), Rc::clone(bucket), Rc::clone(&rounds), Rc::clone(&status));
+            tasks.spawn_vital("backups", schedule);
+            tasks.spawn_vital("deletion in the bucket", Rc::clone(&upkeep).delete_objects());
+            tasks.spawn(Rc::clone(&upkeep).take_over_chunks());
+            tasks.spawn_vital("expiry of pins", pinning::expire_pins(Rc::clone(state)));
+        }
 
-async fn cut_partitions(state: Rc<ShardState>, call: CutPartitions, _: Caller) -> CallResult<Vec<PartitionCut>> {
-    Ok(pinning::cut(&state, call.request).await?)
-}
+        let backups = Rc::new(Self { state: Rc::clone(state), status, rounds, upkeep });
+        state.routes.add(&backups, Self::make_backup);
+        state.routes.add(&backups, Self::cut_partitions);
+        state.routes.add(&backups, Self::write_pack);
+        state.routes.add(&backups, Self::end_backup);
 
-async fn write_pack(state: Rc<ShardState>, call: WritePack, _: Caller) -> CallResult<Vec<PackOutcome>> {
-    Ok(packing::write(&state, call.request).await?)
-}
+        // Pins and records belong to the partitions, so these handlers need nothing from the service.
+        state.routes.add(state, pinning::pin_partitions);
+        state.routes.add(state, pinning::update_pins);
+        state.routes.add(state, packing::read_pinned);
+        backups
+    }
 
-async fn end_backup(state: Rc<ShardState>, call: EndBackup, _: Caller) -> CallResult<()> {
-    Ok(pinning::end(&state, (call.status, call.overtaken_count)).await?)
-}
+    /// Adds the warnings about the node's bucket and the cluster's backups. Only shard 0 has any.
+    pub(crate) fn report(&self, report: &mut ShardReport) {
+        if self.state.index == ShardIndex(0) {
+            report.warnings.extend(warnings::collect(&self.state, &self.status, &self.upkeep));
+        }
+    }
 
-fn writable_bucket(state: &ShardState) -> Result<&dyn Bucket, RoundError> {
-    match &state.bucket {
-        None => Err(RoundError::NoBucket),
-        Some(bucket) if bucket.may_write() => Ok(&**bucket),
-        Some(_) => Err(RoundError::ReadOnly),
+    /// Returns the time of the newest backup, in milliseconds since 1970. Only shard 0 knows it.
+    pub(crate) fn newest_ms(&self) -> Option<i64> {
+        self.status.get().newest_ms
+    }
+
+    async fn make_backup(self: Rc<Self>, call: CreateBackup, _: Caller) -> CallResult<MadeBackup> {
+        Ok(self.rounds.run(Trigger::Operator { is_full: call.is_full }).await?)
+    }
+
+    async fn cut_partitions(self: Rc<Self>, call: CutPartitions, _: Caller) -> CallResult<Vec<PartitionCut>> {
+        Ok(pinning::cut(&self.state, call.request).await?)
+    }
+
+    async fn write_pack(self: Rc<Self>, call: WritePack, _: Caller) -> CallResult<Vec<PackOutcome>> {
+        // A call from another node inherits the priority of its link, but reading for a backup must not delay clients.
+        self.state.shard.prefer(false);
+        Ok(packing::write(&self.state, call.request).await?)
+    }
+
+    async fn end_backup(self: Rc<Self>, call: EndBackup, _: Caller) -> CallResult<()> {
+        self.status.update(call.status, call.overtaken_count);
+        Ok(pinning::release(&self.state).await?)
     }
 }
 
-/// Runs short work on all shards of this node.
-async fn on_all_shards(
-    state: &ShardState,
-    work: impl FnOnce(&ShardState) + Copy + Send + 'static,
-) -> Result<(), RoundError> {
-    let work = move |there: Rc<ShardState>| async move { work(&there) };
-    let results = join_all(state.links.iter().map(|link| link.requests.call(MetadataVersion(0), work))).await;
-    Ok(results.into_iter().collect::<Result<(), _>>()?)
+/// Asks the metadata leader for a backup of everything that was acknowledged before the call. A full backup does not
+/// reuse any earlier pack. Cancel-safe.
+pub(crate) async fn create(state: &ShardState, is_full: bool) -> CallResult<MadeBackup> {
+    state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
+    Ok(state.rpc().call(Target::MetadataLeader, CreateBackup { is_full }).await?)
 }

@@ -15,12 +15,14 @@ pub(crate) mod waits;
 use std::rc::Rc;
 
 pub(crate) use self::reporter::Reporter;
+use crate::services::backups::Backups;
+use crate::services::tiers::Tiers;
 use crate::shard::state::ShardState;
 
 impl Reporter {
     /// Registers the handlers of all reports.
-    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
-        let reporter = Rc::new(Self { state: Rc::clone(state) });
+    pub(crate) fn start(state: &Rc<ShardState>, tiers: &Rc<Tiers>, backups: &Rc<Backups>) -> Rc<Self> {
+        let reporter = Rc::new(Self { state: Rc::clone(state), tiers: Rc::clone(tiers), backups: Rc::clone(backups) });
         state.routes.add(&reporter, shard::report);
         state.routes.add(state, node::handle);
         state.routes.add(state, security::handle);

@@ -29,8 +29,6 @@ use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
-use crate::services::backups::status::Backups;
-use crate::services::tiers::stuck::Uploads;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -93,8 +91,6 @@ pub(crate) struct ShardState {
     /// The memory of requests, responses and replicas, and its limits.
     pub(crate) memory: ShardMemory,
     pub(crate) comparisons: Comparisons,
-    pub(crate) backups: Backups,
-    pub(crate) uploads: Uploads,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     /// Time at which this state was created.
@@ -138,8 +134,6 @@ impl ShardState {
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),
-            backups: Backups::new(),
-            uploads: Uploads::default(),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),

@@ -24,6 +24,7 @@ use crate::api::admin::snapshots::{
 use crate::api::admin::verifications::{VerificationOptions, VerificationReport};
 use crate::api::admin::view::View;
 use crate::limits;
+use crate::peers::calls::MadeBackup;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
@@ -223,8 +224,8 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
     }
 
-    /// Makes a backup. The result is its time and the number of its overtaken partitions. Call it on shard 0.
-    pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<(i64, u32), String>> {
+    /// Makes a backup. Call it on shard 0.
+    pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<MadeBackup, String>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             backups::create(&here.state, is_full).await.map_err(|error| error.message)
         }))

@@ -34,12 +34,12 @@ use crate::limits;
 use crate::memory::state_memory::StateUsage;
 use crate::partitions::log::PartitionLog;
 use crate::requests::query_service::QueryService;
-use crate::services::backups::warnings::{self as bucket, BucketSnapshot};
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::reports::tables;
 use crate::services::transactions::{TransactionStats, Transactions};
 use crate::services::{Services, groups};
+use crate::shard::bucket::status::BucketStatus;
 use crate::shard::calls::Callee;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metrics::MetricsSnapshot;
@@ -222,6 +222,19 @@ pub struct ConnectionSnapshot {
     pub requests_in_flight: usize,
 }
 
+/// One shard's numbers about the bucket.
+#[derive(Debug)]
+pub struct BucketSnapshot {
+    /// The requests and the faults of the whole node.
+    pub status: BucketStatus,
+    /// The bytes that the shard still has to upload as a leader.
+    pub untiered_bytes: u64,
+    /// The partitions in which a read has run into a missing or damaged chunk.
+    pub unreadable_partitions: usize,
+    /// The time of the newest backup, in milliseconds since 1970. Only shard 0 knows it.
+    pub last_backup_ms: Option<i64>,
+}
+
 /// The connections of one shard.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionsSnapshot {
@@ -288,7 +301,12 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         differing_partitions: state.comparisons.differing(&state.store).len(),
         connection_bytes: state.memory.connection_bytes() as u64,
         transactions: here.transactions.stats(),
-        bucket: bucket::snapshot(state),
+        bucket: state.bucket.as_ref().map(|bucket| BucketSnapshot {
+            status: bucket.status(),
+            untiered_bytes: here.services.tiers.untiered_bytes(),
+            unreadable_partitions: here.services.tiers.unreadable_partition_count(),
+            last_backup_ms: here.services.backups.newest_ms(),
+        }),
         last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
         tables: tables::of_shard(state),
         state_memory: StateKind::ALL.map(|kind| state.memory.node_state.usage(kind)),

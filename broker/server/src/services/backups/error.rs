@@ -2,11 +2,12 @@
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
-use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
+use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, Bucket, BucketError};
 use ouzel_storage::StorageError;
 
 use crate::peers::call::{CallError, RpcError};
 use crate::shard::calls::ShardGone;
+use crate::shard::state::ShardState;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
@@ -76,6 +77,15 @@ impl From<ShardGone> for RoundError {
 impl From<RoundError> for CallError {
     fn from(error: RoundError) -> Self {
         Self::new(error.code(), error)
+    }
+}
+
+/// Returns the bucket, or the reason why this node cannot write to it.
+pub(super) fn writable_bucket(state: &ShardState) -> Result<&dyn Bucket, RoundError> {
+    match &state.bucket {
+        None => Err(RoundError::NoBucket),
+        Some(bucket) if bucket.may_write() => Ok(&**bucket),
+        Some(_) => Err(RoundError::ReadOnly),
     }
 }
 

@@ -6,13 +6,14 @@ use std::rc::Rc;
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{CutId, PackId, PackOutcome, PackRange, PackRequest};
+use ouzel_protocol::peer::{Caller, CutId, PackId, PackOutcome, PackRange, PackRequest};
 use ouzel_remote::{ObjectName, PackWriter, has_every_offset};
 use ouzel_runtime::pace;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use super::error::{RoundError, name_of};
-use super::{on_all_shards, writable_bucket};
+use super::error::{RoundError, name_of, writable_bucket};
+use super::pinning;
+use crate::peers::call::{Queue, ShardCall};
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
@@ -28,8 +29,20 @@ struct OpenPack<'a> {
     counted_bytes: usize,
 }
 
+/// Asks the shard that stores a partition for the next batches of a pinned range.
+pub(super) struct ReadPinned {
+    cut: CutId,
+    range: PackRange,
+    bytes_max: usize,
+}
+
+impl ShardCall for ReadPinned {
+    type Output = Result<Found, RoundError>;
+    const QUEUE: Queue = Queue::Requests;
+}
+
 /// The result of one read at the owner.
-enum Found {
+pub(super) enum Found {
     Batches(ProvenRange),
     /// The partition now starts at this offset.
     Deleted(Offset),
@@ -39,7 +52,7 @@ enum Found {
 pub(super) async fn write(state: &ShardState, request: PackRequest) -> Result<Vec<PackOutcome>, RoundError> {
     let PackRequest { cut, ranges } = request;
     let bucket = writable_bucket(state)?;
-    on_all_shards(state, move |there| there.partitions.pins.renew(cut, there.shard.now())).await?;
+    pinning::renew(state, cut).await?;
 
     let id = PackId(state.shard.random());
     let full_bytes = 2 * state.topics.setting(ClusterKey::ChunkBytes) as usize;
@@ -93,8 +106,11 @@ impl OpenPack<'_> {
         let image = state.topics.image();
         let stored = image.locate(range.partition);
         let shard = stored.and_then(|(.., partition)| image.shard_on(partition, state.node, state.links.len() as u16));
-        let work = async move |owner: Rc<ShardState>| Box::pin(read_at_owner(&owner, cut, range, bytes_max)).await;
-        state.link(shard.unwrap_or(state.index)).requests.call(image.version(), work).await?
+
+        let found = state.rpc().call_shard(shard.unwrap_or(state.index), ReadPinned { cut, range, bytes_max }).await?;
+        // A cached read on this shard returns without yielding.
+        pace().await;
+        found
     }
 
     fn count(&mut self, bytes: usize) {
@@ -112,12 +128,9 @@ impl Drop for OpenPack<'_> {
 }
 
 /// Reads the next batches of a range, if the log is still as it was at the cut (rule K4).
-async fn read_at_owner(
-    state: &ShardState,
-    cut: CutId,
-    range: PackRange,
-    bytes_max: usize,
-) -> Result<Found, RoundError> {
+pub(super) async fn read_pinned(state: Rc<ShardState>, call: ReadPinned, _: Caller) -> Result<Found, RoundError> {
+    let state = &*state;
+    let ReadPinned { cut, range, bytes_max } = call;
     let PackRange { partition: id, from, end, .. } = range;
     // A backup must not depend on slow clients, so it reads without a loan if the wait takes too long.
     let _loan = LargeReadPermit::take(state, id, from).await;

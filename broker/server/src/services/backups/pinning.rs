@@ -6,13 +6,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use ouzel_protocol::peer::{BackupStatus, CutId, CutRequest, PartitionCut};
+use ouzel_protocol::peer::{Caller, CutId, CutRequest, PartitionCut};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{pace, timeout_at};
 
 use super::error::{RoundError, name_of};
-use super::on_all_shards;
-use crate::peers::call::PeerCall;
+use crate::peers::call::{PeerCall, Queue, ShardCall};
 use crate::peers::calls::{CutPartitions, WritePack};
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
@@ -22,7 +21,7 @@ use crate::shard::pins::Pin;
 use crate::shard::state::ShardState;
 
 /// Time without a call of their round after which pins end. The round has failed by then.
-pub(super) const PIN_TIME_MAX: Duration = WritePack::TIME_LIMIT;
+const PIN_TIME_MAX: Duration = WritePack::TIME_LIMIT;
 /// Partitions whose ends are awaited together. In a busy replica set, each further wait is for newer entries.
 const END_COUNT_MAX: usize = 256;
 
@@ -32,6 +31,32 @@ struct WantedPartition {
     id: PartitionId,
     at: PartitionRef,
     tier_end: Offset,
+}
+
+/// Asks a shard for the ends of partitions that it leads, and pins them.
+pub(super) struct PinPartitions {
+    cut: CutId,
+    wanted: Vec<WantedPartition>,
+}
+
+impl ShardCall for PinPartitions {
+    type Output = Result<Vec<PartitionCut>, RoundError>;
+    const QUEUE: Queue = Queue::Requests;
+}
+
+/// Tells a shard what to do with its pins.
+#[derive(Clone)]
+pub(super) enum UpdatePins {
+    /// Keep them, because the round of this cut is still running.
+    Renew(CutId),
+    Release,
+    /// Release them if they have not been renewed for [`PIN_TIME_MAX`].
+    Expire,
+}
+
+impl ShardCall for UpdatePins {
+    type Output = ();
+    const QUEUE: Queue = Queue::Requests;
 }
 
 /// Returns the ends of partitions, as of a time after the call. Leaves out the deleted ones.
@@ -52,30 +77,51 @@ pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<P
         by_shard.entry(shard).or_default().push(WantedPartition { id, at, tier_end });
         pace_at(index).await;
     }
-    let calls = by_shard.into_iter().map(|(shard, wanted)| async move {
-        let work = async move |owner: Rc<ShardState>| cut_at_owner(&owner, cut, &wanted).await;
-        state.link(shard).requests.call(version, work).await?
-    });
+
+    let calls = by_shard
+        .into_iter()
+        .map(|(shard, wanted)| async move { state.rpc().call_shard(shard, PinPartitions { cut, wanted }).await? });
     Ok(try_join_all(calls).await?.concat())
 }
 
-/// Notes the result of a round, and ends all pins.
-pub(super) async fn end(state: &ShardState, (status, overtaken_count): (BackupStatus, u32)) -> Result<(), RoundError> {
-    state.backups.hear(status, overtaken_count);
-    on_all_shards(state, |there| there.partitions.pins.release_if(|_| true)).await
+/// Keeps the pins of a cut from expiring, on all shards.
+pub(super) async fn renew(state: &ShardState, cut: CutId) -> Result<(), RoundError> {
+    state.rpc().call_all_shards(UpdatePins::Renew(cut)).await?;
+    Ok(())
 }
 
-/// Ends the pins of a round whose end this node has not heard of.
-pub(super) async fn expire(state: &ShardState) -> Result<(), RoundError> {
-    on_all_shards(state, |there| there.partitions.pins.release_if(|used_at| there.shard.now() - used_at > PIN_TIME_MAX))
-        .await
+/// Releases the pins on all shards.
+pub(super) async fn release(state: &ShardState) -> Result<(), RoundError> {
+    state.rpc().call_all_shards(UpdatePins::Release).await?;
+    Ok(())
 }
 
-async fn cut_at_owner(
-    state: &ShardState,
-    cut: CutId,
-    wanted: &[WantedPartition],
+/// Releases the pins of rounds whose end this node never heard about, until the broker stops.
+pub(super) async fn expire_pins(state: Rc<ShardState>) {
+    while !state.stops_within(PIN_TIME_MAX / 4).await {
+        // A shard that has stopped has no pins.
+        let _ = state.rpc().call_all_shards(UpdatePins::Expire).await;
+    }
+}
+
+pub(super) async fn update_pins(state: Rc<ShardState>, call: UpdatePins, _: Caller) {
+    let pins = &state.partitions.pins;
+    let now = state.shard.now();
+    match call {
+        UpdatePins::Renew(cut) => pins.renew(cut, now),
+        UpdatePins::Release => pins.release_if(|_| true),
+        UpdatePins::Expire => pins.release_if(|used_at| now - used_at > PIN_TIME_MAX),
+    }
+}
+
+pub(super) async fn pin_partitions(
+    state: Rc<ShardState>,
+    call: PinPartitions,
+    _: Caller,
 ) -> Result<Vec<PartitionCut>, RoundError> {
+    let state = &*state;
+    let PinPartitions { cut, wanted } = call;
+
     // All replica sets ask their majorities at the same time. A failure shows again at the first partition of its set.
     let leader_wait = LeaderWait::begin(state);
     let mut by_set = BTreeMap::new();

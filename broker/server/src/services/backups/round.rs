@@ -1,26 +1,29 @@
 //! One round: takes a cut, has the missing offsets packed, and writes the backup object (rules K5 to K7). Runs on shard
 //! 0 of the leader of the metadata.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
+use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
-use ouzel_protocol::peer::{BackupStatus, PackRequest, PartitionCut};
+use ouzel_protocol::peer::{BackupStatus, PackId, PackRequest, PartitionCut};
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan, ReusedPacks, find_gaps};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::sync::Semaphore;
+use ouzel_runtime::{Instant, timeout_at};
 use ouzel_transactions::limits::HOLD_MS_MAX;
 
 use super::cut::{self, Cut};
-use super::error::{RoundError, name_of};
-use super::writable_bucket;
+use super::error::{RoundError, name_of, writable_bucket};
+use super::status::KnownStatus;
 use crate::peers::call::PeerCall;
 use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
-use crate::services::backups::status::Plans;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
@@ -42,7 +45,30 @@ pub(super) enum Trigger {
     Operator { is_full: bool },
 }
 
+/// What the metadata leader carries over from one round to the next.
+pub(super) struct Rounds {
+    state: Rc<ShardState>,
+    status: Rc<KnownStatus>,
+    /// Allows one round at a time. A round holds the permit from before its cut until it has announced its result.
+    turn: Semaphore,
+    plans: RefCell<Plans>,
+    /// The earliest time for the next cut, which lets transaction commits catch up after the last one (rule K1).
+    next_cut_at: Cell<Option<Instant>>,
+}
+
+/// The plans of this node's last round, whose packs the next round can reuse.
+#[derive(Default)]
+struct Plans {
+    /// The metadata term in which they were made. Another leader may delete their packs (rule K14).
+    term: Option<u64>,
+    /// A time before the oldest of their packs, in milliseconds since 1970.
+    since_ms: i64,
+    partitions: BTreeMap<PartitionId, PartitionPlan>,
+}
+
+/// A running round.
 struct Round<'a> {
+    rounds: &'a Rounds,
     state: &'a ShardState,
     /// The term in which this node leads the metadata.
     term: Option<u64>,
@@ -51,29 +77,101 @@ struct Round<'a> {
     overtaken_count: usize,
 }
 
-/// Makes a backup after any round that runs now, and tells all nodes the result. Cancel-safe.
-pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<MadeBackup, RoundError> {
-    let _turn = state.backups.turn.acquire(1).await;
-    let now_ms = state.shard.wall_ms();
-    let term = cut::term(state);
-    let is_full = trigger == Trigger::Operator { is_full: true };
-    let Plans { since_ms, partitions, .. } = Some(state.backups.plans.take())
-        .filter(|plans| !is_full && plans.term == term && now_ms.abs_diff(plans.since_ms) < PACK_REUSE_MS)
-        .unwrap_or(Plans { term, since_ms: now_ms, partitions: BTreeMap::new() });
-    let plans = RefCell::new(partitions);
-    let mut round = Round { state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
-
-    let attempts = timeout_at(&state.shard, state.shard.now() + CreateBackup::TIME_LIMIT, round.attempts(trigger));
-    let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
-        Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
-        Either::Right(_) => return Err(RoundError::Stopping),
-    };
-    // The announcement of a deposed leader would end the pins of its successor.
-    if cut::term(state) == round.term && !matches!(made, Err(RoundError::Deposed)) {
-        state.backups.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
-        announce(state, &made).await;
+impl Rounds {
+    pub(super) fn new(state: &Rc<ShardState>, status: &Rc<KnownStatus>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            status: Rc::clone(status),
+            turn: Semaphore::new(1),
+            plans: RefCell::default(),
+            next_cut_at: Cell::new(None),
+        })
     }
-    made
+
+    /// Waits for any running round, makes a backup, and tells all nodes the result. Cancel-safe.
+    pub(super) async fn run(&self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+        let state = &*self.state;
+        let _turn = self.turn.acquire(1).await;
+        let term = cut::term(state);
+        let Plans { since_ms, partitions, .. } = self.take_reusable_plans(trigger, term);
+        let plans = RefCell::new(partitions);
+        let mut round = Round { rounds: self, state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
+
+        let attempts = timeout_at(&state.shard, state.shard.now() + CreateBackup::TIME_LIMIT, round.attempts(trigger));
+        let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
+            Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
+            Either::Right(_) => return Err(RoundError::Stopping),
+        };
+
+        // A deposed leader must stay silent, because its announcement would release the pins of its successor.
+        if cut::term(state) == term && !matches!(made, Err(RoundError::Deposed)) {
+            self.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
+            self.announce(&made).await;
+        }
+        made
+    }
+
+    /// Returns whether a round could start without waiting.
+    pub(super) fn is_idle(&self) -> bool {
+        self.turn.available() > 0
+    }
+
+    /// Drops the plans of the last round, so that the next one packs everything again.
+    pub(super) fn forget_plans(&self) {
+        self.plans.take();
+    }
+
+    /// Waits until no round is running. Then calls `keep` with each pack that the next round may reuse, and returns the
+    /// metadata as of that moment (rule K12).
+    pub(super) async fn between_rounds(&self, mut keep: impl FnMut(PackId)) -> Result<Arc<MetadataImage>, RoundError> {
+        let _turn = self.turn.acquire(1).await;
+        let image = cut::current_image(&self.state, cut::term(&self.state)).await?;
+
+        let plans = self.plans.take();
+        let pieces = plans.partitions.values().flat_map(|plan| &plan.backup().pieces);
+        pieces.for_each_paced(|piece| keep(piece.pack)).await;
+        self.plans.replace(plans);
+        Ok(image)
+    }
+
+    /// Takes the plans of the last round, or returns empty ones if this round must not reuse their packs.
+    fn take_reusable_plans(&self, trigger: Trigger, term: Option<u64>) -> Plans {
+        let plans = self.plans.take();
+        let now_ms = self.state.shard.wall_ms();
+        let is_full = trigger == Trigger::Operator { is_full: true };
+        if is_full || plans.term != term || now_ms.abs_diff(plans.since_ms) >= PACK_REUSE_MS {
+            return Plans { term, since_ms: now_ms, partitions: BTreeMap::new() };
+        }
+        plans
+    }
+
+    /// Logs a change of the status, and tells all nodes that the round has ended.
+    async fn announce(&self, made: &Result<MadeBackup, RoundError>) {
+        let before = self.status.get();
+        let mut status = BackupStatus { failure: None, ..before };
+        match made {
+            Ok(MadeBackup { time_ms, .. }) => {
+                if before.failure.is_some() || before.newest_ms.is_none() {
+                    tracing::info!(time_ms, "backup completed");
+                }
+                status.newest_ms = Some(*time_ms);
+            }
+            Err(error) => {
+                if before.failure.is_none() {
+                    tracing::warn!(%error, "backup failed");
+                }
+                if let RoundError::LacksChunk { time_ms, .. } = error {
+                    status.newest_ms = Some(*time_ms);
+                }
+                let text = status.failure.insert(error.to_string());
+                text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            }
+        }
+
+        // A node that misses this call hears of the next round, and its pins expire.
+        let overtaken_count = made.as_ref().map_or(self.status.overtaken_count(), |made| made.overtaken_count);
+        self.state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
+    }
 }
 
 impl Round<'_> {
@@ -138,14 +236,17 @@ impl Round<'_> {
         };
         // A lost chunk must not keep all other records out of the backups.
         let lacking = gap.map(|(id, _)| name_of(&cut.image, id));
-        let made @ (time_ms, _) = self.publish(cut).await?;
-        lacking.map_or(Ok(made), |partition| Err(RoundError::LacksChunk { partition, time_ms }))
+        let made = self.publish(cut).await?;
+        match lacking {
+            Some(partition) => Err(RoundError::LacksChunk { partition, time_ms: made.time_ms }),
+            None => Ok(made),
+        }
     }
 
     /// Takes a cut, once commits have had as much time as the last one has taken from them.
     async fn cut(&mut self) -> Result<Cut, RoundError> {
-        let ShardState { shard, backups, .. } = self.state;
-        if let Some(at) = backups.next_cut_at.get() {
+        let shard = &self.state.shard;
+        if let Some(at) = self.rounds.next_cut_at.get() {
             shard.sleep_until(at).await;
         }
 
@@ -153,7 +254,7 @@ impl Round<'_> {
         let cut = Box::pin(cut::take(self.state, self.term)).await;
         let time = shard.now() - begun;
         self.cut_time += time;
-        backups.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
+        self.rounds.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
         cut
     }
 
@@ -221,7 +322,8 @@ impl Round<'_> {
     async fn publish(&mut self, cut: Cut) -> Result<MadeBackup, RoundError> {
         let state = self.state;
         // The names keep the order of the backups, also if a clock goes back.
-        let time_ms = cut.time_ms.max(state.backups.status().newest_ms.map_or(0, |newest| newest.saturating_add(1)));
+        let newest_ms = self.rounds.status.get().newest_ms;
+        let time_ms = cut.time_ms.max(newest_ms.map_or(0, |newest_ms| newest_ms.saturating_add(1)));
         let partitions =
             self.plans.get_mut().iter().map(|(id, plan)| (*id, plan.backup().clone())).collect_paced().await;
         let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
@@ -238,34 +340,6 @@ impl Round<'_> {
         cut::current_image(state, self.term).await?;
         let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
         writable_bucket(state)?.put(name, vec![object.into()]).await?;
-        Ok((time_ms, overtaken_count))
+        Ok(MadeBackup { time_ms, overtaken_count })
     }
-}
-
-/// Logs a change of the status, and tells all nodes that the round has ended.
-async fn announce(state: &ShardState, made: &Result<MadeBackup, RoundError>) {
-    let before = state.backups.status();
-    let mut status = BackupStatus { failure: None, ..before };
-    match made {
-        Ok((time_ms, _)) => {
-            if before.failure.is_some() || before.newest_ms.is_none() {
-                tracing::info!(time_ms, "backup completed");
-            }
-            status.newest_ms = Some(*time_ms);
-        }
-        Err(error) => {
-            if before.failure.is_none() {
-                tracing::warn!(%error, "backup failed");
-            }
-            if let RoundError::LacksChunk { time_ms, .. } = error {
-                status.newest_ms = Some(*time_ms);
-            }
-            let text = status.failure.insert(error.to_string());
-            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-        }
-    }
-
-    // A node that misses this call hears of the next round, and its pins expire.
-    let overtaken_count = made.as_ref().map_or(state.backups.overtaken_count.get(), |(_, count)| *count);
-    state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
 }

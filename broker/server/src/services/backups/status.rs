@@ -1,67 +1,55 @@
-//! The state of backups: the results of earlier rounds, which shard 0 keeps. `services/backups.rs` does the work.
+//! What a node knows about the cluster's backups. It finds the newest one in the bucket when it starts, and after that
+//! the metadata leader tells it how each round ended.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use ouzel_protocol::PartitionId;
 use ouzel_protocol::peer::BackupStatus;
-use ouzel_remote::PartitionPlan;
-use ouzel_runtime::Instant;
-use ouzel_runtime::sync::Semaphore;
 
-/// The state of backups on one shard. Only shard 0 uses the public fields.
-pub(crate) struct Backups {
-    /// A round holds the one permit from before its cut until its object is written.
-    pub(crate) turn: Semaphore,
-    /// The plans of the last round of this node.
-    pub(crate) plans: RefCell<Plans>,
-    /// Set once this node has looked for the newest backup in the bucket.
-    pub(crate) is_listed: Cell<bool>,
-    /// The reason why this node, as the leader, has not copied all chunks of the predecessors.
-    pub(crate) takeover_failure: RefCell<Option<String>>,
-    /// The reason why the last sweep of this node, as the leader, has ended early.
-    pub(crate) deletion_failure: RefCell<Option<String>>,
-    /// The time until which commits may catch up after the last cut (rule K1).
-    pub(crate) next_cut_at: Cell<Option<Instant>>,
-    /// The number of overtaken partitions in the newest backup (rule K6).
-    pub(crate) overtaken_count: Cell<u32>,
+use crate::services::tiers::Tiers;
+
+/// The status of backups as far as this node has heard. Only shard 0 hears anything.
+pub(super) struct KnownStatus {
+    tiers: Rc<Tiers>,
     status: RefCell<BackupStatus>,
+    overtaken_count: Cell<u32>,
+    /// The time of the newest backup when a failure last triggered an audit of the tiers.
+    audited_backup_ms: Cell<Option<i64>>,
 }
 
-/// The pieces that the next round may use again.
-#[derive(Default)]
-pub(crate) struct Plans {
-    /// The term of the metadata in which they were made. Another leader may delete their packs (rule K14).
-    pub(crate) term: Option<u64>,
-    /// A time before the oldest of their packs, in milliseconds since 1970.
-    pub(crate) since_ms: i64,
-    pub(crate) partitions: BTreeMap<PartitionId, PartitionPlan>,
-}
-
-impl Backups {
-    pub(crate) fn new() -> Self {
-        Self {
-            turn: Semaphore::new(1),
-            plans: RefCell::default(),
-            is_listed: Cell::new(false),
-            takeover_failure: RefCell::default(),
-            deletion_failure: RefCell::default(),
-            next_cut_at: Cell::default(),
-            overtaken_count: Cell::default(),
+impl KnownStatus {
+    pub(super) fn new(tiers: &Rc<Tiers>) -> Rc<Self> {
+        Rc::new(Self {
+            tiers: Rc::clone(tiers),
             status: RefCell::default(),
-        }
+            overtaken_count: Cell::new(0),
+            audited_backup_ms: Cell::new(None),
+        })
     }
 
-    /// Returns the status as far as this node has heard of it.
-    pub(crate) fn status(&self) -> BackupStatus {
+    pub(super) fn get(&self) -> BackupStatus {
         self.status.borrow().clone()
     }
 
-    /// Takes a later status. The time of the newest backup never falls.
-    pub(crate) fn hear(&self, heard: BackupStatus, overtaken_count: u32) {
-        if heard.newest_ms >= self.status.borrow().newest_ms {
+    /// Returns the number of partitions whose records were deleted before the newest backup could pack them (rule K6).
+    pub(super) fn overtaken_count(&self) -> u32 {
+        self.overtaken_count.get()
+    }
+
+    /// Records a later status. The time of the newest backup never goes back.
+    pub(super) fn update(&self, update: BackupStatus, overtaken_count: u32) {
+        let mut status = self.status.borrow_mut();
+        if update.newest_ms >= status.newest_ms {
+            status.newest_ms = update.newest_ms;
             self.overtaken_count.set(overtaken_count);
         }
-        self.status.replace_with(|known| BackupStatus { newest_ms: known.newest_ms.max(heard.newest_ms), ..heard });
+        status.failure = update.failure;
+
+        // The round may have failed because a chunk is missing, which an audit can repair (rule B16). One audit per
+        // backup is enough, however often the rounds after it fail.
+        if status.failure.is_some() && status.newest_ms != self.audited_backup_ms.get() {
+            self.audited_backup_ms.set(status.newest_ms);
+            self.tiers.request_audit();
+        }
     }
 }

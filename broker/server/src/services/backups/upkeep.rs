@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::{ClusterKey, Command};
 use ouzel_protocol::PartitionId;
+use ouzel_protocol::native::Finding;
 use ouzel_remote::{BackupNeeds, Bucket, ListedBackup, Mark, SweepCounts, SweepError, Sweeper, TierTable, take_over};
 use ouzel_runtime::pace;
 
-use super::cut;
-use super::error::{RoundError, name_of};
-use super::writable_bucket;
+use super::error::{RoundError, name_of, writable_bucket};
+use super::round::Rounds;
 use crate::requests::paced::Paced;
 use crate::shard::lost_chunk;
 use crate::shard::metadata_changes::propose;
@@ -27,34 +27,104 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Partitions whose chunks are copied at once.
 const TAKEOVER_COUNT_MAX: usize = 4;
 
-/// Copies the chunks of the predecessors. Ends when the metadata names none.
-pub(crate) async fn take_over_chunks(state: Rc<ShardState>) {
-    let mut done = BTreeSet::new();
-    while !state.topics.image().predecessors().is_empty() {
-        let failure = match bucket_of_leader(&state) {
-            Some(bucket) => Box::pin(copy_chunks(&state, bucket, &mut done)).await.err(),
-            None => None,
-        };
-        let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { LOOK_PAUSE_MAX };
-        note(
-            &state.backups.takeover_failure,
-            failure,
-            "could not copy some chunks from the cluster that this one was recovered from",
-        );
-        if state.stops_within(interval(&state).min(pause_max)).await {
-            return;
-        }
-    }
-    state.backups.takeover_failure.take();
+/// The housekeeping in the bucket, and the reasons why it last failed while this node was the leader.
+pub(super) struct Upkeep {
+    state: Rc<ShardState>,
+    rounds: Rc<Rounds>,
+    takeover_failure: RefCell<Option<String>>,
+    deletion_failure: RefCell<Option<String>>,
 }
 
-/// Deletes unused objects until the broker stops.
-pub(crate) async fn delete_objects(state: Rc<ShardState>) {
-    while !state.stops_within(interval(&state).min(LOOK_PAUSE_MAX)).await {
-        if let Some(bucket) = bucket_of_leader(&state) {
-            Box::pin(sweep_while_leading(&state, bucket)).await;
-            state.backups.deletion_failure.take();
+impl Upkeep {
+    pub(super) fn new(state: &Rc<ShardState>, rounds: &Rc<Rounds>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            rounds: Rc::clone(rounds),
+            takeover_failure: RefCell::default(),
+            deletion_failure: RefCell::default(),
+        })
+    }
+
+    /// Returns the warnings about work that is unfinished or has failed.
+    pub(super) fn warnings(&self) -> Vec<Finding> {
+        let mut warnings = Vec::new();
+        for old in self.state.topics.image().predecessors() {
+            warnings.push(Finding {
+                what: format!("the cluster still reads chunks from cluster {old}"),
+                advice: "keep the old cluster's folder in the bucket until the chunks have been copied".to_owned(),
+            });
         }
+
+        if let Some(reason) = &*self.takeover_failure.borrow() {
+            warnings.push(Finding {
+                what: format!("the cluster cannot copy chunks from the cluster it was restored from: {reason}"),
+                advice: "the copy is retried every minute".to_owned(),
+            });
+        }
+        if let Some(reason) = &*self.deletion_failure.borrow() {
+            warnings.push(Finding {
+                what: format!("unused objects could not be deleted from the bucket: {reason}"),
+                advice: "the next cleanup will try again; if a backup is damaged, delete it by hand or let it expire"
+                    .to_owned(),
+            });
+        }
+        warnings
+    }
+
+    /// Copies the chunks of the clusters that this one was restored from, until the metadata no longer names any.
+    pub(super) async fn take_over_chunks(self: Rc<Self>) {
+        let state = &*self.state;
+        let mut done = BTreeSet::new();
+        while !state.topics.image().predecessors().is_empty() {
+            let failure = match bucket_of_leader(state) {
+                Some(bucket) => Box::pin(copy_chunks(state, bucket, &mut done)).await.err(),
+                None => None,
+            };
+            let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { LOOK_PAUSE_MAX };
+            let message = "could not copy some chunks from the cluster that this one was recovered from";
+            note(&self.takeover_failure, failure, message);
+
+            if state.stops_within(interval(state).min(pause_max)).await {
+                return;
+            }
+        }
+        self.takeover_failure.take();
+    }
+
+    /// Deletes unused objects until the broker stops.
+    pub(super) async fn delete_objects(self: Rc<Self>) {
+        let state = &*self.state;
+        while !state.stops_within(interval(state).min(LOOK_PAUSE_MAX)).await {
+            if let Some(bucket) = bucket_of_leader(state) {
+                Box::pin(self.sweep_while_leading(bucket)).await;
+                self.deletion_failure.take();
+            }
+        }
+    }
+
+    async fn sweep_while_leading(&self, bucket: &dyn Bucket) {
+        let state = &*self.state;
+        let mut sweeper = Sweeper::new(bucket, state.cluster_id());
+        loop {
+            // Waiting for an interval lets the other nodes learn about the marked tiers, and finish reading older ones.
+            let marked = self.mark(&sweeper).await;
+            if !leads_for(state, if marked.is_ok() { Duration::MAX } else { RETRY_PAUSE_MAX }).await {
+                return;
+            }
+
+            // A mark only fails because of an election or a bucket outage, and the status already shows both.
+            if let Ok(mark) = marked {
+                let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
+                note(&self.deletion_failure, failure, "could not delete unused objects from the bucket");
+            }
+        }
+    }
+
+    /// Records the tiers, and the packs that no future backup can use (rule K12).
+    async fn mark(&self, sweeper: &Sweeper<'_>) -> Result<Mark, RoundError> {
+        let mut packs = sweeper.list_packs().await?;
+        let image = self.rounds.between_rounds(|pack| _ = packs.remove(&pack)).await?;
+        Ok(Mark { tiers: self.state.shard.offload(async move { TierTable::of(&image) }).await, packs })
     }
 }
 
@@ -84,36 +154,6 @@ async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSe
         return Err(format!("{}: {error}; {remedy}", name_of(&image, id)));
     }
     propose(state, Command::ForgetPredecessors).await.map(drop).map_err(|(_, text)| text)
-}
-
-async fn sweep_while_leading(state: &ShardState, bucket: &dyn Bucket) {
-    let mut sweeper = Sweeper::new(bucket, state.cluster_id());
-    loop {
-        // The interval lets the other nodes learn of the marked tiers, and finish their reads of older ones.
-        let marked = mark(state, &sweeper).await;
-        if !leads_for(state, if marked.is_ok() { Duration::MAX } else { RETRY_PAUSE_MAX }).await {
-            return;
-        }
-
-        // The status has the reasons why a mark can fail: a fault of the bucket, or an election.
-        if let Ok(mark) = marked {
-            let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
-            note(&state.backups.deletion_failure, failure, "could not delete unused objects from the bucket");
-        }
-    }
-}
-
-/// Takes a mark between two rounds (rule K12).
-async fn mark(state: &ShardState, sweeper: &Sweeper<'_>) -> Result<Mark, RoundError> {
-    let mut packs = sweeper.list_packs().await?;
-    let _turn = state.backups.turn.acquire(1).await;
-    let image = cut::current_image(state, cut::term(state)).await?;
-
-    let plans = state.backups.plans.take();
-    let pieces = plans.partitions.values().flat_map(|plan| &plan.backup().pieces);
-    pieces.for_each_paced(|piece| _ = packs.remove(&piece.pack)).await;
-    state.backups.plans.replace(plans);
-    Ok(Mark { tiers: state.shard.offload(async move { TierTable::of(&image) }).await, packs })
 }
 
 async fn sweep(

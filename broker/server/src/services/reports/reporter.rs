@@ -2,9 +2,13 @@
 
 use std::rc::Rc;
 
+use crate::services::backups::Backups;
+use crate::services::tiers::Tiers;
 use crate::shard::state::ShardState;
 
 /// Collects the reports of the other services.
 pub(crate) struct Reporter {
     pub(super) state: Rc<ShardState>,
+    pub(super) tiers: Rc<Tiers>,
+    pub(super) backups: Rc<Backups>,
 }

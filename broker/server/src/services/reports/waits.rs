@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 
 use ouzel_protocol::native::Finding;
 
+use crate::shard::report::WARNING_COUNT_MAX;
 use crate::shard::state::ShardState;
-
-/// Most warnings of each kind from one shard. The others appear when these are gone.
-pub(crate) const WARNING_COUNT_MAX: usize = 3;
 
 pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
     let replicas = state.replicas.borrow();

@@ -1,6 +1,8 @@
 //! Discards a tier, but only after verifying that every replica has its records on disk (rule B17). Looking at the
 //! leader is not enough, because a follower whose disk was once full has dropped its tiered segments for good.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,24 +44,76 @@ struct TierVersion {
     generation: u32,
 }
 
-/// Begins to discard the tier of a partition that this shard leads. Does nothing if that has begun already, or if the
-/// shard is busy with other tiers. Returns whether the tier is being discarded.
-pub(super) fn begin(state: &Rc<ShardState>, id: PartitionId, cause: Cause) -> bool {
-    let mut discards = state.uploads.discards.borrow_mut();
-    if discards.contains_key(&id) {
-        return true;
-    }
-    if discards.values().filter(|failure| failure.is_none()).count() >= remaining::CONCURRENT_COUNT_MAX {
-        return false;
+/// The tiers that one shard is discarding.
+pub(super) struct Discards {
+    state: Rc<ShardState>,
+    /// The running discards, each with the reason why its last verification failed, if it did.
+    running: RefCell<BTreeMap<PartitionId, Option<String>>>,
+}
+
+impl Discards {
+    pub(super) fn new(state: &Rc<ShardState>) -> Rc<Self> {
+        Rc::new(Self { state: Rc::clone(state), running: RefCell::default() })
     }
 
-    discards.insert(id, None);
-    let state = Rc::clone(state);
-    state.shard.clone().spawn(async move {
-        Box::pin(discard(&state, id, cause)).await;
-        state.uploads.discards.borrow_mut().remove(&id);
-    });
-    true
+    /// Starts discarding the tier of a partition that this shard leads, unless that has started already or the shard is
+    /// busy with other tiers. Returns whether the tier is being discarded.
+    pub(super) fn begin(self: &Rc<Self>, id: PartitionId, cause: Cause) -> bool {
+        let mut running = self.running.borrow_mut();
+        if running.contains_key(&id) {
+            return true;
+        }
+        if running.values().filter(|failure| failure.is_none()).count() >= remaining::CONCURRENT_COUNT_MAX {
+            return false;
+        }
+
+        running.insert(id, None);
+        let discards = Rc::clone(self);
+        self.state.shard.spawn(async move {
+            Box::pin(discards.discard(id, cause)).await;
+            discards.running.borrow_mut().remove(&id);
+        });
+        true
+    }
+
+    /// Returns the reason why a running discard has not succeeded yet, if its last verification failed.
+    pub(super) fn failure(&self, id: PartitionId) -> Option<String> {
+        self.running.borrow().get(&id)?.clone()
+    }
+
+    /// Tries to discard a tier until it is gone, or until there is no longer a reason to.
+    async fn discard(&self, id: PartitionId, cause: Cause) -> Option<()> {
+        let state = &*self.state;
+        let version = discardable(state, id, cause)?;
+        let mut verification = begin_verification(&state.topics.image(), id)?;
+        loop {
+            let verified = verify(state, &mut verification).await;
+            if let Cause::LostChunk(offset) = cause
+                && PartitionLog::new(state, id).probe_chunk(offset).await
+            {
+                return None;
+            }
+            if discardable(state, id, cause)? != version {
+                return None;
+            }
+
+            if verified.is_ok() {
+                // The change has no effect if an upload overtakes it, and then the loop tries again.
+                let step = TierStep::Discard { seen: state.topics.tier(id)?.newest_id()? };
+                let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
+                let is_committed = change_tiers(state, &[change]).await.is_ok();
+                if is_committed && state.topics.tier(id)?.generation > version.generation {
+                    log_discard(id, cause);
+                    return Some(());
+                }
+            }
+
+            self.running.borrow_mut().insert(id, verified.err().map(|reason| reason.to_string()));
+            if state.stops_within(RETRY_PAUSE).await {
+                return None;
+            }
+        }
+    }
 }
 
 /// Begins to verify the replicas of a partition up to the end of its tier; `None` if the partition is deleted.
@@ -71,49 +125,6 @@ pub(super) fn begin_verification(image: &MetadataImage, id: PartitionId) -> Opti
 /// Checks that every replica has the records from `start` on, as far as a verification has seen.
 pub(super) fn check_start(verification: &ReplicaVerification, start: Offset) -> Result<(), TierNeeded> {
     verification.missing_start(start).map_or(Ok(()), |(node, end)| Err(TierNeeded::Missing { node, end }))
-}
-
-/// Tries to discard a tier until it is gone, or until there is no reason to any more.
-async fn discard(state: &ShardState, id: PartitionId, cause: Cause) -> Option<()> {
-    let version = discardable(state, id, cause)?;
-    let mut verification = begin_verification(&state.topics.image(), id)?;
-    loop {
-        let verified = verify(state, &mut verification).await;
-        if let Cause::LostChunk(offset) = cause
-            && PartitionLog::new(state, id).probe_chunk(offset).await
-        {
-            return None;
-        }
-        if discardable(state, id, cause)? != version {
-            return None;
-        }
-
-        if verified.is_ok() {
-            // The change has no effect if an upload overtakes it, and then the loop tries again.
-            let step = TierStep::Discard { seen: state.topics.tier(id)?.newest_id()? };
-            let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
-            if change_tiers(state, &[change]).await.is_ok() && state.topics.tier(id)?.generation > version.generation {
-                match cause {
-                    Cause::Compaction => tracing::info!(
-                        partition = id.0,
-                        "discarded a partition's tiered copy so that it can be compacted"
-                    ),
-                    Cause::LostChunk(Offset(offset)) => {
-                        tracing::warn!(
-                            partition = id.0,
-                            offset,
-                            "a chunk is missing from the bucket; re-uploading the partition"
-                        );
-                    }
-                }
-                return Some(());
-            }
-        }
-        state.uploads.discards.borrow_mut().insert(id, verified.err().map(|reason| reason.to_string()));
-        if state.stops_within(RETRY_PAUSE).await {
-            return None;
-        }
-    }
 }
 
 /// Checks that every replica has all records of the tier.
@@ -146,4 +157,15 @@ fn discardable(state: &ShardState, id: PartitionId, cause: Cause) -> Option<Tier
     let keeps_records = !rules.tiering.is_enabled && state.store.log_start(id).ok()? <= tier.start;
     let version = TierVersion { first_epoch: partition.leader_epoch, generation: tier.generation };
     (has_reason && keeps_records && state.topics.leads(partition)).then_some(version)
+}
+
+fn log_discard(id: PartitionId, cause: Cause) {
+    match cause {
+        Cause::Compaction => {
+            tracing::info!(partition = id.0, "discarded a partition's tiered copy so that it can be compacted");
+        }
+        Cause::LostChunk(Offset(offset)) => {
+            tracing::warn!(partition = id.0, offset, "a chunk is missing from the bucket; re-uploading the partition");
+        }
+    }
 }

@@ -4,7 +4,7 @@
 //!
 //! The shard remembers the oldest chunk of each tier, so it reads a manifest only if that tier will change.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,13 +15,28 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 use ouzel_remote::{ChunkError, ChunkReader, ManifestWalk, Span};
 use ouzel_runtime::pace;
 
-use super::discard::{self, Cause};
-use crate::services::tiers::stuck::Obstacle;
+use super::discard::{Cause, Discards};
+use super::stuck::Stuck;
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 
 /// Manifests that a shard reads at once.
 const READ_COUNT_MAX: usize = 8;
+
+/// The retention of one shard's tiers.
+pub(super) struct Expiry {
+    state: Rc<ShardState>,
+    discards: Rc<Discards>,
+    oldest_chunks: RefCell<BTreeMap<PartitionId, OldestChunk>>,
+    stuck: RefCell<BTreeMap<PartitionId, Stuck>>,
+}
+
+/// The oldest chunk of a tier, as of the last time that its size in the metadata was found to be correct.
+#[derive(Clone, Copy)]
+struct OldestChunk {
+    tier_start: Offset,
+    entry: ChunkEntry,
+}
 
 /// A tier whose manifest has to be read.
 struct Candidate {
@@ -42,92 +57,128 @@ struct ChunkRetention {
     local_start: Offset,
 }
 
-/// Returns the changes that retention needs. Begins no read after one interval, or after an outage.
-pub(super) async fn changes(state: &Rc<ShardState>) -> Vec<TierChange> {
-    let candidates = look(state).await;
-    let mut changes = Vec::new();
-    // On a full disk, the metadata log has room only for changes that free space.
-    let Some(bucket) = state.bucket.as_deref().filter(|_| !state.store.refuses_appends()) else { return changes };
-
-    let interval = Duration::from_millis(state.topics.setting(ClusterKey::UploadIntervalMs));
-    let deadline = Cell::new(state.shard.now() + interval);
-    let in_time = candidates.iter().take_while(|_| state.shard.now() < deadline.get());
-    let reads = in_time.map(async |one| (one, expire(ChunkReader::new(bucket, state.cluster_id(), one.id), one).await));
-    let mut outcomes = stream::iter(reads).buffer_unordered(READ_COUNT_MAX);
-    while let Some((&Candidate { id, first_epoch, tier, .. }, outcome)) = outcomes.next().await {
-        let mut obstacles = state.uploads.expiry_obstacles.borrow_mut();
-        match outcome {
-            Ok((step, oldest)) => {
-                obstacles.remove(&id);
-                match oldest.filter(|_| tier.after(step) == Some(tier)) {
-                    Some(oldest) => _ = state.uploads.oldest_chunks.borrow_mut().insert(id, (tier.start, oldest)),
-                    None => changes.push(TierChange { partition: id, first_epoch, step }),
-                }
-            }
-            Err(error) if error.is_damage() => {
-                let problem = format!("cannot apply its retention to the bucket: {error}");
-                let remedy = lost_chunk::remedy(state, id, &error);
-                obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
-            }
-            Err(_) => deadline.set(state.shard.now()),
-        }
+impl Expiry {
+    pub(super) fn new(state: &Rc<ShardState>, discards: &Rc<Discards>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            discards: Rc::clone(discards),
+            oldest_chunks: RefCell::default(),
+            stuck: RefCell::default(),
+        })
     }
-    changes
-}
 
-/// Returns the tiers whose manifests have to be read. Also begins to discard the tiers of compacted topics, and forgets
-/// the partitions that have left.
-async fn look(state: &Rc<ShardState>) -> Vec<Candidate> {
-    let image = state.topics.image();
-    let known_chunks = state.uploads.oldest_chunks.take();
-    let mut obstacles = BTreeMap::new();
-    let mut candidates = Vec::new();
-    for (id, &tier) in image.tiers() {
-        pace().await;
-        let (Some(newest), Ok(local_start)) = (tier.newest, state.store.log_start(id)) else { continue };
-        let Some((topic, _, partition)) = image.locate(id).filter(|(.., one)| state.topics.leads(one)) else {
-            continue;
-        };
-        let first_epoch = partition.leader_epoch;
-        let rules = topic.config.rules();
+    pub(super) fn stuck(&self) -> BTreeMap<PartitionId, Stuck> {
+        self.stuck.borrow().clone()
+    }
 
-        if rules.compaction.is_some() {
-            let mut reason = "some of its records may be only in the bucket".to_owned();
-            if local_start <= tier.start && !rules.tiering.is_enabled {
-                discard::begin(state, id, Cause::Compaction);
-                let Some(Some(failure)) = state.uploads.discards.borrow().get(&id).cloned() else { continue };
-                reason = failure;
+    /// Returns the changes that retention needs. Stops starting reads after one upload interval, or if the bucket fails.
+    pub(super) async fn changes(&self) -> Vec<TierChange> {
+        let state = &*self.state;
+        let candidates = self.find_candidates().await;
+        let Some(bucket) = state.bucket.as_deref() else { return Vec::new() };
+        // On a full disk, the metadata log has room only for changes that free space.
+        if state.store.refuses_appends() {
+            return Vec::new();
+        }
+
+        let interval = Duration::from_millis(state.topics.setting(ClusterKey::UploadIntervalMs));
+        let deadline = Cell::new(state.shard.now() + interval);
+        let in_time = candidates.iter().take_while(|_| state.shard.now() < deadline.get());
+        let reads = in_time.map(async |candidate| {
+            let reader = ChunkReader::new(bucket, state.cluster_id(), candidate.id);
+            (candidate, expire(reader, candidate).await)
+        });
+
+        let mut changes = Vec::new();
+        let mut outcomes = stream::iter(reads).buffer_unordered(READ_COUNT_MAX);
+        while let Some((&Candidate { id, first_epoch, tier, .. }, outcome)) = outcomes.next().await {
+            match outcome {
+                Ok((step, oldest)) => {
+                    self.stuck.borrow_mut().remove(&id);
+                    if let Some(entry) = oldest
+                        && tier.after(step) == Some(tier)
+                    {
+                        self.oldest_chunks.borrow_mut().insert(id, OldestChunk { tier_start: tier.start, entry });
+                    } else {
+                        changes.push(TierChange { partition: id, first_epoch, step });
+                    }
+                }
+                Err(error) if error.is_damage() => {
+                    let problem = format!("cannot apply its retention to the bucket: {error}");
+                    let remedy = lost_chunk::remedy(state, id, &error);
+                    self.stuck.borrow_mut().insert(id, Stuck { problem, remedy, attempted_at: state.shard.now() });
+                }
+                Err(_) => deadline.set(state.shard.now()),
             }
-            let problem = format!("is not compacted, because {reason}");
-            let remedy = format!("with cleanup.policy=compact,delete, delete the records before offset {}", tier.end);
-            obstacles.insert(id, Obstacle { problem, remedy, noted_at: state.shard.now() });
-            if !rules.is_deleting {
+        }
+        changes
+    }
+
+    /// Returns the tiers whose manifests have to be read. Also starts discarding the tiers of compacted topics, and
+    /// forgets the partitions that this shard no longer leads.
+    async fn find_candidates(&self) -> Vec<Candidate> {
+        let state = &*self.state;
+        let image = state.topics.image();
+        let known_chunks = self.oldest_chunks.take();
+        let mut stuck = BTreeMap::new();
+        let mut candidates = Vec::new();
+        for (id, &tier) in image.tiers() {
+            pace().await;
+            let Some(newest) = tier.newest else { continue };
+            let Ok(local_start) = state.store.log_start(id) else { continue };
+            let Some((topic, _, partition)) = image.locate(id) else { continue };
+            if !state.topics.leads(partition) {
                 continue;
             }
+
+            let rules = topic.config.rules();
+            if rules.compaction.is_some() {
+                let mut reason = "some of its records may be only in the bucket".to_owned();
+                if local_start <= tier.start && !rules.tiering.is_enabled {
+                    self.discards.begin(id, Cause::Compaction);
+                    let Some(failure) = self.discards.failure(id) else { continue };
+                    reason = failure;
+                }
+                let problem = format!("is not compacted, because {reason}");
+                let remedy =
+                    format!("with cleanup.policy=compact,delete, delete the records before offset {}", tier.end);
+                stuck.insert(id, Stuck { problem, remedy, attempted_at: state.shard.now() });
+                if !rules.is_deleting {
+                    continue;
+                }
+            }
+
+            let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
+            let mut keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
+            if !state.applies_retention() {
+                keep = ChunkRetention { bytes_max: None, since_ms: None, ..keep };
+            }
+
+            if let Some(oldest) = known_chunks.get(&id)
+                && oldest.stays(&tier, keep)
+            {
+                self.oldest_chunks.borrow_mut().insert(id, *oldest);
+            } else {
+                stuck.extend(self.stuck.borrow().get(&id).map(|earlier| (id, earlier.clone())));
+                candidates.push(Candidate { id, first_epoch: partition.leader_epoch, tier, newest, keep });
+            }
         }
 
-        let untiered_bytes = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| size.bytes_min);
-        let mut keep = ChunkRetention::new(rules, untiered_bytes, local_start, state.shard.wall_ms());
-        if !state.applies_retention() {
-            keep = ChunkRetention { bytes_max: None, since_ms: None, ..keep };
-        }
-        let still_stays = |(start, oldest): &&(Offset, ChunkEntry)| {
-            (*start, oldest.id.generation()) == (tier.start, tier.generation)
-                && keep.start_after(&Span::of(*oldest), tier.start, tier.bytes).is_none()
-        };
-        if let Some(known) = known_chunks.get(&id).filter(still_stays) {
-            state.uploads.oldest_chunks.borrow_mut().insert(id, *known);
-        } else {
-            obstacles.extend(state.uploads.expiry_obstacles.borrow().get(&id).map(|known| (id, known.clone())));
-            candidates.push(Candidate { id, first_epoch, tier, newest, keep });
-        }
+        // There may not be time for all of them, so each round starts at a random one.
+        let first = state.shard.random() as usize % candidates.len().max(1);
+        candidates.rotate_left(first);
+        self.stuck.replace(stuck);
+        candidates
     }
+}
 
-    // If the time suffices only for some of them, each round begins elsewhere.
-    let first = state.shard.random() as usize % candidates.len().max(1);
-    candidates.rotate_left(first);
-    state.uploads.expiry_obstacles.replace(obstacles);
-    candidates
+impl OldestChunk {
+    /// Returns whether this is still the oldest chunk of `tier`, and has not expired.
+    fn stays(&self, tier: &Tier, keep: ChunkRetention) -> bool {
+        self.tier_start == tier.start
+            && self.entry.id.generation() == tier.generation
+            && keep.start_after(&Span::of(self.entry), tier.start, tier.bytes).is_none()
+    }
 }
 
 /// Counts the bytes of a tier, and applies the rules. Returns the step, and the oldest chunk that stays.

@@ -1,22 +1,22 @@
 //! Uploads the records of the partitions that this shard leads, as chunks. Lives on every shard of a node with a
 //! bucket. Producers never wait for it.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use ouzel_broker_core::{ChunkEntry, ClusterKey, MetadataImage, PendingChunks, Tier, TopicRules};
+use ouzel_broker_core::{ChunkEntry, ClusterKey, MetadataImage, PendingChunks, Tier, TierChange, TopicRules};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, batches};
 use ouzel_remote::{Bucket, BucketError, CHUNK_BYTES_MAX, ChunkError, ChunkReader, ChunkWriter, Manifest, ObjectName};
 use ouzel_runtime::pace;
 use ouzel_storage::{RangeSize, StorageError};
 
+use super::stuck::Stuck;
 use crate::partitions::retention::cleanup_pause;
-use crate::services::tiers::stuck::Obstacle;
 use crate::shard::bucket::ShardBucket;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::lost_chunk;
@@ -34,6 +34,15 @@ const UPLOAD_COUNT_MAX: usize = 4;
 const TURN_CHUNK_COUNT: usize = 4;
 /// Bytes of one read of the log.
 const READ_BYTES: usize = 256 * 1024;
+
+/// The uploads of one shard.
+pub(super) struct Uploader {
+    state: Rc<ShardState>,
+    /// The chunks that are in the bucket, but not in the metadata yet.
+    pending: RefCell<BTreeMap<PartitionId, PendingChunks>>,
+    stuck: RefCell<BTreeMap<PartitionId, Stuck>>,
+    untiered_bytes: Cell<u64>,
+}
 
 /// The plan for the next chunk of a partition.
 struct DueChunk {
@@ -60,6 +69,7 @@ enum UploadError {
 
 /// One turn for each partition that is due.
 struct Round<'a> {
+    uploader: &'a Uploader,
     state: &'a ShardState,
     bucket: &'a ShardBucket,
     chunk_bytes_max: usize,
@@ -68,94 +78,140 @@ struct Round<'a> {
     is_bucket_down: Cell<bool>,
 }
 
-/// Uploads until the broker stops.
-pub(crate) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>) {
-    let memory_bytes = MEMORY_PART_COUNT * state.memory.budget.part_bytes;
-    let mut pause = Duration::ZERO;
-    while !state.stops_within(pause).await {
-        let due_bytes = state.topics.setting(ClusterKey::ChunkBytes) as usize;
-        let round = Round {
-            state: &state,
-            bucket: &bucket,
-            chunk_bytes_max: (CHUNK_GROWTH_MAX * due_bytes).min(CHUNK_BYTES_MAX).min(memory_bytes),
-            is_behind: Cell::new(false),
-            is_bucket_down: Cell::new(false),
-        };
-        let upload_count = (memory_bytes / round.chunk_bytes_max).min(UPLOAD_COUNT_MAX);
-        stream::iter(due_partitions(&state).await).for_each_concurrent(upload_count, |id| round.take_turn(id)).await;
-
-        pause = if round.is_bucket_down.get() {
-            interval(&state)
-        } else if round.is_behind.get() {
-            Duration::ZERO
-        } else {
-            cleanup_pause(&state, state.topics.image().partition_count()).min(interval(&state))
-        };
+impl Uploader {
+    pub(super) fn new(state: &Rc<ShardState>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            pending: RefCell::default(),
+            stuck: RefCell::default(),
+            untiered_bytes: Cell::new(0),
+        })
     }
-}
 
-/// Returns the partitions that are due, those with the oldest records first. Also counts the untiered bytes, and
-/// forgets the obstacles of all other partitions.
-async fn due_partitions(state: &ShardState) -> Vec<PartitionId> {
-    let image = state.topics.image();
-    let mut due = Vec::new();
-    let mut obstacles = BTreeMap::new();
-    let mut untiered_bytes = 0;
-    for (topic, _, partition) in image.partitions() {
-        pace().await;
-        if !state.topics.leads(partition) || !image.uploads(topic) {
-            continue;
+    /// Returns an estimate of the bytes that still have to be uploaded.
+    pub(super) fn untiered_bytes(&self) -> u64 {
+        self.untiered_bytes.get()
+    }
+
+    pub(super) fn stuck(&self) -> BTreeMap<PartitionId, Stuck> {
+        self.stuck.borrow().clone()
+    }
+
+    /// Returns the changes that add the pending chunks to their tiers.
+    pub(super) async fn changes(&self) -> Vec<TierChange> {
+        let ids = Vec::from_iter(self.pending.borrow().keys().copied());
+        let mut changes = Vec::new();
+        for id in ids {
+            changes.extend(self.pending_change(&self.state.topics.image(), id));
+            pace().await;
+        }
+        changes
+    }
+
+    /// Uploads until the broker stops.
+    pub(super) async fn run(self: Rc<Self>, bucket: Rc<ShardBucket>) {
+        let state = &*self.state;
+        let memory_bytes = MEMORY_PART_COUNT * state.memory.budget.part_bytes;
+        let mut pause = Duration::ZERO;
+        while !state.stops_within(pause).await {
+            let due_bytes = state.topics.setting(ClusterKey::ChunkBytes) as usize;
+            let round = Round {
+                uploader: &self,
+                state,
+                bucket: &bucket,
+                chunk_bytes_max: (CHUNK_GROWTH_MAX * due_bytes).min(CHUNK_BYTES_MAX).min(memory_bytes),
+                is_behind: Cell::new(false),
+                is_bucket_down: Cell::new(false),
+            };
+            let upload_count = (memory_bytes / round.chunk_bytes_max).min(UPLOAD_COUNT_MAX);
+            stream::iter(self.due_partitions().await).for_each_concurrent(upload_count, |id| round.take_turn(id)).await;
+
+            pause = if round.is_bucket_down.get() {
+                interval(state)
+            } else if round.is_behind.get() {
+                Duration::ZERO
+            } else {
+                cleanup_pause(state, state.topics.image().partition_count()).min(interval(state))
+            };
+        }
+    }
+
+    /// Returns the partitions that are due, those with the oldest records first. Also counts the untiered bytes, and
+    /// forgets the obstacles of all other partitions.
+    async fn due_partitions(&self) -> Vec<PartitionId> {
+        let state = &*self.state;
+        let image = state.topics.image();
+        let mut due = Vec::new();
+        let mut still_stuck = BTreeMap::new();
+        let mut untiered_bytes = 0;
+        for (topic, _, partition) in image.partitions() {
+            pace().await;
+            if !state.topics.leads(partition) || !image.uploads(topic) {
+                continue;
+            }
+
+            let id = partition.partition_id;
+            let tier = image.tier_or_default(id);
+            let untiered =
+                state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| estimated_bytes(&tier, size));
+            untiered_bytes += untiered.min(state.store.stored_bytes(id).unwrap_or(0));
+            let Some(chunk) = self.due_chunk(id) else { continue };
+
+            let stuck = self.stuck.borrow().get(&id).cloned();
+            if stuck.as_ref().is_none_or(|stuck| state.shard.now() >= stuck.attempted_at + interval(state)) {
+                due.push((chunk.since_ms, id));
+            }
+            still_stuck.extend(stuck.map(|stuck| (id, stuck)));
         }
 
-        let id = partition.partition_id;
-        let tier = image.tier_or_default(id);
-        let untiered = state.store.range_size(id, tier.end..Offset::MAX).map_or(0, |size| estimated_bytes(&tier, size));
-        untiered_bytes += untiered.min(state.store.stored_bytes(id).unwrap_or(0));
-        let Some(chunk) = due_chunk(state, id) else { continue };
+        self.untiered_bytes.set(untiered_bytes);
+        self.stuck.replace(still_stuck);
+        due.sort_unstable();
+        due.into_iter().map(|(_, id)| id).collect()
+    }
 
-        let obstacle = state.uploads.upload_obstacles.borrow().get(&id).cloned();
-        if obstacle.as_ref().is_none_or(|obstacle| state.shard.now() >= obstacle.noted_at + interval(state)) {
-            due.push((chunk.since_ms, id));
+    /// Plans the next chunk of a partition, if this shard should upload one now.
+    fn due_chunk(&self, id: PartitionId) -> Option<DueChunk> {
+        let state = &*self.state;
+        let image = state.topics.image();
+        let (topic, _, partition) = image.locate(id)?;
+        let rules = topic.config.rules();
+        // On a full disk, the metadata log has room only for changes that free space.
+        let has_room = rules.tiering.is_enabled || !state.store.refuses_appends();
+        let pending = self.pending_change(&image, id);
+        let awaits_metadata = self.pending.borrow().get(&id).is_some_and(PendingChunks::is_full);
+        if !state.topics.leads(partition) || !image.uploads(topic) || !has_room || awaits_metadata {
+            return None;
         }
-        obstacles.extend(obstacle.map(|obstacle| (id, obstacle)));
+
+        let committed = image.tier_or_default(id);
+        let tier = pending.and_then(|change| committed.after(change.step)).unwrap_or(committed);
+        let log = state.store.offsets(id).ok()?;
+        let base = if tier.is_empty() { tier.end.max(log.log_start) } else { tier.end };
+        // The outcome of each transaction in a chunk is known (rule B1).
+        let end = if Mutation::ChunkPassesStable.is_active() { log.high_watermark } else { log.last_stable };
+        let first_epoch = partition.leader_epoch;
+        if base < log.log_start {
+            return Some(DueChunk { first_epoch, tier, offsets: base..log.log_start, since_ms: 0, is_deleted: true });
+        }
+
+        let size = state.store.range_size(id, base..end)?;
+        let since_ms = tier.newest.map_or(size.since_ms, |newest| newest.uploaded_ms.max(size.since_ms));
+        // A time in the future stems from a wrong clock, and must not keep records out of the bucket.
+        let age_ms = state.shard.wall_ms().abs_diff(since_ms);
+        let chunk = DueChunk { first_epoch, tier, offsets: base..end, since_ms, is_deleted: false };
+        is_due(&image, rules, estimated_bytes(&tier, size), age_ms).then_some(chunk)
     }
 
-    state.uploads.untiered_bytes.set(untiered_bytes);
-    state.uploads.upload_obstacles.replace(obstacles);
-    due.sort_unstable();
-    due.into_iter().map(|(_, id)| id).collect()
-}
-
-/// Plans the next chunk of a partition, if this shard should upload one now.
-fn due_chunk(state: &ShardState, id: PartitionId) -> Option<DueChunk> {
-    let image = state.topics.image();
-    let (topic, _, partition) = image.locate(id)?;
-    let rules = topic.config.rules();
-    // On a full disk, the metadata log has room only for changes that free space.
-    let has_room = rules.tiering.is_enabled || !state.store.refuses_appends();
-    let pending = state.uploads.pending_of(&image, id);
-    let awaits_metadata = state.uploads.pending.borrow().get(&id).is_some_and(PendingChunks::is_full);
-    if !state.topics.leads(partition) || !image.uploads(topic) || !has_room || awaits_metadata {
-        return None;
+    /// Returns the pending chunks of a partition that can still join its tier in `image`, and forgets the others.
+    fn pending_change(&self, image: &MetadataImage, id: PartitionId) -> Option<TierChange> {
+        let mut pending = self.pending.borrow_mut();
+        let change = pending.get_mut(&id)?.follow(image);
+        if change.is_none() {
+            pending.remove(&id);
+        }
+        change
     }
-
-    let committed = image.tier_or_default(id);
-    let tier = pending.and_then(|change| committed.after(change.step)).unwrap_or(committed);
-    let log = state.store.offsets(id).ok()?;
-    let base = if tier.is_empty() { tier.end.max(log.log_start) } else { tier.end };
-    // The outcome of each transaction in a chunk is known (rule B1).
-    let end = if Mutation::ChunkPassesStable.is_active() { log.high_watermark } else { log.last_stable };
-    let first_epoch = partition.leader_epoch;
-    if base < log.log_start {
-        return Some(DueChunk { first_epoch, tier, offsets: base..log.log_start, since_ms: 0, is_deleted: true });
-    }
-
-    let size = state.store.range_size(id, base..end)?;
-    let since_ms = tier.newest.map_or(size.since_ms, |newest| newest.uploaded_ms.max(size.since_ms));
-    // A time in the future stems from a wrong clock, and must not keep records out of the bucket.
-    let age_ms = state.shard.wall_ms().abs_diff(since_ms);
-    let chunk = DueChunk { first_epoch, tier, offsets: base..end, since_ms, is_deleted: false };
-    is_due(&image, rules, estimated_bytes(&tier, size), age_ms).then_some(chunk)
 }
 
 /// Estimates the bytes behind a tier. Its newest chunk tells the size of records better than a segment, which may be
@@ -187,7 +243,7 @@ impl Round<'_> {
             if self.is_bucket_down.get() || !self.bucket.may_write() || state.stopping.is_set() {
                 return;
             }
-            let Some(due) = due_chunk(state, id) else { return };
+            let Some(due) = self.uploader.due_chunk(id) else { return };
 
             memory_bytes.update(|bytes| bytes + self.chunk_bytes_max);
             state.memory_changed();
@@ -236,10 +292,9 @@ impl Round<'_> {
     }
 
     fn note_upload(&self, id: PartitionId, due: &DueChunk, entry: ChunkEntry) {
-        let uploads = &self.state.uploads;
         let new_chain = || PendingChunks::new(id, due.first_epoch, due.tier.newest_id());
-        uploads.pending.borrow_mut().entry(id).or_insert_with(new_chain).push(entry);
-        uploads.upload_obstacles.borrow_mut().remove(&id);
+        self.uploader.pending.borrow_mut().entry(id).or_insert_with(new_chain).push(entry);
+        self.uploader.stuck.borrow_mut().remove(&id);
 
         // A migrated topic may have had the setting long before the cluster had a bucket.
         if due.tier == Tier::default()
@@ -260,15 +315,15 @@ impl Round<'_> {
             UploadError::Log(_) => "uploads will resume once these records are repaired or deleted".to_owned(),
             UploadError::Manifest(error) if error.is_damage() => {
                 // If the chunk is still pending, another upload replaces it.
-                state.uploads.pending.borrow_mut().remove(&id);
+                self.uploader.pending.borrow_mut().remove(&id);
                 lost_chunk::remedy(state, id, error)
             }
             // The shard's access to the bucket reports an outage.
             UploadError::Manifest(_) | UploadError::Bucket(_) => return self.is_bucket_down.set(true),
         };
 
-        let obstacle = Obstacle { problem: format!("cannot upload: {error}"), remedy, noted_at: state.shard.now() };
-        if state.uploads.upload_obstacles.borrow_mut().insert(id, obstacle).is_none() {
+        let stuck = Stuck { problem: format!("cannot upload: {error}"), remedy, attempted_at: state.shard.now() };
+        if self.uploader.stuck.borrow_mut().insert(id, stuck).is_none() {
             tracing::warn!(shard = state.index.0, partition = id.0, %error, "could not upload records");
         }
     }
