@@ -28,6 +28,8 @@ pub(crate) const UNLIMITED: Duration = Duration::MAX;
 pub(crate) const FREEZE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a move waits for a node's report.
 pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
+/// The longest time that one backup may take. Its caller waits a little longer, so that it learns why the backup failed.
+pub(crate) const BACKUP_TIME_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The time limit of calls to coordinators and partition leaders. Their handlers give up sooner than this.
 const LEADER_CALL_WAIT: Duration = Duration::from_secs(8);
 /// The time limit of a background comparison's calls, which queue up behind those of all other shards.
@@ -163,7 +165,7 @@ calls! {
     // Backups.
     /// Asks the metadata leader to make a backup.
     40: CreateBackup { is_full: bool } -> MadeBackup,
-        Control, Any, Parked, Duration::from_secs(12 * 60 * 60);
+        Control, Any, Parked, BACKUP_TIME_MAX.saturating_add(Duration::from_secs(60));
     /// Asks a node where the partitions that it leads end, and pins their records.
     41: CutPartitions { request: CutRequest } -> Vec<PartitionCut>,
         Control, Any, Requests, Duration::from_secs(5);

@@ -127,7 +127,7 @@ impl Cut {
                 CutPartitions { request: CutRequest { cut: self.id, version: self.image.version(), partitions } };
             async move {
                 let cuts = state.rpc().call(Target::Node(node), call).await;
-                cuts.map(|cuts| (node, cuts)).map_err(|source| RoundError::Node { node, source })
+                cuts.map(|cuts| (node, cuts)).map_err(|error| RoundError::from_call(state.node, node, error))
             }
         });
         for (node, cuts) in try_join_all(calls).await? {

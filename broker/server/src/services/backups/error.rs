@@ -46,9 +46,21 @@ pub(super) enum RoundError {
     LacksChunk { partition: String, time_ms: i64 },
     #[error("node {node}: {source}")]
     Node { node: NodeId, source: RpcError },
+    /// An error from one of this node's own handlers.
+    #[error(transparent)]
+    Local(CallError),
 }
 
 impl RoundError {
+    /// Converts the error of a call from `own_node` to `node`. The message names the node, unless it is an error from
+    /// our own handler, which should read the same as on a single node.
+    pub(super) fn from_call(own_node: NodeId, node: NodeId, error: RpcError) -> Self {
+        match error {
+            RpcError::Failed(error) if node == own_node => Self::Local(error),
+            source => Self::Node { node, source },
+        }
+    }
+
     /// Returns whether another cut may succeed at once. A request to the bucket has had its retries.
     pub(super) fn is_passing(&self) -> bool {
         matches!(self.code(), ErrorCode::LeaderNotAvailable | ErrorCode::RequestTimedOut)
@@ -64,6 +76,7 @@ impl RoundError {
             Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
             Self::Node { source, .. } => source.code(),
+            Self::Local(error) => error.code,
         }
     }
 }
@@ -94,5 +107,24 @@ pub(super) fn name_of(image: &MetadataImage, id: PartitionId) -> String {
     match image.locate(id) {
         Some((topic, index, _)) => format!("partition {index} of {}", topic.name),
         None => "a deleted partition".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_call_names_the_node_unless_it_comes_from_our_own_handler() {
+        let changed = RpcError::Failed(RoundError::Changed("the metadata".to_owned()).into());
+        for (node, error, expected) in [
+            (1, changed.clone(), "the metadata changed during the backup; try again"),
+            (2, changed, "node 2: the metadata changed during the backup; try again"),
+            (1, RpcError::TimedOut, "node 1: no response"),
+        ] {
+            let error = RoundError::from_call(NodeId(1), NodeId(node), error);
+            assert_eq!(error.to_string(), expected);
+            assert!(error.is_passing(), "{expected}");
+        }
     }
 }

@@ -21,8 +21,7 @@ use ouzel_transactions::limits::HOLD_MS_MAX;
 use super::cut::{self, Cut};
 use super::error::{RoundError, name_of, writable_bucket};
 use super::status::KnownStatus;
-use crate::peers::call::PeerCall;
-use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, WritePack};
+use crate::peers::calls::{BACKUP_TIME_MAX, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
@@ -97,7 +96,7 @@ impl Rounds {
         let plans = RefCell::new(partitions);
         let mut round = Round { rounds: self, state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
 
-        let attempts = timeout_at(&state.shard, state.shard.now() + CreateBackup::TIME_LIMIT, round.attempts(trigger));
+        let attempts = timeout_at(&state.shard, state.shard.now() + BACKUP_TIME_MAX, round.attempts(trigger));
         let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
             Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
             Either::Right(_) => return Err(RoundError::Stopping),
@@ -299,7 +298,7 @@ impl Round<'_> {
             let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
             let call = WritePack { request: PackRequest { cut: cut.id, ranges } };
             let outcomes = state.rpc().call(Target::Node(node), call).await;
-            let outcomes = outcomes.map_err(|source| RoundError::Node { node, source })?;
+            let outcomes = outcomes.map_err(|error| RoundError::from_call(state.node, node, error))?;
             if !(1..=waiting.len()).contains(&outcomes.len()) {
                 return Err(RoundError::Changed(name_of(&cut.image, first)));
             }
