@@ -28,7 +28,7 @@ pub(crate) const UNLIMITED: Duration = Duration::MAX;
 pub(crate) const FREEZE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a move waits for a node's report.
 pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
-/// The longest time that one backup may take. Its caller waits a little longer, so that it learns why the backup failed.
+/// The longest time that one backup may take. Its caller waits a little longer, to learn why it failed.
 pub(crate) const BACKUP_TIME_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// The time limit of calls to coordinators and partition leaders. Their handlers give up sooner than this.
 const LEADER_CALL_WAIT: Duration = Duration::from_secs(8);

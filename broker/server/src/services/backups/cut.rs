@@ -1,5 +1,9 @@
-//! Takes a cut that tears no transaction, and puts no group ahead of its records (rules K1 to K3). Runs on shard 0 of
-//! the leader of the metadata.
+//! Takes a *cut*, which is an image of the metadata plus an end offset for every partition. Runs on shard 0 of the
+//! metadata leader.
+//!
+//! The ends cannot all be read at the same instant, so two things keep them consistent (rules K1 to K3). Transaction
+//! commits are paused meanwhile, so that no transaction is split, and the groups' offsets are cut before the records,
+//! so that no group is ahead of its records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +15,7 @@ use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{CutId, CutRequest, PartitionCut};
 use ouzel_protocol::{ErrorCode, NodeId, Offset, PartitionId, SetId};
+use ouzel_runtime::Instant;
 
 use super::error::{RoundError, name_of};
 use crate::peers::call::PeerCall;
@@ -23,7 +28,7 @@ use crate::shard::state::ShardState;
 
 /// The topic of Confluent's schema registry.
 const SCHEMAS_TOPIC: &str = "_schemas";
-/// Longest wait until this node has applied the committed metadata.
+/// The longest wait for this node to apply the committed metadata.
 const APPLY_WAIT: Duration = Duration::from_secs(3);
 
 /// The metadata and the ends of all partitions.
@@ -35,7 +40,7 @@ pub(super) struct Cut {
     pub(super) partitions: BTreeMap<NodeId, Vec<PartitionCut>>,
 }
 
-/// The topics whose ends are asked for together. A record may depend on those of a later stage.
+/// A set of topics whose ends are requested together. Records may depend on those of a later stage.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Groups,
@@ -44,7 +49,7 @@ enum Stage {
 }
 
 impl Stage {
-    fn of(topic: &Topic) -> Option<Self> {
+    fn for_topic(topic: &Topic) -> Option<Self> {
         match topic.name.as_str() {
             TRANSACTIONS_TOPIC => None,
             OFFSETS_TOPIC if Mutation::GroupsCutLast.is_active() => Some(Self::Schemas),
@@ -55,37 +60,21 @@ impl Stage {
     }
 }
 
-/// Takes a cut. Cancel-safe: holds and pins end by themselves.
+/// Takes a cut. Cancel-safe, because holds and pins expire by themselves.
 pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, RoundError> {
     let before = current_image(state, term).await?;
-    // Without a leader for each partition, the hold would delay commits in vain.
+    // Fail early if a partition has no leader, so that commits are not paused for nothing.
     by_leader(state, &before, |_| true).await?;
 
     let id = CutId(state.shard.random());
     let begun = state.shard.now();
-    let log = |step: &str| tracing::debug!(step, after = ?(state.shard.now() - begun), "a cut has made a step");
-    let held = async {
-        tell_coordinators(state, &before, |coordinator| HoldCommits { coordinator, cut: id }).await?;
-        log("hold");
-        let mut cut = Cut { id, time_ms: 0, image: Arc::clone(&before), partitions: BTreeMap::new() };
-        cut.add(state, Stage::Groups).await?;
-        log("groups");
-        // This image has every topic that the groups have read or written.
-        cut.image = current_image(state, term).await?;
-        log("image");
-        cut.time_ms = state.shard.wall_ms();
-        cut.add(state, Stage::Records).await?;
-        cut.add(state, Stage::Schemas).await?;
-        log("records");
-        Ok::<_, RoundError>(cut)
-    };
-    let cut = Box::pin(held).await;
+    let cut = Box::pin(hold_and_cut(state, term, id, &before, begun)).await;
     let released = tell_coordinators(state, &before, |coordinator| ReleaseCommits { coordinator, cut: id }).await;
-    log("release");
+    log_step(state, begun, "release");
     let cut = cut?;
     released?;
 
-    // The coordinators of a new topic have not held, and its groups were not cut.
+    // If one of these topics is new, its coordinators did not pause their commits, or its groups were not cut.
     let after = current_image(state, term).await?;
     for name in [TRANSACTIONS_TOPIC, OFFSETS_TOPIC] {
         let ids = partition_ids(&before, name);
@@ -96,7 +85,7 @@ pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, R
     Ok(cut)
 }
 
-/// Returns the term of the metadata. A single node has none.
+/// Returns the metadata's Raft term. A single node has none.
 pub(super) fn term(state: &ShardState) -> Option<u64> {
     state.replica(SetId::METADATA).map(|replica| replica.state().term())
 }
@@ -114,14 +103,46 @@ pub(super) async fn current_image(state: &ShardState, led_term: Option<u64>) -> 
     {
         return Err(RoundError::NotApplied);
     }
+
     refresh(state).await;
     if leads && term(state) == led_term { Ok(state.topics.image()) } else { Err(RoundError::Deposed) }
+}
+
+/// Pauses transaction commits, and collects the ends of all stages. The caller resumes the commits, even after an
+/// error.
+async fn hold_and_cut(
+    state: &ShardState,
+    term: Option<u64>,
+    id: CutId,
+    before: &Arc<MetadataImage>,
+    begun: Instant,
+) -> Result<Cut, RoundError> {
+    tell_coordinators(state, before, |coordinator| HoldCommits { coordinator, cut: id }).await?;
+    log_step(state, begun, "hold");
+
+    let mut cut = Cut { id, time_ms: 0, image: Arc::clone(before), partitions: BTreeMap::new() };
+    cut.add(state, Stage::Groups).await?;
+    log_step(state, begun, "groups");
+
+    // This image contains every topic that the groups have read or written.
+    cut.image = current_image(state, term).await?;
+    log_step(state, begun, "image");
+
+    cut.time_ms = state.shard.wall_ms();
+    cut.add(state, Stage::Records).await?;
+    cut.add(state, Stage::Schemas).await?;
+    log_step(state, begun, "records");
+    Ok(cut)
+}
+
+fn log_step(state: &ShardState, begun: Instant, step: &str) {
+    tracing::debug!(step, after = ?(state.shard.now() - begun), "a cut has made a step");
 }
 
 impl Cut {
     /// Asks the leaders for the ends of one stage.
     async fn add(&mut self, state: &ShardState, stage: Stage) -> Result<(), RoundError> {
-        let led = by_leader(state, &self.image, |topic| Stage::of(topic) == Some(stage)).await?;
+        let led = by_leader(state, &self.image, |topic| Stage::for_topic(topic) == Some(stage)).await?;
         let calls = led.into_iter().map(|(node, partitions)| {
             let call =
                 CutPartitions { request: CutRequest { cut: self.id, version: self.image.version(), partitions } };
@@ -137,7 +158,7 @@ impl Cut {
     }
 }
 
-/// Returns the partitions of the wanted topics by their leaders, each with the end of its tier.
+/// Returns the partitions of the wanted topics grouped by leader, each with the end of its tier.
 async fn by_leader(
     state: &ShardState,
     image: &MetadataImage,
@@ -159,7 +180,7 @@ async fn by_leader(
     Ok(led)
 }
 
-/// Sends a request to each coordinator of transactions, also if another one fails.
+/// Sends a request to every transaction coordinator, even if some of them fail.
 async fn tell_coordinators<C: PeerCall<Response = ()>>(
     state: &ShardState,
     image: &MetadataImage,
@@ -168,13 +189,19 @@ async fn tell_coordinators<C: PeerCall<Response = ()>>(
     if Mutation::CutWithoutHold.is_active() {
         return Ok(());
     }
-    let tell = async |to| {
-        let told = state.rpc().call(Target::LeaderOf(to), call(to)).await;
-        told.map_err(|error| RoundError::NotHeld { partition: name_of(image, to), code: error.code() })
-    };
-    join_all(partition_ids(image, TRANSACTIONS_TOPIC).into_iter().map(tell)).await.into_iter().collect()
+
+    let calls = partition_ids(image, TRANSACTIONS_TOPIC).into_iter().map(async |coordinator| {
+        let response = state.rpc().call(Target::LeaderOf(coordinator), call(coordinator)).await;
+        response.map_err(|error| RoundError::NotHeld { partition: name_of(image, coordinator), code: error.code() })
+    });
+    join_all(calls).await.into_iter().collect()
 }
 
 fn partition_ids(image: &MetadataImage, topic: &str) -> Vec<PartitionId> {
-    image.topic_named(topic).iter().flat_map(|topic| &topic.partitions).map(|one| one.partition_id).collect()
+    image
+        .topic_named(topic)
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.partition_id)
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! The reasons why a round makes no backup.
+//! The reasons why a backup can fail, and which of them are worth another attempt.
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
@@ -43,7 +43,7 @@ pub(super) enum RoundError {
     #[error(
         "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
     )]
-    LacksChunk { partition: String, time_ms: i64 },
+    MissingChunk { partition: String, time_ms: i64 },
     #[error("node {node}: {source}")]
     Node { node: NodeId, source: RpcError },
     /// An error from one of this node's own handlers.
@@ -61,18 +61,18 @@ impl RoundError {
         }
     }
 
-    /// Returns whether another cut may succeed at once. A request to the bucket has had its retries.
-    pub(super) fn is_passing(&self) -> bool {
+    /// Returns whether another attempt may succeed soon. Bucket errors do not count, because the bucket has retried.
+    pub(super) fn is_retriable(&self) -> bool {
         matches!(self.code(), ErrorCode::LeaderNotAvailable | ErrorCode::RequestTimedOut)
     }
 
     fn code(&self) -> ErrorCode {
         match self {
             Self::NoBucket | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
-            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::LacksChunk { .. } => ErrorCode::StorageError,
+            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::MissingChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,
-            // A node may not write until it has read the object `owner`.
+            // `ReadOnly` can be temporary, because a node may not write until it has read the `owner` object.
             Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
             Self::Node { source, .. } => source.code(),
@@ -124,7 +124,7 @@ mod tests {
         ] {
             let error = RoundError::from_call(NodeId(1), NodeId(node), error);
             assert_eq!(error.to_string(), expected);
-            assert!(error.is_passing(), "{expected}");
+            assert!(error.is_retriable(), "{expected}");
         }
     }
 }

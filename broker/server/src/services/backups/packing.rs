@@ -1,5 +1,5 @@
-//! Writes one pack with the records that this node has pinned. Shard 0 collects them from the owners, so a quiet node
-//! makes one object in a round, however many shards it has.
+//! Writes one *pack*, an object with pinned records from many partitions. Shard 0 collects the records from the other
+//! shards, so a quiet node writes a single object per round, however many shards it has.
 
 use std::rc::Rc;
 
@@ -17,14 +17,14 @@ use crate::peers::call::{Queue, ShardCall};
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
-/// Bytes that are read, or copied into the pack, in one turn.
+/// The most bytes that are read, or copied into the pack, without yielding.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// The work on one pack. Its memory counts against the budget of the shard until this is dropped.
+/// A pack that is being filled. Its memory counts against the shard's budget until this is dropped.
 struct OpenPack<'a> {
     state: &'a ShardState,
     cut: CutId,
-    /// The size at which the pack takes no further batch.
+    /// The size at which the pack stops taking batches.
     full_bytes: usize,
     counted_bytes: usize,
 }
@@ -85,8 +85,8 @@ impl OpenPack<'_> {
                     Found::Deleted(start) => return Ok(PackOutcome::Deleted(start)),
                 };
             // The missing record may be a tombstone or a marker that an earlier piece needs (rule K5).
-            let must_be_whole = range.is_increment && !Mutation::CompactionPassesCut.is_active();
-            if must_be_whole && !has_every_offset(&batches, piece.end..end) {
+            let must_be_complete = range.is_increment && !Mutation::CompactionPassesCut.is_active();
+            if must_be_complete && !has_every_offset(&batches, piece.end..end) {
                 return Ok(PackOutcome::Gap);
             }
 
@@ -100,7 +100,7 @@ impl OpenPack<'_> {
         Ok(PackOutcome::Packed(piece))
     }
 
-    /// Reads on the shard that stores the partition. This node need not lead it any more.
+    /// Reads on the shard that stores the partition. This node does not have to be its leader any more.
     async fn read(&self, range: PackRange, bytes_max: usize) -> Result<Found, RoundError> {
         let Self { state, cut, .. } = *self;
         let image = state.topics.image();
@@ -132,26 +132,30 @@ pub(super) async fn read_pinned(state: Rc<ShardState>, call: ReadPinned, _: Call
     let state = &*state;
     let ReadPinned { cut, range, bytes_max } = call;
     let PackRange { partition: id, from, end, .. } = range;
-    // A backup must not depend on slow clients, so it reads without a loan if the wait takes too long.
-    let _loan = LargeReadPermit::take(state, id, from).await;
+    // A backup must not depend on slow clients, so it reads without a permit if the wait takes too long.
+    let _permit = LargeReadPermit::take(state, id, from).await;
     let read = state.store.read_proven(id, from..end, bytes_max, true).await;
 
     let image = state.topics.image();
-    let changed = || RoundError::Changed(name_of(&image, id));
     let Some((.., partition)) = image.locate(id) else { return Ok(Found::Deleted(Offset::MAX)) };
     let is_pinned = state.partitions.pins.get(id).is_some_and(|pin| {
         (pin.cut, pin.first_epoch) == (cut, partition.leader_epoch)
             && pin.repair_count.is_none_or(|count| count == state.store.stats().segments_repaired)
     });
-    let log_start = state.store.log_start(id).ok().filter(|_| is_pinned).ok_or_else(changed)?;
+    let log_start = match state.store.log_start(id) {
+        Ok(log_start) if is_pinned => log_start,
+        _ => return Err(RoundError::Changed(name_of(&image, id))),
+    };
+
     if log_start > from {
-        // Otherwise the records are in a newer chunk than the backup has.
+        // If clients can still see these records, they have moved to a chunk that is newer than the cut.
         let start = image.tier_or_default(id).visible_start(log_start);
-        return if start > from { Ok(Found::Deleted(start)) } else { Err(changed()) };
+        return if start > from { Ok(Found::Deleted(start)) } else { Err(RoundError::Changed(name_of(&image, id))) };
     }
+
     match read {
         Ok(proven) if proven.end > from => Ok(Found::Batches(proven)),
-        Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(changed()),
+        Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(RoundError::Changed(name_of(&image, id))),
         Err(source) => Err(RoundError::Read { partition: name_of(&image, id), source }),
     }
 }

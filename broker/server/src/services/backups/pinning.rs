@@ -1,5 +1,6 @@
-//! A node's part in a cut: reports the ends of the partitions that it leads, and pins them until the round ends (rules
-//! K2 and K4). A call arrives on shard 0, which passes it to the owners.
+//! A node's part in a cut. It reports where the partitions that it leads end, and pins them so that their records stay
+//! in place until the round is over (rules K2 and K4). The leader's call arrives on shard 0, which passes it on to the
+//! shards that own the partitions.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,9 +21,10 @@ use crate::shard::leader_wait::LeaderWait;
 use crate::shard::pins::Pin;
 use crate::shard::state::ShardState;
 
-/// Time without a call of their round after which pins end. The round has failed by then.
+/// How long pins last without a call from their round, which must have failed by then.
 const PIN_TIME_MAX: Duration = WritePack::TIME_LIMIT;
-/// Partitions whose ends are awaited together. In a busy replica set, each further wait is for newer entries.
+/// The number of partitions whose ends are awaited concurrently. Waiting for them one by one would be slow, because in
+/// a busy replica set each wait is for newer entries.
 const END_COUNT_MAX: usize = 256;
 
 /// A partition of a [`CutRequest`].
@@ -31,6 +33,15 @@ struct WantedPartition {
     id: PartitionId,
     at: PartitionRef,
     tier_end: Offset,
+}
+
+/// What the partitions of one shard have in common during a cut.
+struct Pinning<'a> {
+    state: &'a ShardState,
+    leader_wait: LeaderWait,
+    cut: CutId,
+    /// The number of segments that the shard had repaired before any end was read.
+    repair_count: u64,
 }
 
 /// Asks a shard for the ends of partitions that it leads, and pins them.
@@ -59,13 +70,14 @@ impl ShardCall for UpdatePins {
     const QUEUE: Queue = Queue::Requests;
 }
 
-/// Returns the ends of partitions, as of a time after the call. Leaves out the deleted ones.
+/// Pins partitions and returns their ends, as of some time after the call. Deleted partitions are left out.
 pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<PartitionCut>, RoundError> {
     let CutRequest { cut, version, partitions } = request;
-    // Nothing would expire the pins of such a node.
+    // A node without a bucket does not run the task that expires pins.
     if state.bucket.is_none() {
         return Err(RoundError::NoBucket);
     }
+
     let reached =
         timeout_at(&state.shard, state.shard.now() + CutPartitions::TIME_LIMIT, state.topics.reached(version));
     reached.await.map_err(|_| RoundError::Changed("the metadata".to_owned()))?;
@@ -122,57 +134,70 @@ pub(super) async fn pin_partitions(
     let state = &*state;
     let PinPartitions { cut, wanted } = call;
 
-    // All replica sets ask their majorities at the same time. A failure shows again at the first partition of its set.
+    // Confirm the leadership of all replica sets concurrently. Errors can be ignored here, because they come up again
+    // at the first partition of the set.
     let leader_wait = LeaderWait::begin(state);
     let mut by_set = BTreeMap::new();
     wanted.iter().for_each_paced(|one| by_set.extend(state.topics.owned(one.at).map(|led| (led.set, *one)))).await;
     join_all(by_set.values().map(|one| leader_wait.confirmed(state, one.at))).await;
+
     // With one replica and the durability `written`, acknowledged records may be above the high watermark.
     if let Some(one) = by_set.get(&None) {
         state.store.flush().await.map_err(|error| unavailable(state, one.id, error_map::of_storage(&error)))?;
     }
 
     let repair_count = state.store.stats().segments_repaired;
-    let pin_end = async |one: &WantedPartition| match end_of(state, leader_wait, cut, *one, repair_count).await {
-        Ok((end, pin)) => {
-            state.partitions.pins.insert(one.id, pin, state.shard.now());
-            Ok(Some(end))
-        }
-        Err(_) if state.topics.locate(one.id).is_err() => Ok(None),
-        Err(code) => Err(unavailable(state, one.id, code)),
-    };
+    let pinning = Pinning { state, leader_wait, cut, repair_count };
     let mut cuts = Vec::with_capacity(wanted.len());
-    for some in wanted.chunks(END_COUNT_MAX) {
-        cuts.extend(try_join_all(some.iter().map(&pin_end)).await?.into_iter().flatten());
+    for batch in wanted.chunks(END_COUNT_MAX) {
+        cuts.extend(try_join_all(batch.iter().map(|partition| pinning.pin(*partition))).await?.into_iter().flatten());
         pace().await;
     }
     Ok(cuts)
 }
 
-async fn end_of(
-    state: &ShardState,
-    leader_wait: LeaderWait,
-    cut: CutId,
-    WantedPartition { id, at, tier_end }: WantedPartition,
-    repair_count: u64,
-) -> Result<(PartitionCut, Pin), ErrorCode> {
-    let led = leader_wait.current(state, at).await?;
-    // On a full disk, that call does not wait for the committed entries.
-    if state.store.refuses_appends() && state.trailing_replica(&led).is_some() {
-        return Err(ErrorCode::DiskFull);
+impl Pinning<'_> {
+    /// Pins a partition and returns its end, or `None` if it has been deleted.
+    async fn pin(&self, wanted: WantedPartition) -> Result<Option<PartitionCut>, RoundError> {
+        let state = self.state;
+        match self.find_end(wanted).await {
+            Ok((end, pin)) => {
+                state.partitions.pins.insert(wanted.id, pin, state.shard.now());
+                Ok(Some(end))
+            }
+            Err(_) if state.topics.locate(wanted.id).is_err() => Ok(None),
+            Err(code) => Err(unavailable(state, wanted.id, code)),
+        }
     }
 
-    let offsets = state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
-    let image = state.topics.image();
-    let (topic, _, partition) = image.locate(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    let is_compacted = topic.is_internal() || topic.config.rules().compaction.is_some();
-    let first_epoch = partition.leader_epoch;
-    let start = image.tier_or_default(id).visible_start(offsets.log_start);
-    let repair_count = is_compacted.then_some(repair_count);
-    Ok((
-        PartitionCut { partition: id, start, end: offsets.high_watermark, first_epoch, leader_epoch: led.leader_epoch },
-        Pin { cut, tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
-    ))
+    async fn find_end(&self, wanted: WantedPartition) -> Result<(PartitionCut, Pin), ErrorCode> {
+        let Self { state, leader_wait, cut, repair_count } = *self;
+        let WantedPartition { id, at, tier_end } = wanted;
+
+        let led = leader_wait.current(state, at).await?;
+        // On a full disk, `current` does not wait for the committed entries.
+        if state.store.refuses_appends() && state.trailing_replica(&led).is_some() {
+            return Err(ErrorCode::DiskFull);
+        }
+
+        let offsets = state.store.offsets(id).map_err(|error| error_map::of_storage(&error))?;
+        let image = state.topics.image();
+        let (topic, _, partition) = image.locate(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let is_compacted = topic.is_internal() || topic.config.rules().compaction.is_some();
+        let first_epoch = partition.leader_epoch;
+        let start = image.tier_or_default(id).visible_start(offsets.log_start);
+        let repair_count = is_compacted.then_some(repair_count);
+        Ok((
+            PartitionCut {
+                partition: id,
+                start,
+                end: offsets.high_watermark,
+                first_epoch,
+                leader_epoch: led.leader_epoch,
+            },
+            Pin { cut, tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
+        ))
+    }
 }
 
 fn unavailable(state: &ShardState, id: PartitionId, code: ErrorCode) -> RoundError {

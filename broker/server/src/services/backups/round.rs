@@ -1,5 +1,5 @@
-//! One round: takes a cut, has the missing offsets packed, and writes the backup object (rules K5 to K7). Runs on shard
-//! 0 of the leader of the metadata.
+//! Makes one backup, on shard 0 of the metadata leader. A round takes a cut, has the nodes pack the offsets that
+//! neither a tier nor an earlier pack contains, and then writes the backup object (rules K5 to K7).
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,15 +26,16 @@ use crate::requests::paced::{Paced, pace_at};
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Age of the oldest pack at which a round packs everything anew. So a damaged pack spoils no backup after that time.
+/// The age of the oldest pack at which a round packs everything again, which limits how long a damaged pack can affect
+/// new backups.
 const PACK_REUSE_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The pauses before the further attempts of a round, in milliseconds. Together they outlast an election.
+/// The pauses between the attempts of a round, in milliseconds. Together they outlast an election.
 const RETRY_PAUSES_MS: [u64; 6] = [20, 50, 150, 400, 1_000, 2_000];
-/// Time in cuts after which a scheduled round makes no further attempt, because each cut delays commits.
+/// The total time in cuts after which a scheduled round stops retrying, because each cut delays transaction commits.
 const CUT_TIME_MAX: Duration = Duration::from_secs(3);
-/// Attempts that are repeated because records of their cut were deleted (rule K6).
+/// How often a round starts over because records in its cut were deleted before they were packed (rule K6).
 const OVERTAKEN_COUNT_MAX: usize = 2;
-/// Partitions in one request for a pack.
+/// The number of partitions in one request for a pack.
 const RANGE_COUNT_MAX: usize = 8_192;
 
 /// The cause of a round.
@@ -69,7 +70,7 @@ struct Plans {
 struct Round<'a> {
     rounds: &'a Rounds,
     state: &'a ShardState,
-    /// The term in which this node leads the metadata.
+    /// The term in which this node is the metadata leader.
     term: Option<u64>,
     plans: RefCell<BTreeMap<PartitionId, PartitionPlan>>,
     cut_time: Duration,
@@ -144,7 +145,7 @@ impl Rounds {
         plans
     }
 
-    /// Logs a change of the status, and tells all nodes that the round has ended.
+    /// Logs the result if it differs from the last one, and tells all nodes that the round has ended.
     async fn announce(&self, made: &Result<MadeBackup, RoundError>) {
         let before = self.status.get();
         let mut status = BackupStatus { failure: None, ..before };
@@ -159,7 +160,7 @@ impl Rounds {
                 if before.failure.is_none() {
                     tracing::warn!(%error, "backup failed");
                 }
-                if let RoundError::LacksChunk { time_ms, .. } = error {
+                if let RoundError::MissingChunk { time_ms, .. } = error {
                     status.newest_ms = Some(*time_ms);
                 }
                 let text = status.failure.insert(error.to_string());
@@ -167,14 +168,14 @@ impl Rounds {
             }
         }
 
-        // A node that misses this call hears of the next round, and its pins expire.
+        // If a node misses this call, its pins expire, and the next round brings its status up to date.
         let overtaken_count = made.as_ref().map_or(self.status.overtaken_count(), |made| made.overtaken_count);
         self.state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
     }
 }
 
 impl Round<'_> {
-    /// Repeats the attempt while its failures may pass. A later attempt uses the packs of the earlier ones.
+    /// Retries for as long as the errors are temporary. Each attempt reuses the packs of the earlier ones.
     async fn attempts(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
         Box::pin(self.check_packs()).await?;
 
@@ -182,7 +183,7 @@ impl Round<'_> {
         let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
         loop {
             match (Box::pin(self.attempt(trigger)).await, pauses_ms.next()) {
-                (Err(error), Some(pause_ms)) if error.is_passing() && self.cut_time < cut_time_max => {
+                (Err(error), Some(pause_ms)) if error.is_retriable() && self.cut_time < cut_time_max => {
                     tracing::debug!(%error, "a backup needs another cut");
                     self.state.shard.sleep(Duration::from_millis(pause_ms)).await;
                 }
@@ -191,7 +192,7 @@ impl Round<'_> {
         }
     }
 
-    /// Drops all plans if one of their packs is unusable. The same cause may have damaged others.
+    /// Drops all plans if one of their packs is unusable, because the same cause may have damaged others.
     async fn check_packs(&mut self) -> Result<(), RoundError> {
         let state = self.state;
         let bucket = state.bucket.as_deref().ok_or(RoundError::NoBucket)?;
@@ -234,15 +235,15 @@ impl Round<'_> {
             Trigger::Schedule => None,
         };
         // A lost chunk must not keep all other records out of the backups.
-        let lacking = gap.map(|(id, _)| name_of(&cut.image, id));
+        let incomplete = gap.map(|(id, _)| name_of(&cut.image, id));
         let made = self.publish(cut).await?;
-        match lacking {
-            Some(partition) => Err(RoundError::LacksChunk { partition, time_ms: made.time_ms }),
+        match incomplete {
+            Some(partition) => Err(RoundError::MissingChunk { partition, time_ms: made.time_ms }),
             None => Ok(made),
         }
     }
 
-    /// Takes a cut, once commits have had as much time as the last one has taken from them.
+    /// Takes a cut, but first lets transaction commits run for as long as the last cut paused them.
     async fn cut(&mut self) -> Result<Cut, RoundError> {
         let shard = &self.state.shard;
         if let Some(at) = self.rounds.next_cut_at.get() {
@@ -257,42 +258,44 @@ impl Round<'_> {
         cut
     }
 
-    /// Moves the plans to a cut. Drops those of deleted partitions.
+    /// Advances the plans to a cut, and drops those of deleted partitions.
     async fn plan(&mut self, cut: &Cut) -> Result<(), RoundError> {
         let plans = self.plans.get_mut();
         let mut earlier = std::mem::take(plans);
-        for (index, one) in cut.partitions.values().flatten().enumerate() {
-            let tier_end = cut.image.tier_or_default(one.partition).end;
+        for (index, led) in cut.partitions.values().flatten().enumerate() {
+            let tier_end = cut.image.tier_or_default(led.partition).end;
             // A rescued log has not been filled up to its tier yet (rule B7).
-            if one.start.max(tier_end) > one.end {
+            if led.start.max(tier_end) > led.end {
                 plans.append(&mut earlier);
-                return Err(RoundError::Changed(name_of(&cut.image, one.partition)));
+                return Err(RoundError::Changed(name_of(&cut.image, led.partition)));
             }
-            let mut plan = earlier.remove(&one.partition).unwrap_or_default();
-            plan.advance(*one, tier_end);
-            plans.insert(one.partition, plan);
+            let mut plan = earlier.remove(&led.partition).unwrap_or_default();
+            plan.advance(*led, tier_end);
+            plans.insert(led.partition, plan);
             pace_at(index).await;
         }
         Ok(())
     }
 
-    /// Gives empty plans to the partitions that were deleted between the image and their ends.
+    /// Gives empty plans to the partitions that were deleted after the cut's image was taken, but before they
+    /// could report their ends.
     async fn plan_deleted(&mut self, cut: &Cut) {
         let plans = self.plans.get_mut();
         let image = self.state.topics.image();
         let ids = cut.image.partitions().map(|(.., partition)| partition.partition_id);
         let deleted = ids.filter_paced(|id| !plans.contains_key(id) && image.locate(*id).is_none()).await;
-        let empty = |id: &PartitionId| PartitionPlan::empty(cut.image.tier_or_default(*id));
-        deleted.iter().for_each_paced(|id| _ = plans.insert(*id, empty(id))).await;
+        deleted
+            .iter()
+            .for_each_paced(|id| _ = plans.insert(*id, PartitionPlan::empty(cut.image.tier_or_default(*id))))
+            .await;
     }
 
-    /// Has a node write packs until its partitions lack nothing.
+    /// Has a node write packs until all of its partitions are complete.
     async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<(), RoundError> {
         let state = self.state;
         let mut waiting = VecDeque::new();
-        led.iter()
-            .for_each_paced(|one| waiting.extend(self.plans.borrow()[&one.partition].missing(one.partition)))
-            .await;
+        let ids = led.iter().map(|partition_cut| partition_cut.partition);
+        ids.for_each_paced(|id| waiting.extend(self.plans.borrow()[&id].missing(id))).await;
 
         while let Some(first) = waiting.front().map(|range| range.partition) {
             let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
@@ -302,6 +305,7 @@ impl Round<'_> {
             if !(1..=waiting.len()).contains(&outcomes.len()) {
                 return Err(RoundError::Changed(name_of(&cut.image, first)));
             }
+
             // An unfinished partition goes to the end, so a large one does not keep the others waiting.
             for (index, outcome) in outcomes.into_iter().enumerate() {
                 pace_at(index).await;
@@ -320,11 +324,12 @@ impl Round<'_> {
     /// Writes the backup object.
     async fn publish(&mut self, cut: Cut) -> Result<MadeBackup, RoundError> {
         let state = self.state;
-        // The names keep the order of the backups, also if a clock goes back.
+        // Backups are sorted by the time in their names, so it has to rise even if the clock goes back.
         let newest_ms = self.rounds.status.get().newest_ms;
         let time_ms = cut.time_ms.max(newest_ms.map_or(0, |newest_ms| newest_ms.saturating_add(1)));
         let partitions =
             self.plans.get_mut().iter().map(|(id, plan)| (*id, plan.backup().clone())).collect_paced().await;
+
         let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
         let encode = async move {
             let backup = Backup::new(time_ms, &cut.image, partitions.into_iter().collect(), token.as_ref());
@@ -335,7 +340,7 @@ impl Round<'_> {
             return Err(RoundError::TooLarge(object.len()));
         }
 
-        // A successor does not wait for this round before it deletes chunks.
+        // Check that we still lead, because a successor does not wait for this round before it deletes chunks.
         cut::current_image(state, self.term).await?;
         let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
         writable_bucket(state)?.put(name, vec![object.into()]).await?;

@@ -1,5 +1,6 @@
-//! Takes over the chunks of earlier clusters, and deletes unused objects (rules K11 to K14). `ouzel_remote` decides.
-//! Lives on shard 0, and works while this node leads the metadata.
+//! Housekeeping in the bucket, on shard 0 of the metadata leader (rules K11 to K14). After a restore, it copies the
+//! chunks of earlier clusters into this cluster's folder. It also deletes the objects that no tier or backup uses any
+//! more. `ouzel_remote` decides which objects those are.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,11 +21,11 @@ use crate::shard::lost_chunk;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
 
-/// Longest time between two looks at the leader and the settings.
-const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Longest time before a failed step is repeated.
+/// The longest time between two checks of the leader and the settings.
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The longest pause before a failed step is retried.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Partitions whose chunks are copied at once.
+/// The number of partitions whose chunks are copied concurrently.
 const TAKEOVER_COUNT_MAX: usize = 4;
 
 /// The housekeeping in the bucket, and the reasons why it last failed while this node was the leader.
@@ -76,13 +77,13 @@ impl Upkeep {
         let state = &*self.state;
         let mut done = BTreeSet::new();
         while !state.topics.image().predecessors().is_empty() {
-            let failure = match bucket_of_leader(state) {
+            let failure = match bucket_if_leading(state) {
                 Some(bucket) => Box::pin(copy_chunks(state, bucket, &mut done)).await.err(),
                 None => None,
             };
-            let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { LOOK_PAUSE_MAX };
+            let pause_max = if failure.is_some() { RETRY_PAUSE_MAX } else { POLL_INTERVAL_MAX };
             let message = "could not copy some chunks from the cluster that this one was recovered from";
-            note(&self.takeover_failure, failure, message);
+            record_failure(&self.takeover_failure, failure, message);
 
             if state.stops_within(interval(state).min(pause_max)).await {
                 return;
@@ -94,8 +95,8 @@ impl Upkeep {
     /// Deletes unused objects until the broker stops.
     pub(super) async fn delete_objects(self: Rc<Self>) {
         let state = &*self.state;
-        while !state.stops_within(interval(state).min(LOOK_PAUSE_MAX)).await {
-            if let Some(bucket) = bucket_of_leader(state) {
+        while !state.stops_within(interval(state).min(POLL_INTERVAL_MAX)).await {
+            if let Some(bucket) = bucket_if_leading(state) {
                 Box::pin(self.sweep_while_leading(bucket)).await;
                 self.deletion_failure.take();
             }
@@ -115,7 +116,7 @@ impl Upkeep {
             // A mark only fails because of an election or a bucket outage, and the status already shows both.
             if let Ok(mark) = marked {
                 let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
-                note(&self.deletion_failure, failure, "could not delete unused objects from the bucket");
+                record_failure(&self.deletion_failure, failure, "could not delete unused objects from the bucket");
             }
         }
     }
@@ -134,8 +135,9 @@ async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSe
     let mut waiting = Vec::new();
     image.tiers().for_each_paced(|(id, _)| waiting.extend((!done.contains(&id)).then_some(id))).await;
 
-    let copy = |id| async move { (id, take_over(bucket, &state.topics.image(), id).await) };
-    let mut copies = stream::iter(waiting).map(copy).buffer_unordered(TAKEOVER_COUNT_MAX);
+    let mut copies = stream::iter(waiting)
+        .map(|id| async move { (id, take_over(bucket, &state.topics.image(), id).await) })
+        .buffer_unordered(TAKEOVER_COUNT_MAX);
     let mut damage = None;
     while let Some((id, copied)) = copies.next().await {
         match copied {
@@ -143,7 +145,7 @@ async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSe
             Err(error) if error.is_damage() => damage = damage.or(Some((id, error))),
             Err(error) => return Err(error.to_string()),
         }
-        if bucket_of_leader(state).is_none() {
+        if bucket_if_leading(state).is_none() {
             return Ok(());
         }
         pace().await;
@@ -176,28 +178,36 @@ async fn sweep(
     Ok(())
 }
 
-/// Waits for the interval of deletion, but at most for `time_max`. Returns whether the node still runs and leads.
+/// Waits for the deletion interval, but no longer than `time_max`. Returns whether this node is still the leader, and
+/// is not stopping.
 async fn leads_for(state: &ShardState, time_max: Duration) -> bool {
     let begun = state.shard.now();
     while state.shard.now() - begun < interval(state).min(time_max) {
-        if state.stops_within(interval(state).min(LOOK_PAUSE_MAX)).await || bucket_of_leader(state).is_none() {
+        if state.stops_within(interval(state).min(POLL_INTERVAL_MAX)).await || bucket_if_leading(state).is_none() {
             return false;
         }
     }
     true
 }
 
-fn bucket_of_leader(state: &ShardState) -> Option<&dyn Bucket> {
-    writable_bucket(state).ok().filter(|_| state.rpc().metadata_leader() == Some(state.node))
+/// Returns the bucket if this node is the metadata leader and may write to it.
+fn bucket_if_leading(state: &ShardState) -> Option<&dyn Bucket> {
+    if state.rpc().metadata_leader() != Some(state.node) {
+        return None;
+    }
+    writable_bucket(state).ok()
 }
 
 fn interval(state: &ShardState) -> Duration {
     Duration::from_millis(state.topics.setting(ClusterKey::DeleteIntervalMs))
 }
 
-/// Keeps the result of a step for the status. Logs the first failure in a row.
-fn note(kept: &RefCell<Option<String>>, failure: Option<String>, message: &str) {
-    if let (None, Some(error)) = (kept.replace(failure.clone()), failure) {
+/// Keeps the result of a step for the status. Only the first of several failures in a row is logged.
+fn record_failure(kept: &RefCell<Option<String>>, failure: Option<String>, message: &str) {
+    if let Some(error) = &failure
+        && kept.borrow().is_none()
+    {
         tracing::warn!(error, "{message}");
     }
+    kept.replace(failure);
 }

@@ -16,7 +16,7 @@ use crate::services::comparisons::{StopReason, remaining};
 use crate::shard::metadata_changes::change_tiers;
 use crate::shard::state::ShardState;
 
-/// Pause before another attempt to discard a tier.
+/// The pause before another attempt to discard a tier.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The reason why a leader wants to discard a tier without being asked to.
@@ -37,7 +37,7 @@ pub(super) enum TierNeeded {
     Missing { node: NodeId, end: Offset },
 }
 
-/// The identity of a tier. A discard that was planned for one has no effect on another.
+/// The identity of a tier. A discard that was planned for one version has no effect on another.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TierVersion {
     first_epoch: LeaderEpoch,
@@ -116,15 +116,19 @@ impl Discards {
     }
 }
 
-/// Begins to verify the replicas of a partition up to the end of its tier; `None` if the partition is deleted.
+/// Starts verifying the replicas of a partition up to the end of its tier. Returns `None` if it has been deleted.
 pub(super) fn begin_verification(image: &MetadataImage, id: PartitionId) -> Option<ReplicaVerification> {
-    let nodes = image.replicas(image.locate(id)?.2).to_vec();
+    let (.., partition) = image.locate(id)?;
+    let nodes = image.replicas(partition).to_vec();
     Some(remaining::begin(image, id, nodes, image.tier_or_default(id).end))
 }
 
 /// Checks that every replica has the records from `start` on, as far as a verification has seen.
 pub(super) fn check_start(verification: &ReplicaVerification, start: Offset) -> Result<(), TierNeeded> {
-    verification.missing_start(start).map_or(Ok(()), |(node, end)| Err(TierNeeded::Missing { node, end }))
+    match verification.missing_start(start) {
+        Some((node, end)) => Err(TierNeeded::Missing { node, end }),
+        None => Ok(()),
+    }
 }
 
 /// Checks that every replica has all records of the tier.
@@ -132,17 +136,17 @@ async fn verify(state: &ShardState, verification: &mut ReplicaVerification) -> R
     if Mutation::DiscardWithoutVerification.is_active() {
         return Ok(());
     }
-    let tier_start = |id| state.topics.image().tier_or_default(id).start;
+    let id = verification.partition();
 
-    // The first responses have the log starts, which may make reading the rest pointless.
+    // The first responses contain the log starts, which may make reading the rest pointless.
     remaining::advance(state, verification).await?;
-    check_start(verification, tier_start(verification.partition()))?;
+    check_start(verification, state.topics.image().tier_or_default(id).start)?;
 
     remaining::complete(state, verification).await?;
-    check_start(verification, tier_start(verification.partition()))
+    check_start(verification, state.topics.image().tier_or_default(id).start)
 }
 
-/// Returns the tier of a partition, if this shard leads it and still has reason to discard it.
+/// Returns the tier of a partition, if this shard leads it and still has a reason to discard it.
 fn discardable(state: &ShardState, id: PartitionId, cause: Cause) -> Option<TierVersion> {
     let image = state.topics.image();
     let (topic, _, partition) = image.locate(id)?;

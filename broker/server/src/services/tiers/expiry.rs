@@ -1,8 +1,8 @@
-//! Applies retention to the records that only the bucket has, and keeps the bytes of tiers right. Segments decide about
-//! all later records, as they do without a tier (`partitions/retention.rs`). Lives on every shard, for the partitions
-//! that it leads.
+//! Applies retention to the records that are only in the bucket, and keeps the size of each tier in the metadata
+//! correct. Records that are still on disk expire by segment, as they do without a tier (`partitions/retention.rs`).
+//! Every shard does this for the partitions that it leads.
 //!
-//! The shard remembers the oldest chunk of each tier, so it reads a manifest only if that tier will change.
+//! The shard remembers the oldest chunk of each tier, so it only reads a manifest when that tier is going to change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use super::stuck::Stuck;
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 
-/// Manifests that a shard reads at once.
+/// The number of manifests that a shard reads concurrently.
 const READ_COUNT_MAX: usize = 8;
 
 /// The retention of one shard's tiers.
@@ -47,10 +47,10 @@ struct Candidate {
     keep: ChunkRetention,
 }
 
-/// The rules for the chunks of one partition at one moment.
+/// The retention limits for one partition's chunks at one moment.
 #[derive(Clone, Copy, Debug)]
 struct ChunkRetention {
-    /// The oldest chunk expires while the others have at least this size.
+    /// The oldest chunk expires if the others still add up to this size.
     bytes_max: Option<u64>,
     /// The oldest chunk expires if all its records are older than this time.
     since_ms: Option<i64>,
@@ -71,7 +71,8 @@ impl Expiry {
         self.stuck.borrow().clone()
     }
 
-    /// Returns the changes that retention needs. Stops starting reads after one upload interval, or if the bucket fails.
+    /// Returns the changes that retention needs. Stops starting reads after one upload interval, or if the bucket
+    /// fails.
     pub(super) async fn changes(&self) -> Vec<TierChange> {
         let state = &*self.state;
         let candidates = self.find_candidates().await;
@@ -181,46 +182,55 @@ impl OldestChunk {
     }
 }
 
-/// Counts the bytes of a tier, and applies the rules. Returns the step, and the oldest chunk that stays.
-async fn expire(reader: ChunkReader<'_>, of: &Candidate) -> Result<(TierStep, Option<ChunkEntry>), ChunkError> {
+/// Recounts the bytes of a tier and applies retention. Returns the resulting step, and the oldest chunk that stays.
+async fn expire(reader: ChunkReader<'_>, candidate: &Candidate) -> Result<(TierStep, Option<ChunkEntry>), ChunkError> {
+    let Candidate { tier, newest, keep, .. } = *candidate;
+
     let mut bytes = 0_u64;
     let count = |span: &Span| {
         bytes = bytes.saturating_add(span.bytes);
         false
     };
-    reader.next(&mut ManifestWalk::new(of.newest, of.tier.start), count).await?;
+    reader.next(&mut ManifestWalk::new(newest, tier.start), count).await?;
 
-    let mut start = of.tier.start;
+    let mut start = tier.start;
     let stays = |span: &Span| {
-        start = of.keep.start_after(span, start, bytes).unwrap_or(start);
+        start = keep.start_after(span, start, bytes).unwrap_or(start);
         if start >= span.end() {
             bytes = bytes.saturating_sub(span.bytes);
         }
         start < span.end()
     };
-    let oldest = reader.next(&mut ManifestWalk::new(of.newest, of.tier.start), stays).await?;
-    Ok((TierStep::Expire { seen: of.newest.id, start, bytes }, oldest))
+    let oldest = reader.next(&mut ManifestWalk::new(newest, tier.start), stays).await?;
+    Ok((TierStep::Expire { seen: newest.id, start, bytes }, oldest))
 }
 
 impl ChunkRetention {
     fn new(rules: &TopicRules, untiered_bytes: u64, local_start: Offset, now_ms: i64) -> Self {
-        let bytes_max = rules.retention_bytes.filter(|_| rules.is_deleting);
-        let age_ms_max = rules.retention_ms.filter(|_| rules.is_deleting);
+        if !rules.is_deleting {
+            return Self { bytes_max: None, since_ms: None, local_start };
+        }
+
         Self {
-            bytes_max: bytes_max.map(|bytes| bytes.saturating_sub(untiered_bytes)),
-            since_ms: age_ms_max.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
+            bytes_max: rules.retention_bytes.map(|bytes| bytes.saturating_sub(untiered_bytes)),
+            since_ms: rules.retention_ms.map(|age_ms| now_ms.saturating_sub_unsigned(age_ms)),
             local_start,
         }
     }
 
-    /// Returns the new start of a tier with `start` and `bytes` if its oldest chunks, those of `span`, have expired.
+    /// Returns the tier's new start if its oldest chunks, `span`, have expired. `start` and `bytes` describe the tier.
     fn start_after(self, span: &Span, start: Offset, bytes: u64) -> Option<Offset> {
-        // A timestamp in the future, or none at all, keeps no chunk for ever.
+        // A timestamp that is missing or in the future must not keep a chunk forever.
         let uploaded_ms = span.last.uploaded_ms;
         let newest_ms = if span.max_timestamp < 0 { uploaded_ms } else { span.max_timestamp.min(uploaded_ms) };
         let is_old = self.since_ms.is_some_and(|since_ms| newest_ms < since_ms);
-        let is_beyond = self.bytes_max.is_some_and(|most| bytes.saturating_sub(span.bytes) >= most);
-        Some(span.end().min(self.local_start)).filter(|end| (is_old || is_beyond) && *end > start)
+        let is_too_large = self.bytes_max.is_some_and(|bytes_max| bytes.saturating_sub(span.bytes) >= bytes_max);
+        if !is_old && !is_too_large {
+            return None;
+        }
+
+        let end = span.end().min(self.local_start);
+        (end > start).then_some(end)
     }
 }
 

@@ -1,5 +1,5 @@
 //! Commits the work of the uploader and of retention to the metadata. Shard 0 collects the tier changes from all shards
-//! and proposes them together, so that the number of metadata commits does not grow with the partitions (rule B3).
+//! and proposes them together, so that one metadata commit covers many partitions (rule B3).
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -24,9 +24,9 @@ use crate::services::comparisons::remaining;
 use crate::shard::leaving::VERIFICATION_LIFETIME;
 use crate::shard::state::ShardState;
 
-/// Longest time for which a request waits for the verification.
+/// The longest time that a request waits for the verification.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(6);
-/// Time in which a new log start reaches all replicas, and the pause between two looks at them.
+/// How long we wait for a new log start to reach all replicas, and how often we check.
 const LOG_START_WAIT: Duration = Duration::from_secs(2);
 const LOG_START_PAUSE: Duration = Duration::from_millis(100);
 
@@ -61,7 +61,7 @@ enum SwitchOff {
     Ended { at: Instant, verifications: Verifications, outcome: Outcome },
 }
 
-/// Checks a command of a client. Returns immediately unless it switches tiered storage off. Cancel-safe.
+/// Checks a client's command. Returns immediately unless it switches tiered storage off. Cancel-safe.
 ///
 /// # Errors
 /// `PolicyViolation` if a replica still needs the tier or cannot be verified, and `RequestTimedOut` if the verification
@@ -143,7 +143,11 @@ async fn verify_topic(state: &ShardState, topic_id: TopicId, verifications: &mut
     let image = state.topics.image();
     let Some(topic) = image.topic(topic_id) else { return Ok(()) };
     let mut known = std::mem::take(verifications);
-    for (index, partition) in topic.indexed().filter(|(_, partition)| image.has_chunks(partition.partition_id)) {
+    for (index, partition) in topic.indexed() {
+        if !image.has_chunks(partition.partition_id) {
+            continue;
+        }
+
         let earlier = known.remove(&index).filter(|earlier| earlier.covers(image.replicas(partition)));
         let verification = earlier.or_else(|| discard::begin_verification(&image, partition.partition_id));
         verifications.extend(verification.map(|verification| (index, verification)));

@@ -1,5 +1,5 @@
-//! Uploads the records of the partitions that this shard leads, as chunks. Lives on every shard of a node with a
-//! bucket. Producers never wait for it.
+//! Uploads the records of the partitions that this shard leads to the bucket, as chunks. It runs in the background on
+//! every shard of a node with a bucket, so producers never wait for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -22,17 +22,17 @@ use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::lost_chunk;
 use crate::shard::state::ShardState;
 
-/// Ratio of the largest chunk to the bytes at which one is due.
+/// How many times larger than the configured size a chunk may get when uploads are behind.
 const CHUNK_GROWTH_MAX: usize = 4;
-/// Time after which any record gets a chunk.
+/// The time after which records are uploaded, however few there are.
 const WAIT_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// Memory of the chunks in flight, in 64ths of the shard's memory.
+/// The memory for the chunks in flight, in 64ths of the shard's memory.
 const MEMORY_PART_COUNT: usize = 4;
-/// Uploads in flight.
+/// The number of concurrent uploads.
 const UPLOAD_COUNT_MAX: usize = 4;
-/// Chunks of one partition before the others get their turn.
+/// The number of chunks that one partition uploads before the others get their turn.
 const TURN_CHUNK_COUNT: usize = 4;
-/// Bytes of one read of the log.
+/// The size of one read from the log.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The uploads of one shard.
@@ -49,11 +49,11 @@ struct DueChunk {
     first_epoch: LeaderEpoch,
     /// The tier with its pending chunks.
     tier: Tier,
-    /// The chunk takes the first of these offsets.
+    /// The offsets to upload. The chunk takes as many as fit.
     offsets: Range<Offset>,
-    /// A time before the append of their first record.
+    /// A time before the first of these records was appended.
     since_ms: i64,
-    /// Set if a leader has deleted the records before it knew of the tier. The chunk then has none (rule B8).
+    /// Set if a leader deleted the records before it knew about the tier, so that the chunk is empty (rule B8).
     is_deleted: bool,
 }
 
@@ -67,7 +67,7 @@ enum UploadError {
     Bucket(#[from] BucketError),
 }
 
-/// One turn for each partition that is due.
+/// One pass over the partitions that are due, in which each gets a turn.
 struct Round<'a> {
     uploader: &'a Uploader,
     state: &'a ShardState,
@@ -137,7 +137,7 @@ impl Uploader {
     }
 
     /// Returns the partitions that are due, those with the oldest records first. Also counts the untiered bytes, and
-    /// forgets the obstacles of all other partitions.
+    /// forgets the failures of partitions that have nothing to upload.
     async fn due_partitions(&self) -> Vec<PartitionId> {
         let state = &*self.state;
         let image = state.topics.image();
@@ -188,7 +188,7 @@ impl Uploader {
         let tier = pending.and_then(|change| committed.after(change.step)).unwrap_or(committed);
         let log = state.store.offsets(id).ok()?;
         let base = if tier.is_empty() { tier.end.max(log.log_start) } else { tier.end };
-        // The outcome of each transaction in a chunk is known (rule B1).
+        // Stop at the last stable offset, so that every transaction in a chunk has a known outcome (rule B1).
         let end = if Mutation::ChunkPassesStable.is_active() { log.high_watermark } else { log.last_stable };
         let first_epoch = partition.leader_epoch;
         if base < log.log_start {
@@ -197,7 +197,7 @@ impl Uploader {
 
         let size = state.store.range_size(id, base..end)?;
         let since_ms = tier.newest.map_or(size.since_ms, |newest| newest.uploaded_ms.max(size.since_ms));
-        // A time in the future stems from a wrong clock, and must not keep records out of the bucket.
+        // A time in the future comes from a wrong clock, and must not keep records out of the bucket.
         let age_ms = state.shard.wall_ms().abs_diff(since_ms);
         let chunk = DueChunk { first_epoch, tier, offsets: base..end, since_ms, is_deleted: false };
         is_due(&image, rules, estimated_bytes(&tier, size), age_ms).then_some(chunk)
@@ -214,15 +214,16 @@ impl Uploader {
     }
 }
 
-/// Estimates the bytes behind a tier. Its newest chunk tells the size of records better than a segment, which may be
-/// old, or have placeholders.
+/// Estimates the bytes after the end of a tier. Its newest chunk is a better guide to the size of records than a
+/// segment, which may be old or contain placeholders.
 fn estimated_bytes(tier: &Tier, size: RangeSize) -> u64 {
     let Some(newest) = tier.newest else { return size.bytes };
     let bytes = size.offset_count.saturating_mul(newest.footer_position.into()) / (newest.end.0 - newest.base.0);
     bytes.max(size.bytes_min)
 }
 
-/// Returns whether records of this size and age get a chunk. They do before local retention has to wait for it.
+/// Returns whether records of this size and age should be uploaded. They are due early enough that local retention does
+/// not have to wait for them.
 fn is_due(image: &MetadataImage, rules: &TopicRules, bytes: u64, age_ms: u64) -> bool {
     let local = rules.local_retention().unwrap_or_default();
     let local_bytes = local.bytes.map_or(u64::MAX, |bytes| bytes.max(rules.segment_bytes_max()));
@@ -252,8 +253,8 @@ impl Round<'_> {
             state.memory_changed();
 
             match outcome {
-                Ok(entry) => self.note_upload(id, &due, entry),
-                Err(error) => return self.note_failure(id, &error),
+                Ok(entry) => self.record_upload(id, &due, entry),
+                Err(error) => return self.record_failure(id, &error),
             }
         }
         self.is_behind.set(true);
@@ -291,7 +292,7 @@ impl Round<'_> {
         }
     }
 
-    fn note_upload(&self, id: PartitionId, due: &DueChunk, entry: ChunkEntry) {
+    fn record_upload(&self, id: PartitionId, due: &DueChunk, entry: ChunkEntry) {
         let new_chain = || PendingChunks::new(id, due.first_epoch, due.tier.newest_id());
         self.uploader.pending.borrow_mut().entry(id).or_insert_with(new_chain).push(entry);
         self.uploader.stuck.borrow_mut().remove(&id);
@@ -305,7 +306,7 @@ impl Round<'_> {
         }
     }
 
-    fn note_failure(&self, id: PartitionId, error: &UploadError) {
+    fn record_failure(&self, id: PartitionId, error: &UploadError) {
         let state = self.state;
         let remedy = match error {
             // The partition has left this shard, or the records are deleted.
@@ -318,7 +319,7 @@ impl Round<'_> {
                 self.uploader.pending.borrow_mut().remove(&id);
                 lost_chunk::remedy(state, id, error)
             }
-            // The shard's access to the bucket reports an outage.
+            // The bucket logs and reports its own outages.
             UploadError::Manifest(_) | UploadError::Bucket(_) => return self.is_bucket_down.set(true),
         };
 
@@ -338,14 +339,15 @@ async fn read_into(
 ) -> Result<(), StorageError> {
     let store = &state.store;
     let from = writer.end();
-    // Uploads must not depend on slow clients, so the read goes on without a loan if the wait takes too long.
-    let _loan = LargeReadPermit::take(state, id, from).await;
+    // Uploads must not depend on slow clients, so the read goes ahead without a permit if the wait takes too long.
+    let _permit = LargeReadPermit::take(state, id, from).await;
     let needs_disk = store.plan_read(id, from, READ_BYTES, true)?.needs_disk();
     let turn = if needs_disk { Some(store.background_turn().await) } else { None };
     let read = store.read_proven(id, from..due.offsets.end, READ_BYTES, true).await?;
     drop(turn);
 
-    // Only another copy of the partition can be shorter than the plan, or have other batches than the last read.
+    // If the log is shorter than planned, or its batches do not line up with the last read, then the partition has been
+    // replaced by another copy.
     let overlaps = batches(&read.batches).flatten().next().is_some_and(|(first, _)| first.base_offset < from);
     if read.end <= from || (overlaps && from > due.offsets.start) {
         return Err(StorageError::UnknownPartition { partition: id });
