@@ -1,7 +1,6 @@
 //! What the tasks of one shard share: its view of the metadata, its memory budgets, its access to the bucket, and the
 //! means to call other shards and nodes. Start reading at `shard/state.rs`, which ties these together.
 
-pub(crate) mod backups;
 pub(crate) mod bucket;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
@@ -44,5 +43,4 @@ pub(crate) mod status;
 pub(crate) mod tasks;
 pub(crate) mod topic_table;
 pub(crate) mod traffic;
-pub(crate) mod uploads;
 pub(crate) mod work_memory;

@@ -30,7 +30,6 @@ use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
-use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
 use crate::shard::comparisons::Comparisons;
@@ -44,7 +43,6 @@ use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::requests_in_flight::RequestsInFlight;
 use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
-use crate::shard::uploads::Uploads;
 
 /// The state that the tasks of a serving shard share.
 pub(crate) struct ShardState {
@@ -94,8 +92,6 @@ pub(crate) struct ShardState {
     /// The memory of requests, responses and replicas, and its limits.
     pub(crate) memory: ShardMemory,
     pub(crate) comparisons: Comparisons,
-    pub(crate) backups: Backups,
-    pub(crate) uploads: Uploads,
     /// Set when the broker stops. No further records are appended then, and long polls end.
     pub(crate) stopping: Event,
     /// Time at which this state was created.
@@ -139,8 +135,6 @@ impl ShardState {
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),
-            backups: Backups::new(),
-            uploads: Uploads::default(),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),

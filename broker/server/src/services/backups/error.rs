@@ -1,12 +1,13 @@
-//! The reasons why a round makes no backup.
+//! The reasons why a backup can fail, and which of them are worth another attempt.
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
-use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, BucketError};
+use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, Bucket, BucketError};
 use ouzel_storage::StorageError;
 
 use crate::peers::call::{CallError, RpcError};
 use crate::shard::calls::ShardGone;
+use crate::shard::state::ShardState;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RoundError {
@@ -42,27 +43,40 @@ pub(super) enum RoundError {
     #[error(
         "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
     )]
-    LacksChunk { partition: String, time_ms: i64 },
+    MissingChunk { partition: String, time_ms: i64 },
     #[error("node {node}: {source}")]
     Node { node: NodeId, source: RpcError },
+    /// An error from one of this node's own handlers.
+    #[error(transparent)]
+    Local(CallError),
 }
 
 impl RoundError {
-    /// Returns whether another cut may succeed at once. A request to the bucket has had its retries.
-    pub(super) fn is_passing(&self) -> bool {
+    /// Converts the error of a call from `own_node` to `node`. The message names the node, unless it is an error from
+    /// our own handler, which should read the same as on a single node.
+    pub(super) fn from_call(own_node: NodeId, node: NodeId, error: RpcError) -> Self {
+        match error {
+            RpcError::Failed(error) if node == own_node => Self::Local(error),
+            source => Self::Node { node, source },
+        }
+    }
+
+    /// Returns whether another attempt may succeed soon. Bucket errors do not count, because the bucket has retried.
+    pub(super) fn is_retriable(&self) -> bool {
         matches!(self.code(), ErrorCode::LeaderNotAvailable | ErrorCode::RequestTimedOut)
     }
 
     fn code(&self) -> ErrorCode {
         match self {
             Self::NoBucket | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
-            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::LacksChunk { .. } => ErrorCode::StorageError,
+            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::MissingChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,
-            // A node may not write until it has read the object `owner`.
+            // `ReadOnly` can be temporary, because a node may not write until it has read the `owner` object.
             Self::ReadOnly | Self::NotApplied | Self::NotHeld { .. } => ErrorCode::RequestTimedOut,
             Self::Unavailable { .. } | Self::Changed(_) => ErrorCode::LeaderNotAvailable,
             Self::Node { source, .. } => source.code(),
+            Self::Local(error) => error.code,
         }
     }
 }
@@ -79,10 +93,38 @@ impl From<RoundError> for CallError {
     }
 }
 
+/// Returns the bucket, or the reason why this node cannot write to it.
+pub(super) fn writable_bucket(state: &ShardState) -> Result<&dyn Bucket, RoundError> {
+    match &state.bucket {
+        None => Err(RoundError::NoBucket),
+        Some(bucket) if bucket.may_write() => Ok(&**bucket),
+        Some(_) => Err(RoundError::ReadOnly),
+    }
+}
+
 /// Returns the name of a partition for a message.
 pub(super) fn name_of(image: &MetadataImage, id: PartitionId) -> String {
     match image.locate(id) {
         Some((topic, index, _)) => format!("partition {index} of {}", topic.name),
         None => "a deleted partition".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_a_call_names_the_node_unless_it_comes_from_our_own_handler() {
+        let changed = RpcError::Failed(RoundError::Changed("the metadata".to_owned()).into());
+        for (node, error, expected) in [
+            (1, changed.clone(), "the metadata changed during the backup; try again"),
+            (2, changed, "node 2: the metadata changed during the backup; try again"),
+            (1, RpcError::TimedOut, "node 1: no response"),
+        ] {
+            let error = RoundError::from_call(NodeId(1), NodeId(node), error);
+            assert_eq!(error.to_string(), expected);
+            assert!(error.is_retriable(), "{expected}");
+        }
     }
 }

@@ -1,35 +1,48 @@
-//! Writes one pack with the records that this node has pinned. Shard 0 collects them from the owners, so a quiet node
-//! makes one object in a round, however many shards it has.
+//! Writes one *pack*, an object with pinned records from many partitions. Shard 0 collects the records from the other
+//! shards, so a quiet node writes a single object per round, however many shards it has.
 
 use std::rc::Rc;
 
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{CutId, PackId, PackOutcome, PackRange, PackRequest};
+use ouzel_protocol::peer::{Caller, CutId, PackId, PackOutcome, PackRange, PackRequest};
 use ouzel_remote::{ObjectName, PackWriter, has_every_offset};
 use ouzel_runtime::pace;
 use ouzel_storage::{ProvenRange, StorageError};
 
-use super::error::{RoundError, name_of};
-use super::{on_all_shards, writable_bucket};
+use super::error::{RoundError, name_of, writable_bucket};
+use super::pinning;
+use crate::peers::call::{Queue, ShardCall};
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
-/// Bytes that are read, or copied into the pack, in one turn.
+/// The most bytes that are read, or copied into the pack, without yielding.
 const STEP_BYTES: usize = 256 * 1024;
 
-/// The work on one pack. Its memory counts against the budget of the shard until this is dropped.
+/// A pack that is being filled. Its memory counts against the shard's budget until this is dropped.
 struct OpenPack<'a> {
     state: &'a ShardState,
     cut: CutId,
-    /// The size at which the pack takes no further batch.
+    /// The size at which the pack stops taking batches.
     full_bytes: usize,
     counted_bytes: usize,
 }
 
+/// Asks the shard that stores a partition for the next batches of a pinned range.
+pub(super) struct ReadPinned {
+    cut: CutId,
+    range: PackRange,
+    bytes_max: usize,
+}
+
+impl ShardCall for ReadPinned {
+    type Output = Result<Found, RoundError>;
+    const QUEUE: Queue = Queue::Requests;
+}
+
 /// The result of one read at the owner.
-enum Found {
+pub(super) enum Found {
     Batches(ProvenRange),
     /// The partition now starts at this offset.
     Deleted(Offset),
@@ -39,7 +52,7 @@ enum Found {
 pub(super) async fn write(state: &ShardState, request: PackRequest) -> Result<Vec<PackOutcome>, RoundError> {
     let PackRequest { cut, ranges } = request;
     let bucket = writable_bucket(state)?;
-    on_all_shards(state, move |there| there.partitions.pins.renew(cut, there.shard.now())).await?;
+    pinning::renew(state, cut).await?;
 
     let id = PackId(state.shard.random());
     let full_bytes = 2 * state.topics.setting(ClusterKey::ChunkBytes) as usize;
@@ -72,8 +85,8 @@ impl OpenPack<'_> {
                     Found::Deleted(start) => return Ok(PackOutcome::Deleted(start)),
                 };
             // The missing record may be a tombstone or a marker that an earlier piece needs (rule K5).
-            let must_be_whole = range.is_increment && !Mutation::CompactionPassesCut.is_active();
-            if must_be_whole && !has_every_offset(&batches, piece.end..end) {
+            let must_be_complete = range.is_increment && !Mutation::CompactionPassesCut.is_active();
+            if must_be_complete && !has_every_offset(&batches, piece.end..end) {
                 return Ok(PackOutcome::Gap);
             }
 
@@ -87,14 +100,17 @@ impl OpenPack<'_> {
         Ok(PackOutcome::Packed(piece))
     }
 
-    /// Reads on the shard that stores the partition. This node need not lead it any more.
+    /// Reads on the shard that stores the partition. This node does not have to be its leader any more.
     async fn read(&self, range: PackRange, bytes_max: usize) -> Result<Found, RoundError> {
         let Self { state, cut, .. } = *self;
         let image = state.topics.image();
         let stored = image.locate(range.partition);
         let shard = stored.and_then(|(.., partition)| image.shard_on(partition, state.node, state.links.len() as u16));
-        let work = async move |owner: Rc<ShardState>| Box::pin(read_at_owner(&owner, cut, range, bytes_max)).await;
-        state.link(shard.unwrap_or(state.index)).requests.call(image.version(), work).await?
+
+        let found = state.rpc().call_shard(shard.unwrap_or(state.index), ReadPinned { cut, range, bytes_max }).await?;
+        // A cached read on this shard returns without yielding.
+        pace().await;
+        found
     }
 
     fn count(&mut self, bytes: usize) {
@@ -112,33 +128,34 @@ impl Drop for OpenPack<'_> {
 }
 
 /// Reads the next batches of a range, if the log is still as it was at the cut (rule K4).
-async fn read_at_owner(
-    state: &ShardState,
-    cut: CutId,
-    range: PackRange,
-    bytes_max: usize,
-) -> Result<Found, RoundError> {
+pub(super) async fn read_pinned(state: Rc<ShardState>, call: ReadPinned, _: Caller) -> Result<Found, RoundError> {
+    let state = &*state;
+    let ReadPinned { cut, range, bytes_max } = call;
     let PackRange { partition: id, from, end, .. } = range;
-    // A backup must not depend on slow clients, so it reads without a loan if the wait takes too long.
-    let _loan = LargeReadPermit::take(state, id, from).await;
+    // A backup must not depend on slow clients, so it reads without a permit if the wait takes too long.
+    let _permit = LargeReadPermit::take(state, id, from).await;
     let read = state.store.read_proven(id, from..end, bytes_max, true).await;
 
     let image = state.topics.image();
-    let changed = || RoundError::Changed(name_of(&image, id));
     let Some((.., partition)) = image.locate(id) else { return Ok(Found::Deleted(Offset::MAX)) };
     let is_pinned = state.partitions.pins.get(id).is_some_and(|pin| {
         (pin.cut, pin.first_epoch) == (cut, partition.leader_epoch)
             && pin.repair_count.is_none_or(|count| count == state.store.stats().segments_repaired)
     });
-    let log_start = state.store.log_start(id).ok().filter(|_| is_pinned).ok_or_else(changed)?;
+    let log_start = match state.store.log_start(id) {
+        Ok(log_start) if is_pinned => log_start,
+        _ => return Err(RoundError::Changed(name_of(&image, id))),
+    };
+
     if log_start > from {
-        // Otherwise the records are in a newer chunk than the backup has.
+        // If clients can still see these records, they have moved to a chunk that is newer than the cut.
         let start = image.tier_or_default(id).visible_start(log_start);
-        return if start > from { Ok(Found::Deleted(start)) } else { Err(changed()) };
+        return if start > from { Ok(Found::Deleted(start)) } else { Err(RoundError::Changed(name_of(&image, id))) };
     }
+
     match read {
         Ok(proven) if proven.end > from => Ok(Found::Batches(proven)),
-        Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(changed()),
+        Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(RoundError::Changed(name_of(&image, id))),
         Err(source) => Err(RoundError::Read { partition: name_of(&image, id), source }),
     }
 }

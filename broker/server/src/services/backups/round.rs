@@ -1,38 +1,41 @@
-//! One round: takes a cut, has the missing offsets packed, and writes the backup object (rules K5 to K7). Runs on shard
-//! 0 of the leader of the metadata.
+//! Makes one backup, on shard 0 of the metadata leader. A round takes a cut, has the nodes pack the offsets that
+//! neither a tier nor an earlier pack contains, and then writes the backup object (rules K5 to K7).
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
+use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
-use ouzel_protocol::peer::{BackupStatus, PackRequest, PartitionCut};
+use ouzel_protocol::peer::{BackupStatus, PackId, PackRequest, PartitionCut};
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan, ReusedPacks, find_gaps};
-use ouzel_runtime::timeout_at;
+use ouzel_runtime::sync::Semaphore;
+use ouzel_runtime::{Instant, timeout_at};
 use ouzel_transactions::limits::HOLD_MS_MAX;
 
 use super::cut::{self, Cut};
-use super::error::{RoundError, name_of};
-use super::writable_bucket;
-use crate::peers::call::PeerCall;
-use crate::peers::calls::{CreateBackup, EndBackup, MadeBackup, WritePack};
+use super::error::{RoundError, name_of, writable_bucket};
+use super::status::KnownStatus;
+use crate::peers::calls::{BACKUP_TIME_MAX, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
-use crate::shard::backups::Plans;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Age of the oldest pack at which a round packs everything anew. So a damaged pack spoils no backup after that time.
+/// The age of the oldest pack at which a round packs everything again, which limits how long a damaged pack can affect
+/// new backups.
 const PACK_REUSE_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The pauses before the further attempts of a round, in milliseconds. Together they outlast an election.
+/// The pauses between the attempts of a round, in milliseconds. Together they outlast an election.
 const RETRY_PAUSES_MS: [u64; 6] = [20, 50, 150, 400, 1_000, 2_000];
-/// Time in cuts after which a scheduled round makes no further attempt, because each cut delays commits.
+/// The total time in cuts after which a scheduled round stops retrying, because each cut delays transaction commits.
 const CUT_TIME_MAX: Duration = Duration::from_secs(3);
-/// Attempts that are repeated because records of their cut were deleted (rule K6).
+/// How often a round starts over because records in its cut were deleted before they were packed (rule K6).
 const OVERTAKEN_COUNT_MAX: usize = 2;
-/// Partitions in one request for a pack.
+/// The number of partitions in one request for a pack.
 const RANGE_COUNT_MAX: usize = 8_192;
 
 /// The cause of a round.
@@ -42,42 +45,137 @@ pub(super) enum Trigger {
     Operator { is_full: bool },
 }
 
+/// What the metadata leader carries over from one round to the next.
+pub(super) struct Rounds {
+    state: Rc<ShardState>,
+    status: Rc<KnownStatus>,
+    /// Allows one round at a time. A round holds the permit from before its cut until it has announced its result.
+    turn: Semaphore,
+    plans: RefCell<Plans>,
+    /// The earliest time for the next cut, which lets transaction commits catch up after the last one (rule K1).
+    next_cut_at: Cell<Option<Instant>>,
+}
+
+/// The plans of this node's last round, whose packs the next round can reuse.
+#[derive(Default)]
+struct Plans {
+    /// The metadata term in which they were made. Another leader may delete their packs (rule K14).
+    term: Option<u64>,
+    /// A time before the oldest of their packs, in milliseconds since 1970.
+    since_ms: i64,
+    partitions: BTreeMap<PartitionId, PartitionPlan>,
+}
+
+/// A running round.
 struct Round<'a> {
+    rounds: &'a Rounds,
     state: &'a ShardState,
-    /// The term in which this node leads the metadata.
+    /// The term in which this node is the metadata leader.
     term: Option<u64>,
     plans: RefCell<BTreeMap<PartitionId, PartitionPlan>>,
     cut_time: Duration,
     overtaken_count: usize,
 }
 
-/// Makes a backup after any round that runs now, and tells all nodes the result. Cancel-safe.
-pub(super) async fn run(state: &ShardState, trigger: Trigger) -> Result<MadeBackup, RoundError> {
-    let _turn = state.backups.turn.acquire(1).await;
-    let now_ms = state.shard.wall_ms();
-    let term = cut::term(state);
-    let is_full = trigger == Trigger::Operator { is_full: true };
-    let Plans { since_ms, partitions, .. } = Some(state.backups.plans.take())
-        .filter(|plans| !is_full && plans.term == term && now_ms.abs_diff(plans.since_ms) < PACK_REUSE_MS)
-        .unwrap_or(Plans { term, since_ms: now_ms, partitions: BTreeMap::new() });
-    let plans = RefCell::new(partitions);
-    let mut round = Round { state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
-
-    let attempts = timeout_at(&state.shard, state.shard.now() + CreateBackup::TIME_LIMIT, round.attempts(trigger));
-    let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
-        Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
-        Either::Right(_) => return Err(RoundError::Stopping),
-    };
-    // The announcement of a deposed leader would end the pins of its successor.
-    if cut::term(state) == round.term && !matches!(made, Err(RoundError::Deposed)) {
-        state.backups.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
-        announce(state, &made).await;
+impl Rounds {
+    pub(super) fn new(state: &Rc<ShardState>, status: &Rc<KnownStatus>) -> Rc<Self> {
+        Rc::new(Self {
+            state: Rc::clone(state),
+            status: Rc::clone(status),
+            turn: Semaphore::new(1),
+            plans: RefCell::default(),
+            next_cut_at: Cell::new(None),
+        })
     }
-    made
+
+    /// Waits for any running round, makes a backup, and tells all nodes the result. Cancel-safe.
+    pub(super) async fn run(&self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+        let state = &*self.state;
+        let _turn = self.turn.acquire(1).await;
+        let term = cut::term(state);
+        let Plans { since_ms, partitions, .. } = self.take_reusable_plans(trigger, term);
+        let plans = RefCell::new(partitions);
+        let mut round = Round { rounds: self, state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
+
+        let attempts = timeout_at(&state.shard, state.shard.now() + BACKUP_TIME_MAX, round.attempts(trigger));
+        let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
+            Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
+            Either::Right(_) => return Err(RoundError::Stopping),
+        };
+
+        // A deposed leader must stay silent, because its announcement would release the pins of its successor.
+        if cut::term(state) == term && !matches!(made, Err(RoundError::Deposed)) {
+            self.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
+            self.announce(&made).await;
+        }
+        made
+    }
+
+    /// Returns whether a round could start without waiting.
+    pub(super) fn is_idle(&self) -> bool {
+        self.turn.available() > 0
+    }
+
+    /// Drops the plans of the last round, so that the next one packs everything again.
+    pub(super) fn forget_plans(&self) {
+        self.plans.take();
+    }
+
+    /// Waits until no round is running. Then calls `keep` with each pack that the next round may reuse, and returns the
+    /// metadata as of that moment (rule K12).
+    pub(super) async fn between_rounds(&self, mut keep: impl FnMut(PackId)) -> Result<Arc<MetadataImage>, RoundError> {
+        let _turn = self.turn.acquire(1).await;
+        let image = cut::current_image(&self.state, cut::term(&self.state)).await?;
+
+        let plans = self.plans.take();
+        let pieces = plans.partitions.values().flat_map(|plan| &plan.backup().pieces);
+        pieces.for_each_paced(|piece| keep(piece.pack)).await;
+        self.plans.replace(plans);
+        Ok(image)
+    }
+
+    /// Takes the plans of the last round, or returns empty ones if this round must not reuse their packs.
+    fn take_reusable_plans(&self, trigger: Trigger, term: Option<u64>) -> Plans {
+        let plans = self.plans.take();
+        let now_ms = self.state.shard.wall_ms();
+        let is_full = trigger == Trigger::Operator { is_full: true };
+        if is_full || plans.term != term || now_ms.abs_diff(plans.since_ms) >= PACK_REUSE_MS {
+            return Plans { term, since_ms: now_ms, partitions: BTreeMap::new() };
+        }
+        plans
+    }
+
+    /// Logs the result if it differs from the last one, and tells all nodes that the round has ended.
+    async fn announce(&self, made: &Result<MadeBackup, RoundError>) {
+        let before = self.status.get();
+        let mut status = BackupStatus { failure: None, ..before };
+        match made {
+            Ok(MadeBackup { time_ms, .. }) => {
+                if before.failure.is_some() || before.newest_ms.is_none() {
+                    tracing::info!(time_ms, "backup completed");
+                }
+                status.newest_ms = Some(*time_ms);
+            }
+            Err(error) => {
+                if before.failure.is_none() {
+                    tracing::warn!(%error, "backup failed");
+                }
+                if let RoundError::MissingChunk { time_ms, .. } = error {
+                    status.newest_ms = Some(*time_ms);
+                }
+                let text = status.failure.insert(error.to_string());
+                text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            }
+        }
+
+        // If a node misses this call, its pins expire, and the next round brings its status up to date.
+        let overtaken_count = made.as_ref().map_or(self.status.overtaken_count(), |made| made.overtaken_count);
+        self.state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
+    }
 }
 
 impl Round<'_> {
-    /// Repeats the attempt while its failures may pass. A later attempt uses the packs of the earlier ones.
+    /// Retries for as long as the errors are temporary. Each attempt reuses the packs of the earlier ones.
     async fn attempts(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
         Box::pin(self.check_packs()).await?;
 
@@ -85,7 +183,7 @@ impl Round<'_> {
         let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
         loop {
             match (Box::pin(self.attempt(trigger)).await, pauses_ms.next()) {
-                (Err(error), Some(pause_ms)) if error.is_passing() && self.cut_time < cut_time_max => {
+                (Err(error), Some(pause_ms)) if error.is_retriable() && self.cut_time < cut_time_max => {
                     tracing::debug!(%error, "a backup needs another cut");
                     self.state.shard.sleep(Duration::from_millis(pause_ms)).await;
                 }
@@ -94,7 +192,7 @@ impl Round<'_> {
         }
     }
 
-    /// Drops all plans if one of their packs is unusable. The same cause may have damaged others.
+    /// Drops all plans if one of their packs is unusable, because the same cause may have damaged others.
     async fn check_packs(&mut self) -> Result<(), RoundError> {
         let state = self.state;
         let bucket = state.bucket.as_deref().ok_or(RoundError::NoBucket)?;
@@ -137,15 +235,18 @@ impl Round<'_> {
             Trigger::Schedule => None,
         };
         // A lost chunk must not keep all other records out of the backups.
-        let lacking = gap.map(|(id, _)| name_of(&cut.image, id));
-        let made @ (time_ms, _) = self.publish(cut).await?;
-        lacking.map_or(Ok(made), |partition| Err(RoundError::LacksChunk { partition, time_ms }))
+        let incomplete = gap.map(|(id, _)| name_of(&cut.image, id));
+        let made = self.publish(cut).await?;
+        match incomplete {
+            Some(partition) => Err(RoundError::MissingChunk { partition, time_ms: made.time_ms }),
+            None => Ok(made),
+        }
     }
 
-    /// Takes a cut, once commits have had as much time as the last one has taken from them.
+    /// Takes a cut, but first lets transaction commits run for as long as the last cut paused them.
     async fn cut(&mut self) -> Result<Cut, RoundError> {
-        let ShardState { shard, backups, .. } = self.state;
-        if let Some(at) = backups.next_cut_at.get() {
+        let shard = &self.state.shard;
+        if let Some(at) = self.rounds.next_cut_at.get() {
             shard.sleep_until(at).await;
         }
 
@@ -153,55 +254,58 @@ impl Round<'_> {
         let cut = Box::pin(cut::take(self.state, self.term)).await;
         let time = shard.now() - begun;
         self.cut_time += time;
-        backups.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
+        self.rounds.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
         cut
     }
 
-    /// Moves the plans to a cut. Drops those of deleted partitions.
+    /// Advances the plans to a cut, and drops those of deleted partitions.
     async fn plan(&mut self, cut: &Cut) -> Result<(), RoundError> {
         let plans = self.plans.get_mut();
         let mut earlier = std::mem::take(plans);
-        for (index, one) in cut.partitions.values().flatten().enumerate() {
-            let tier_end = cut.image.tier_or_default(one.partition).end;
+        for (index, led) in cut.partitions.values().flatten().enumerate() {
+            let tier_end = cut.image.tier_or_default(led.partition).end;
             // A rescued log has not been filled up to its tier yet (rule B7).
-            if one.start.max(tier_end) > one.end {
+            if led.start.max(tier_end) > led.end {
                 plans.append(&mut earlier);
-                return Err(RoundError::Changed(name_of(&cut.image, one.partition)));
+                return Err(RoundError::Changed(name_of(&cut.image, led.partition)));
             }
-            let mut plan = earlier.remove(&one.partition).unwrap_or_default();
-            plan.advance(*one, tier_end);
-            plans.insert(one.partition, plan);
+            let mut plan = earlier.remove(&led.partition).unwrap_or_default();
+            plan.advance(*led, tier_end);
+            plans.insert(led.partition, plan);
             pace_at(index).await;
         }
         Ok(())
     }
 
-    /// Gives empty plans to the partitions that were deleted between the image and their ends.
+    /// Gives empty plans to the partitions that were deleted after the cut's image was taken, but before they
+    /// could report their ends.
     async fn plan_deleted(&mut self, cut: &Cut) {
         let plans = self.plans.get_mut();
         let image = self.state.topics.image();
         let ids = cut.image.partitions().map(|(.., partition)| partition.partition_id);
         let deleted = ids.filter_paced(|id| !plans.contains_key(id) && image.locate(*id).is_none()).await;
-        let empty = |id: &PartitionId| PartitionPlan::empty(cut.image.tier_or_default(*id));
-        deleted.iter().for_each_paced(|id| _ = plans.insert(*id, empty(id))).await;
+        deleted
+            .iter()
+            .for_each_paced(|id| _ = plans.insert(*id, PartitionPlan::empty(cut.image.tier_or_default(*id))))
+            .await;
     }
 
-    /// Has a node write packs until its partitions lack nothing.
+    /// Has a node write packs until all of its partitions are complete.
     async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<(), RoundError> {
         let state = self.state;
         let mut waiting = VecDeque::new();
-        led.iter()
-            .for_each_paced(|one| waiting.extend(self.plans.borrow()[&one.partition].missing(one.partition)))
-            .await;
+        let ids = led.iter().map(|partition_cut| partition_cut.partition);
+        ids.for_each_paced(|id| waiting.extend(self.plans.borrow()[&id].missing(id))).await;
 
         while let Some(first) = waiting.front().map(|range| range.partition) {
             let ranges = waiting.iter().take(RANGE_COUNT_MAX).copied().collect();
             let call = WritePack { request: PackRequest { cut: cut.id, ranges } };
             let outcomes = state.rpc().call(Target::Node(node), call).await;
-            let outcomes = outcomes.map_err(|source| RoundError::Node { node, source })?;
+            let outcomes = outcomes.map_err(|error| RoundError::from_call(state.node, node, error))?;
             if !(1..=waiting.len()).contains(&outcomes.len()) {
                 return Err(RoundError::Changed(name_of(&cut.image, first)));
             }
+
             // An unfinished partition goes to the end, so a large one does not keep the others waiting.
             for (index, outcome) in outcomes.into_iter().enumerate() {
                 pace_at(index).await;
@@ -220,10 +324,12 @@ impl Round<'_> {
     /// Writes the backup object.
     async fn publish(&mut self, cut: Cut) -> Result<MadeBackup, RoundError> {
         let state = self.state;
-        // The names keep the order of the backups, also if a clock goes back.
-        let time_ms = cut.time_ms.max(state.backups.status().newest_ms.map_or(0, |newest| newest.saturating_add(1)));
+        // Backups are sorted by the time in their names, so it has to rise even if the clock goes back.
+        let newest_ms = self.rounds.status.get().newest_ms;
+        let time_ms = cut.time_ms.max(newest_ms.map_or(0, |newest_ms| newest_ms.saturating_add(1)));
         let partitions =
             self.plans.get_mut().iter().map(|(id, plan)| (*id, plan.backup().clone())).collect_paced().await;
+
         let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
         let encode = async move {
             let backup = Backup::new(time_ms, &cut.image, partitions.into_iter().collect(), token.as_ref());
@@ -234,38 +340,10 @@ impl Round<'_> {
             return Err(RoundError::TooLarge(object.len()));
         }
 
-        // A successor does not wait for this round before it deletes chunks.
+        // Check that we still lead, because a successor does not wait for this round before it deletes chunks.
         cut::current_image(state, self.term).await?;
         let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
         writable_bucket(state)?.put(name, vec![object.into()]).await?;
-        Ok((time_ms, overtaken_count))
+        Ok(MadeBackup { time_ms, overtaken_count })
     }
-}
-
-/// Logs a change of the status, and tells all nodes that the round has ended.
-async fn announce(state: &ShardState, made: &Result<MadeBackup, RoundError>) {
-    let before = state.backups.status();
-    let mut status = BackupStatus { failure: None, ..before };
-    match made {
-        Ok((time_ms, _)) => {
-            if before.failure.is_some() || before.newest_ms.is_none() {
-                tracing::info!(time_ms, "backup completed");
-            }
-            status.newest_ms = Some(*time_ms);
-        }
-        Err(error) => {
-            if before.failure.is_none() {
-                tracing::warn!(%error, "backup failed");
-            }
-            if let RoundError::LacksChunk { time_ms, .. } = error {
-                status.newest_ms = Some(*time_ms);
-            }
-            let text = status.failure.insert(error.to_string());
-            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
-        }
-    }
-
-    // A node that misses this call hears of the next round, and its pins expire.
-    let overtaken_count = made.as_ref().map_or(state.backups.overtaken_count.get(), |(_, count)| *count);
-    state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
 }

@@ -1,6 +1,8 @@
 //! Discards a tier, but only after verifying that every replica has its records on disk (rule B17). Looking at the
 //! leader is not enough, because a follower whose disk was once full has dropped its tiered segments for good.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +16,7 @@ use crate::services::comparisons::{StopReason, remaining};
 use crate::shard::metadata_changes::change_tiers;
 use crate::shard::state::ShardState;
 
-/// Pause before another attempt to discard a tier.
+/// The pause before another attempt to discard a tier.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// The reason why a leader wants to discard a tier without being asked to.
@@ -35,84 +37,97 @@ pub(super) enum TierNeeded {
     Missing { node: NodeId, end: Offset },
 }
 
-/// The identity of a tier. A discard that was planned for one has no effect on another.
+/// The identity of a tier. A discard that was planned for one version has no effect on another.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct TierVersion {
     first_epoch: LeaderEpoch,
     generation: u32,
 }
 
-/// Begins to discard the tier of a partition that this shard leads. Does nothing if that has begun already, or if the
-/// shard is busy with other tiers. Returns whether the tier is being discarded.
-pub(super) fn begin(state: &Rc<ShardState>, id: PartitionId, cause: Cause) -> bool {
-    let mut discards = state.uploads.discards.borrow_mut();
-    if discards.contains_key(&id) {
-        return true;
-    }
-    if discards.values().filter(|failure| failure.is_none()).count() >= remaining::CONCURRENT_COUNT_MAX {
-        return false;
-    }
-
-    discards.insert(id, None);
-    let state = Rc::clone(state);
-    state.shard.clone().spawn(async move {
-        Box::pin(discard(&state, id, cause)).await;
-        state.uploads.discards.borrow_mut().remove(&id);
-    });
-    true
+/// The tiers that one shard is discarding.
+pub(super) struct Discards {
+    state: Rc<ShardState>,
+    /// The running discards, each with the reason why its last verification failed, if it did.
+    running: RefCell<BTreeMap<PartitionId, Option<String>>>,
 }
 
-/// Begins to verify the replicas of a partition up to the end of its tier; `None` if the partition is deleted.
+impl Discards {
+    pub(super) fn new(state: &Rc<ShardState>) -> Rc<Self> {
+        Rc::new(Self { state: Rc::clone(state), running: RefCell::default() })
+    }
+
+    /// Starts discarding the tier of a partition that this shard leads, unless that has started already or the shard is
+    /// busy with other tiers. Returns whether the tier is being discarded.
+    pub(super) fn begin(self: &Rc<Self>, id: PartitionId, cause: Cause) -> bool {
+        let mut running = self.running.borrow_mut();
+        if running.contains_key(&id) {
+            return true;
+        }
+        if running.values().filter(|failure| failure.is_none()).count() >= remaining::CONCURRENT_COUNT_MAX {
+            return false;
+        }
+
+        running.insert(id, None);
+        let discards = Rc::clone(self);
+        self.state.shard.spawn(async move {
+            Box::pin(discards.discard(id, cause)).await;
+            discards.running.borrow_mut().remove(&id);
+        });
+        true
+    }
+
+    /// Returns the reason why a running discard has not succeeded yet, if its last verification failed.
+    pub(super) fn failure(&self, id: PartitionId) -> Option<String> {
+        self.running.borrow().get(&id)?.clone()
+    }
+
+    /// Tries to discard a tier until it is gone, or until there is no longer a reason to.
+    async fn discard(&self, id: PartitionId, cause: Cause) -> Option<()> {
+        let state = &*self.state;
+        let version = discardable(state, id, cause)?;
+        let mut verification = begin_verification(&state.topics.image(), id)?;
+        loop {
+            let verified = verify(state, &mut verification).await;
+            if let Cause::LostChunk(offset) = cause
+                && PartitionLog::new(state, id).probe_chunk(offset).await
+            {
+                return None;
+            }
+            if discardable(state, id, cause)? != version {
+                return None;
+            }
+
+            if verified.is_ok() {
+                // The change has no effect if an upload overtakes it, and then the loop tries again.
+                let step = TierStep::Discard { seen: state.topics.tier(id)?.newest_id()? };
+                let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
+                let is_committed = change_tiers(state, &[change]).await.is_ok();
+                if is_committed && state.topics.tier(id)?.generation > version.generation {
+                    log_discard(id, cause);
+                    return Some(());
+                }
+            }
+
+            self.running.borrow_mut().insert(id, verified.err().map(|reason| reason.to_string()));
+            if state.stops_within(RETRY_PAUSE).await {
+                return None;
+            }
+        }
+    }
+}
+
+/// Starts verifying the replicas of a partition up to the end of its tier. Returns `None` if it has been deleted.
 pub(super) fn begin_verification(image: &MetadataImage, id: PartitionId) -> Option<ReplicaVerification> {
-    let nodes = image.replicas(image.locate(id)?.2).to_vec();
+    let (.., partition) = image.locate(id)?;
+    let nodes = image.replicas(partition).to_vec();
     Some(remaining::begin(image, id, nodes, image.tier_or_default(id).end))
 }
 
 /// Checks that every replica has the records from `start` on, as far as a verification has seen.
 pub(super) fn check_start(verification: &ReplicaVerification, start: Offset) -> Result<(), TierNeeded> {
-    verification.missing_start(start).map_or(Ok(()), |(node, end)| Err(TierNeeded::Missing { node, end }))
-}
-
-/// Tries to discard a tier until it is gone, or until there is no reason to any more.
-async fn discard(state: &ShardState, id: PartitionId, cause: Cause) -> Option<()> {
-    let version = discardable(state, id, cause)?;
-    let mut verification = begin_verification(&state.topics.image(), id)?;
-    loop {
-        let verified = verify(state, &mut verification).await;
-        if let Cause::LostChunk(offset) = cause
-            && PartitionLog::new(state, id).probe_chunk(offset).await
-        {
-            return None;
-        }
-        if discardable(state, id, cause)? != version {
-            return None;
-        }
-
-        if verified.is_ok() {
-            // The change has no effect if an upload overtakes it, and then the loop tries again.
-            let step = TierStep::Discard { seen: state.topics.tier(id)?.newest_id()? };
-            let change = TierChange { partition: id, first_epoch: version.first_epoch, step };
-            if change_tiers(state, &[change]).await.is_ok() && state.topics.tier(id)?.generation > version.generation {
-                match cause {
-                    Cause::Compaction => tracing::info!(
-                        partition = id.0,
-                        "discarded a partition's tiered copy so that it can be compacted"
-                    ),
-                    Cause::LostChunk(Offset(offset)) => {
-                        tracing::warn!(
-                            partition = id.0,
-                            offset,
-                            "a chunk is missing from the bucket; re-uploading the partition"
-                        );
-                    }
-                }
-                return Some(());
-            }
-        }
-        state.uploads.discards.borrow_mut().insert(id, verified.err().map(|reason| reason.to_string()));
-        if state.stops_within(RETRY_PAUSE).await {
-            return None;
-        }
+    match verification.missing_start(start) {
+        Some((node, end)) => Err(TierNeeded::Missing { node, end }),
+        None => Ok(()),
     }
 }
 
@@ -121,17 +136,17 @@ async fn verify(state: &ShardState, verification: &mut ReplicaVerification) -> R
     if Mutation::DiscardWithoutVerification.is_active() {
         return Ok(());
     }
-    let tier_start = |id| state.topics.image().tier_or_default(id).start;
+    let id = verification.partition();
 
-    // The first responses have the log starts, which may make reading the rest pointless.
+    // The first responses contain the log starts, which may make reading the rest pointless.
     remaining::advance(state, verification).await?;
-    check_start(verification, tier_start(verification.partition()))?;
+    check_start(verification, state.topics.image().tier_or_default(id).start)?;
 
     remaining::complete(state, verification).await?;
-    check_start(verification, tier_start(verification.partition()))
+    check_start(verification, state.topics.image().tier_or_default(id).start)
 }
 
-/// Returns the tier of a partition, if this shard leads it and still has reason to discard it.
+/// Returns the tier of a partition, if this shard leads it and still has a reason to discard it.
 fn discardable(state: &ShardState, id: PartitionId, cause: Cause) -> Option<TierVersion> {
     let image = state.topics.image();
     let (topic, _, partition) = image.locate(id)?;
@@ -146,4 +161,15 @@ fn discardable(state: &ShardState, id: PartitionId, cause: Cause) -> Option<Tier
     let keeps_records = !rules.tiering.is_enabled && state.store.log_start(id).ok()? <= tier.start;
     let version = TierVersion { first_epoch: partition.leader_epoch, generation: tier.generation };
     (has_reason && keeps_records && state.topics.leads(partition)).then_some(version)
+}
+
+fn log_discard(id: PartitionId, cause: Cause) {
+    match cause {
+        Cause::Compaction => {
+            tracing::info!(partition = id.0, "discarded a partition's tiered copy so that it can be compacted");
+        }
+        Cause::LostChunk(Offset(offset)) => {
+            tracing::warn!(partition = id.0, offset, "a chunk is missing from the bucket; re-uploading the partition");
+        }
+    }
 }
