@@ -2,11 +2,11 @@
 //! partition. `ouzel_transactions` decides, and `coordinators` runs that. The leaders of the participants do their part
 //! in `partitions/participation.rs`. Lives on every shard.
 
+mod coordinator_calls;
 pub(crate) mod group_log;
 mod machine;
 mod markers;
 mod producer_ids;
-mod service;
 
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_protocol::holders::Holder;
@@ -21,8 +21,8 @@ use crate::shard::metadata_changes::{create_with_defaults, refresh, transaction_
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
+pub(crate) use coordinator_calls::{ShardCoordinators, watch_ongoing_transactions};
 pub(crate) use machine::SharedByTransactions;
-pub(crate) use service::{ShardCoordinators, watch_ongoing_transactions};
 
 /// The coordinators of transactions on one shard.
 pub(crate) type Transactions = Coordinators<TransactionCoordinator>;

@@ -29,6 +29,7 @@ use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
+use crate::services::queues::share_partitions::SharePartitions;
 use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
@@ -41,7 +42,6 @@ use crate::shard::partition_state::PartitionState;
 use crate::shard::probes::Probes;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::requests_in_flight::RequestsInFlight;
-use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
 use crate::shard::uploads::Uploads;
 

@@ -10,12 +10,12 @@ use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
 use super::keeper;
+use super::share_partitions::LedShare;
 use super::worker::{CallKind, Worker};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::now;
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
 /// Longest wait of a request for the coordinator. It outlasts an election, and ends before clients give up.

@@ -12,6 +12,7 @@ use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::{Instant, pace};
 
 use super::batches::{self, Listing};
+use super::share_partitions::LedShare;
 use super::waiting::{Wait, isolation_of};
 use super::worker::Worker;
 use super::{excerpting, keeper};
@@ -22,7 +23,6 @@ use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest
 use crate::services::coordinators::now;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::leader_wait::LeaderWait;
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
 /// Time after which a fetch that has records visits no further partition.

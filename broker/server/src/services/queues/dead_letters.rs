@@ -17,6 +17,7 @@ use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
 
 use self::letter::{COPIED_BYTES, Letter, Origin};
+use super::share_partitions::LedShare;
 use crate::limits::QUOTA_CHECK_PAUSE;
 use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
 use crate::partitions::produce::{append_durably, batch_bytes_max};
@@ -27,7 +28,6 @@ use crate::requests::partition_requests::ReadRequest;
 use crate::security::bucket::BucketUser;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::rpc::Target;
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
 /// Largest number of letters in one batch.

@@ -8,11 +8,11 @@ use ouzel_protocol::{BatchError, BatchFilter, BatchHeader, ErrorCode, IsolationL
 use ouzel_storage::Workspace;
 
 use super::batches::content_bytes;
+use super::excerpts::{Excerpt, ExcerptSource};
+use super::share_partitions::LedShare;
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::requests::partition_requests::ReadOutcome;
-use crate::shard::excerpts::{Excerpt, ExcerptSource};
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
 /// Size up to which a batch of few records costs no more than its excerpt, in bytes.

@@ -18,6 +18,7 @@ use ouzel_runtime::{Account, Instant, timeout_at};
 use ouzel_storage::LogOffsets;
 
 use super::dead_letters;
+use super::share_partitions::LedShare;
 use super::worker::Worker;
 use crate::memory::state_memory::EntryCharge;
 use crate::partitions::epoch_ends;
@@ -28,7 +29,6 @@ use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::{now, partition_of};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::rpc::Target;
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 use ouzel_protocol::PartitionId;
 

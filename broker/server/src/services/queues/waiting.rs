@@ -13,11 +13,11 @@ use ouzel_protocol::{IsolationLevel, Offset};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{pace, timeout_at};
 
+use super::share_partitions::LedShare;
 use super::worker::Worker;
 use crate::partitions::log::PartitionLog;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
-use crate::shard::share_partitions::LedShare;
 use crate::shard::state::ShardState;
 
 /// Time after which the next fetch is woken, if a woken one has not come. It may have found records elsewhere.
