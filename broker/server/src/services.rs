@@ -20,6 +20,7 @@ use std::rc::Rc;
 use ouzel_protocol::ShardIndex;
 
 use self::backups::{schedule, upkeep};
+use self::queues::Queues;
 use self::reports::Reporter;
 use self::tiers::{audit, reporter, uploader};
 use self::transactions::ShardCoordinators;
@@ -30,6 +31,7 @@ use crate::shard::tasks::Tasks;
 /// The services of one shard. They handle calls for as long as this value exists.
 pub(crate) struct Services {
     pub(crate) coordinators: Rc<ShardCoordinators>,
+    pub(crate) queues: Rc<Queues>,
     pub(crate) reporter: Rc<Reporter>,
 }
 
@@ -67,11 +69,11 @@ impl Services {
         // Coordinators.
         coordinators.add_routes();
         groups::share_calls::add_routes(&coordinators.groups);
-        state.routes.add(state, queues::dead_letters::append);
+        let queues = Queues::start(state);
         let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
         tasks.spawn_vital("watch of ongoing transactions", watch);
 
-        let reporter = Reporter::start(state);
-        Rc::new(Self { coordinators, reporter })
+        let reporter = Reporter::start(state, &queues);
+        Rc::new(Self { coordinators, queues, reporter })
     }
 }

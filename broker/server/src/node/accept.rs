@@ -18,7 +18,7 @@ use crate::limits::ACCEPT_RETRY_MS;
 use crate::net::addresses::ShardListener;
 use crate::partitions::Scratch;
 use crate::requests::wire_protocol::WireProtocol;
-use crate::services::transactions::ShardCoordinators;
+use crate::services::Services;
 use crate::shard::state::ShardState;
 
 /// The accept loops of a shard.
@@ -30,7 +30,7 @@ pub(crate) struct AcceptLoops {
 /// Starts one accept loop for each listener.
 pub(crate) fn start(
     state: &Rc<ShardState>,
-    coordinators: &Rc<ShardCoordinators>,
+    services: &Rc<Services>,
     connections: &Rc<Connections>,
     listeners: Vec<ShardListener>,
 ) -> AcceptLoops {
@@ -41,7 +41,7 @@ pub(crate) fn start(
         let listener = Rc::new(state.shard.adopt_listener(socket));
         accepting.tasks.push(state.shard.spawn(accept(
             Rc::clone(state),
-            Rc::clone(coordinators),
+            Rc::clone(services),
             Rc::clone(connections),
             Rc::clone(&scratch),
             Rc::clone(&listener),
@@ -63,7 +63,7 @@ impl AcceptLoops {
 
 async fn accept(
     state: Rc<ShardState>,
-    coordinators: Rc<ShardCoordinators>,
+    services: Rc<Services>,
     connections: Rc<Connections>,
     scratch: Rc<Scratch>,
     listener: Rc<Listener>,
@@ -77,7 +77,7 @@ async fn accept(
                 Some(open) => {
                     let handshake_permit = open.handshake_permit(&socket);
                     let state = Rc::clone(&state);
-                    let coordinators = Rc::clone(&coordinators);
+                    let services = Rc::clone(&services);
                     let scratch = Rc::clone(&scratch);
                     let permits = Rc::clone(&connections.permits);
                     drop(state.shard.clone().spawn(async move {
@@ -87,7 +87,7 @@ async fn accept(
                             return;
                         };
                         let connection = Connection::new(&state, permits, &transport, Rc::new(gate), came_by, protocol);
-                        serve(open, connection, coordinators, scratch, FrameReader::new(transport, first)).await;
+                        serve(open, connection, services, scratch, FrameReader::new(transport, first)).await;
                     }));
                 }
                 None => socket.shutdown(),
@@ -106,7 +106,7 @@ async fn accept(
 async fn serve(
     mut open: ConnectionGuard,
     mut connection: Rc<Connection>,
-    coordinators: Rc<ShardCoordinators>,
+    services: Rc<Services>,
     scratch: Rc<Scratch>,
     mut frames: FrameReader,
 ) {
@@ -124,11 +124,11 @@ async fn serve(
     let sender = connection.start_sending();
     let read = match connection.protocol {
         WireProtocol::Native => {
-            let native = NativeConnection::new(&connection, &coordinators, &scratch);
+            let native = NativeConnection::new(&connection, &services, &scratch);
             native::read_requests(&native, &mut frames).await
         }
         WireProtocol::Kafka => {
-            let kafka = KafkaConnection::new(&connection, &coordinators, &scratch);
+            let kafka = KafkaConnection::new(&connection, &services, &scratch);
             kafka::read_requests(&kafka, &mut frames).await
         }
     };

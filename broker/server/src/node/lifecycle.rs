@@ -392,7 +392,7 @@ impl Lifecycle {
             transactions: Rc::clone(transactions),
             connections: Rc::clone(&connections),
             verifications: Rc::default(),
-            _queries: Queries::start(groups, &connections),
+            _queries: Queries::start(groups, &services.queues, &connections),
         };
         tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
         self.start_coordinators(groups, inboxes.groups, &mut tasks);
@@ -444,8 +444,7 @@ impl Lifecycle {
                 let _ = timeout_at(&self.shard, deadline, state.declared_topics.done.wait()).await;
             }
         }
-        self.accepting =
-            Some(accept::start(state, &services.coordinators, connections, std::mem::take(&mut self.listeners)));
+        self.accepting = Some(accept::start(state, services, connections, std::mem::take(&mut self.listeners)));
         Ok(())
     }
 

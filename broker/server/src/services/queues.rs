@@ -1,13 +1,15 @@
-//! Share groups at the leaders of partitions. `ouzel_groups::queue` decides, and these files read, call and wait.
+//! Serves share groups (queues) at the leaders of their partitions. The decisions are made by `ouzel_groups::queue`,
+//! while this service reads the log, calls the group coordinator and waits.
 //!
-//! A ShareFetch passes through `acknowledge` and then `fetch`, on the connection's shard. `fetch` asks the owners to
-//! `acquire`, and is parked there by `waiting` if they have no records. Each share partition has one task, its
-//! `keeper`, which loads and stores the state.
+//! A ShareFetch first applies its acknowledgements (`acknowledge.rs`) and then long-polls for records (`fetch.rs`).
+//! Both start on the connection's shard and call the shards that own the partitions. An owner locks records for the
+//! fetch (`acquire.rs`), or parks it until there are some (`waiting.rs`). Each share partition also has a task that
+//! loads and stores its state (`keeper.rs`).
 
 pub(crate) mod acknowledge;
 pub(crate) mod acquire;
 pub(crate) mod batches;
-pub(crate) mod dead_letters;
+mod dead_letters;
 mod excerpting;
 mod excerpts;
 pub(crate) mod fetch;
@@ -15,3 +17,79 @@ mod keeper;
 pub(crate) mod share_partitions;
 mod waiting;
 pub(crate) mod worker;
+
+use std::rc::Rc;
+
+use ouzel_protocol::ShardIndex;
+use ouzel_protocol::native::Finding;
+
+use self::excerpts::Excerpts;
+use self::share_partitions::{LedShare, SharePartitions};
+use crate::memory::fair_semaphore::FairSemaphore;
+use crate::peers::call::ShardCall;
+use crate::shard::calls::ShardGone;
+use crate::shard::report::{ShardReport, WARNING_COUNT_MAX};
+use crate::shard::state::ShardState;
+
+/// The number of state loads that one principal may have in flight on a shard. Loads are limited because they travel
+/// through the same queues as stores.
+const LOAD_COUNT_MAX: usize = 64;
+/// The number of dead-letter batches that one principal may have in flight on a shard.
+const DEAD_LETTER_BATCH_COUNT_MAX: usize = 4;
+
+/// The queue service of one shard.
+pub(crate) struct Queues {
+    state: Rc<ShardState>,
+    shares: SharePartitions,
+    excerpts: Excerpts,
+    /// Limits the state loads in flight.
+    loads: FairSemaphore,
+    /// Limits the memory that dead letters use.
+    dead_letter_batches: FairSemaphore,
+}
+
+impl Queues {
+    /// Registers the handlers. The service has no tasks until a session uses a partition.
+    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
+        let queues = Rc::new(Self {
+            state: Rc::clone(state),
+            shares: SharePartitions::default(),
+            excerpts: Excerpts::new(state.memory.budget.part_bytes / 2),
+            loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
+            dead_letter_batches: FairSemaphore::new(DEAD_LETTER_BATCH_COUNT_MAX, DEAD_LETTER_BATCH_COUNT_MAX / 2),
+        });
+
+        state.routes.add(&queues, Self::acquire_here);
+        state.routes.add(&queues, Self::park_here);
+        state.routes.add(&queues, Self::acknowledge_here);
+        state.routes.add(&queues, Self::withdraw_here);
+        state.routes.add(&queues, Self::release_here);
+        state.routes.add(&queues, Self::append_dead_letters);
+        queues
+    }
+
+    /// Adds warnings about the groups that are stalled on this shard.
+    pub(crate) fn report(&self, report: &mut ShardReport) {
+        for (group, reason) in self.shares.stalled(WARNING_COUNT_MAX) {
+            let group = group.as_str().escape_debug();
+            report.warnings.push(Finding {
+                what: format!("group {group} is stalled on node {}: {reason}", self.state.node),
+                advice: "its jobs are on hold while the node retries; see docs/guides/queues.md".to_owned(),
+            });
+        }
+    }
+
+    /// Returns the share partitions that this shard leads.
+    pub(crate) fn share_partitions(&self) -> Vec<Rc<LedShare>> {
+        self.shares.all()
+    }
+
+    /// Calls the shard that owns some partitions, which may be this one. Dropping the future cancels the handler only
+    /// if it runs on this shard.
+    async fn call_owner<C: ShardCall>(&self, shard: ShardIndex, call: C) -> Result<C::Output, ShardGone> {
+        if shard != self.state.index {
+            self.state.metrics.hopped();
+        }
+        self.state.rpc().call_shard(shard, call).await
+    }
+}

@@ -11,17 +11,18 @@ mod set_aside;
 pub(crate) mod shard;
 pub(crate) mod survey;
 pub(crate) mod tables;
-pub(crate) mod waits;
+mod waits;
 
 use std::rc::Rc;
 
 pub(crate) use self::reporter::Reporter;
+use crate::services::queues::Queues;
 use crate::shard::state::ShardState;
 
 impl Reporter {
     /// Registers the handlers of all reports.
-    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
-        let reporter = Rc::new(Self { state: Rc::clone(state) });
+    pub(crate) fn start(state: &Rc<ShardState>, queues: &Rc<Queues>) -> Rc<Self> {
+        let reporter = Rc::new(Self { state: Rc::clone(state), queues: Rc::clone(queues) });
         state.routes.add(&reporter, shard::report);
         state.routes.add(state, node::handle);
         state.routes.add(state, security::handle);

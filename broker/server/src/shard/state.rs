@@ -29,7 +29,6 @@ use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
-use crate::services::queues::share_partitions::SharePartitions;
 use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
@@ -81,8 +80,6 @@ pub(crate) struct ShardState {
     pub(crate) security: Arc<Security>,
     /// What this shard remembers about partitions besides their logs.
     pub(crate) partitions: PartitionState,
-    /// The partitions of this shard that share sessions use.
-    pub(crate) share_partitions: SharePartitions,
     /// The handler of queries for the admin server, which needs the coordinators too.
     pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
@@ -134,7 +131,6 @@ impl ShardState {
             security: Arc::clone(&setup.security),
             declared_topics: DeclaredTopics::new(setup),
             partitions: PartitionState::new(setup.store.producers_max),
-            share_partitions: SharePartitions::new(budget.part_bytes / 2),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),

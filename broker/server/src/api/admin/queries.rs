@@ -33,6 +33,7 @@ use crate::peers::calls::{Query, QueryShard};
 use crate::peers::links::Peer;
 use crate::requests::query_service::QueryService;
 use crate::services::groups::Groups;
+use crate::services::queues::Queues;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
@@ -86,6 +87,7 @@ pub(crate) async fn gather<R: Report>(state: &ShardState, scope: Scope) -> Respo
 /// The handler of one shard's queries.
 pub(crate) struct Queries {
     groups: Rc<Groups>,
+    queues: Rc<Queues>,
     connections: Rc<Connections>,
     timestamps: Timestamps,
     topics_cache: ResponseCache,
@@ -97,9 +99,14 @@ pub(crate) struct Queries {
 
 impl Queries {
     /// Handles the queries of a shard until the result is dropped.
-    pub(crate) fn start(groups: &Rc<Groups>, connections: &Rc<Connections>) -> Rc<dyn QueryService> {
+    pub(crate) fn start(
+        groups: &Rc<Groups>,
+        queues: &Rc<Queues>,
+        connections: &Rc<Connections>,
+    ) -> Rc<dyn QueryService> {
         let queries = Rc::new(Self {
             groups: Rc::clone(groups),
+            queues: Rc::clone(queues),
             connections: Rc::clone(connections),
             timestamps: Timestamps::default(),
             topics_cache: ResponseCache::new(),
@@ -143,7 +150,7 @@ impl QueryService for Queries {
                     self.queues_cache.get(&state.shard, row_count, queues::report(&self.groups)).await
                 }
                 LocksReport::KIND => {
-                    let led = state.share_partitions.all();
+                    let led = self.queues.share_partitions();
                     self.locks_cache.get(&state.shard, led.len(), queues::locks(&led)).await
                 }
                 kind => return Err(reader.unknown("kind", "a kind of query", kind)),

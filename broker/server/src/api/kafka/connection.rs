@@ -20,8 +20,10 @@ use crate::connection::work_queue::WorkQueue;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
 use crate::requests::wire_protocol::WireProtocol;
+use crate::services::Services;
 use crate::services::groups::Groups;
-use crate::services::transactions::{ShardCoordinators, Transactions};
+use crate::services::queues::Queues;
+use crate::services::transactions::Transactions;
 
 /// A connection, as the handlers of Kafka requests use it.
 pub(crate) struct KafkaConnection {
@@ -30,6 +32,8 @@ pub(crate) struct KafkaConnection {
     pub(super) groups: Rc<Groups>,
     /// The transactional ids of the connection's shard.
     pub(super) transactions: Rc<Transactions>,
+    /// The share partitions of the connection's shard.
+    pub(super) queues: Rc<Queues>,
     /// Holds each response back until the earlier ones are ready.
     pub(super) response_order: Rc<ResponseOrder>,
     /// The partitions that a fetch request need not name again.
@@ -49,15 +53,12 @@ pub(crate) struct KafkaConnection {
 }
 
 impl KafkaConnection {
-    pub(crate) fn new(
-        connection: &Rc<Connection>,
-        coordinators: &ShardCoordinators,
-        scratch: &Rc<Scratch>,
-    ) -> Rc<Self> {
+    pub(crate) fn new(connection: &Rc<Connection>, services: &Services, scratch: &Rc<Scratch>) -> Rc<Self> {
         Rc::new(Self {
             connection: Rc::clone(connection),
-            groups: Rc::clone(&coordinators.groups),
-            transactions: Rc::clone(&coordinators.transactions),
+            groups: Rc::clone(&services.coordinators.groups),
+            transactions: Rc::clone(&services.coordinators.transactions),
+            queues: Rc::clone(&services.queues),
             response_order: Rc::default(),
             fetch_session: SessionSlot::default(),
             share_slot: OnceCell::new(),
@@ -71,7 +72,7 @@ impl KafkaConnection {
     }
 
     pub(super) fn share_slot(&self) -> &ShareSlot {
-        self.share_slot.get_or_init(|| ShareSlot::start(&self.connection))
+        self.share_slot.get_or_init(|| ShareSlot::start(&self.connection, &self.queues))
     }
 
     /// Returns the code of a list that has all entries of this node. Kafka's clients drop a list with an error, so only

@@ -28,10 +28,9 @@ use crate::partitions::fetch::bytes_most;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
-use crate::services::queues::acknowledge::withdraw;
 use crate::services::queues::acquire::{Delivery, Demand};
 use crate::services::queues::batches::{keep_covered, thin};
-use crate::services::queues::fetch::{Fetched, collect, may_read};
+use crate::services::queues::fetch::{Fetched, may_read};
 use crate::services::queues::worker::Worker;
 use crate::shard::state::ShardState;
 
@@ -99,13 +98,13 @@ async fn try_fetch(
     open.worker.follow_quota(connection);
     if fetch.share_session_epoch == ShareSession::CLOSING_EPOCH {
         rows.acknowledge(connection, &open.worker).await;
-        turn.close(state, SessionEnd::Closed).await;
+        turn.close(SessionEnd::Closed).await;
         return Ok(rows);
     }
 
     change_partitions(&mut open.session, &rows, fetch).await;
     if !open.fit_memory(state) {
-        turn.close(state, SessionEnd::Closed).await;
+        turn.close(SessionEnd::Closed).await;
         let message = "not enough memory for the share session; fetch fewer partitions, or see `ouzel cluster usage`";
         return Err(Failure::Refused(ApiError::new(KafkaError::SHARE_SESSION_LIMIT_REACHED, message)));
     }
@@ -116,8 +115,8 @@ async fn try_fetch(
 
     permit.resources.work.keep(rows.bytes());
     if let Some(demand) = demand(state, fetch) {
-        let terms = (demand, deadline(request, fetch, &rows));
-        let fetched = acquire(connection, open, terms).await.map_err(Failure::Closed)?;
+        let deadline = deadline(request, fetch, &rows);
+        let fetched = acquire(connection, open, demand, deadline).await.map_err(Failure::Closed)?;
         permit.resources.records = fetched.permits;
         rows.add_results(connection, fetched.results).await;
     }
@@ -140,7 +139,7 @@ async fn try_acknowledge(connection: &KafkaConnection, body: &ShareAcknowledgeRe
         note_locks(connection, &open.worker);
     }
     if body.share_session_epoch == ShareSession::CLOSING_EPOCH {
-        turn.close(&connection.state, SessionEnd::Closed).await;
+        turn.close(SessionEnd::Closed).await;
     }
     Ok(rows)
 }
@@ -198,13 +197,14 @@ fn deadline(request: &KafkaRequest, fetch: &ShareFetchRequest<'_>, rows: &Rows) 
 async fn acquire(
     connection: &KafkaConnection,
     open: &mut OpenSession,
-    terms: (Demand, Instant),
+    demand: Demand,
+    deadline: Instant,
 ) -> Result<Fetched, ConnectionError> {
     let state = &connection.state;
     let in_turn =
         open.session.next_turn().map(|TopicPartition { topic_id, partition }| PartitionRef { topic_id, partition });
     let partitions = in_turn.collect_paced().await;
-    let mut fetched = collect(connection, &open.worker, &partitions, terms).await?;
+    let mut fetched = connection.queues.fetch(connection, &open.worker, &partitions, demand, deadline).await?;
 
     let mut conversion = Conversion::default();
     let thinning_deadline = state.shard.now() + THINNING_TIME_MAX;
@@ -212,7 +212,7 @@ async fn acquire(
         let Ok(delivery) = result else { continue };
         let left_out = prepare(state, delivery, &mut conversion, thinning_deadline).await;
         if !left_out.is_empty() {
-            Box::pin(withdraw(state, &open.worker, *at, left_out)).await;
+            Box::pin(connection.queues.withdraw(&open.worker, *at, left_out)).await;
         }
         pace().await;
     }
@@ -244,7 +244,7 @@ async fn acquire(
     }
 
     for (at, ranges) in withheld {
-        Box::pin(withdraw(state, &open.worker, at, ranges)).await;
+        Box::pin(connection.queues.withdraw(&open.worker, at, ranges)).await;
         pace().await;
     }
     is_allowed.map(|_| fetched)

@@ -11,12 +11,13 @@ use ouzel_runtime::sync::{Permit, Semaphore};
 use crate::connection::Connection;
 use crate::limits::{SHARE_PARTITION_BYTES, SHARE_ROW_COUNT_MAX};
 use crate::memory::state_memory::EntryCharge;
-use crate::services::queues::acknowledge::end_session;
+use crate::services::queues::Queues;
 use crate::services::queues::worker::Worker;
 use crate::shard::state::ShardState;
 
 /// The session of a connection, except while a request uses it.
 pub(super) struct ShareSlot {
+    queues: Rc<Queues>,
     kept: RefCell<Option<OpenSession>>,
     /// One permit. The requests of a native connection may overlap.
     turn: Semaphore,
@@ -39,8 +40,8 @@ pub(super) struct OpenSession {
 
 impl ShareSlot {
     /// Creates the slot, and the task that releases the locks when the connection ends.
-    pub(super) fn start(connection: &Rc<Connection>) -> Rc<Self> {
-        let slot = Rc::new(Self { kept: RefCell::new(None), turn: Semaphore::new(1) });
+    pub(super) fn start(connection: &Rc<Connection>, queues: &Rc<Queues>) -> Rc<Self> {
+        let slot = Rc::new(Self { queues: Rc::clone(queues), kept: RefCell::new(None), turn: Semaphore::new(1) });
         connection.state.shard.spawn_for(connection.gate.account(), Rc::clone(&slot).end_with(Rc::clone(connection)));
         slot
     }
@@ -53,7 +54,7 @@ impl ShareSlot {
 
     async fn end_with(self: Rc<Self>, connection: Rc<Connection>) {
         connection.ended.wait().await;
-        self.turn().await.close(&connection.state, SessionEnd::Lost).await;
+        self.turn().await.close(SessionEnd::Lost).await;
     }
 }
 
@@ -61,7 +62,7 @@ impl SessionTurn<'_> {
     /// Replaces the session by one without partitions. As in Kafka, the same member keeps its locks.
     pub(super) async fn reopen(&mut self, connection: &Connection, group: &str, member: &str) -> &mut OpenSession {
         let earlier = self.open.take_if(|open| open.session.is_of(group, member));
-        self.close(&connection.state, SessionEnd::Lost).await;
+        self.close(SessionEnd::Lost).await;
 
         let session = ShareSession::open(group, member);
         let (worker, memory) = match earlier {
@@ -72,9 +73,9 @@ impl SessionTurn<'_> {
     }
 
     /// Ends the session, and releases its locks.
-    pub(super) async fn close(&mut self, state: &Rc<ShardState>, end: SessionEnd) {
+    pub(super) async fn close(&mut self, end: SessionEnd) {
         if let Some(open) = self.open.take() {
-            Box::pin(end_session(state, &open.worker, end)).await;
+            Box::pin(self.slot.queues.end_session(&open.worker, end)).await;
         }
     }
 }

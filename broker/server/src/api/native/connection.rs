@@ -9,13 +9,13 @@ use crate::api::native::produce::ProduceContext;
 use crate::connection::Connection;
 use crate::partitions::Scratch;
 use crate::partitions::produce_queues::ProduceQueues;
-use crate::services::transactions::ShardCoordinators;
+use crate::services::Services;
 use crate::shard::client_rack::ClientRack;
 
 /// The state of one native connection.
 pub(crate) struct NativeConnection {
     connection: Rc<Connection>,
-    pub(super) coordinators: Rc<ShardCoordinators>,
+    pub(super) services: Rc<Services>,
     /// The same connection for the handlers of Kafka's requests, once it sends one.
     kafka: OnceCell<Rc<KafkaConnection>>,
     /// Its produce requests between dispatch and response.
@@ -28,11 +28,7 @@ pub(crate) struct NativeConnection {
 }
 
 impl NativeConnection {
-    pub(crate) fn new(
-        connection: &Rc<Connection>,
-        coordinators: &Rc<ShardCoordinators>,
-        scratch: &Rc<Scratch>,
-    ) -> Rc<Self> {
+    pub(crate) fn new(connection: &Rc<Connection>, services: &Rc<Services>, scratch: &Rc<Scratch>) -> Rc<Self> {
         let producing = Rc::new(ProduceQueues::default());
         connection.at_end({
             let producing = Rc::clone(&producing);
@@ -40,7 +36,7 @@ impl NativeConnection {
         });
         Rc::new(Self {
             connection: Rc::clone(connection),
-            coordinators: Rc::clone(coordinators),
+            services: Rc::clone(services),
             kafka: OnceCell::new(),
             producing,
             scratch: Rc::clone(scratch),
@@ -51,7 +47,7 @@ impl NativeConnection {
 
     /// Returns this connection for the handlers of Kafka's requests.
     pub(super) fn kafka(&self) -> &Rc<KafkaConnection> {
-        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.coordinators, &self.scratch))
+        self.kafka.get_or_init(|| KafkaConnection::new(&self.connection, &self.services, &self.scratch))
     }
 }
 

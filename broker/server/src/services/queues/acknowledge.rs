@@ -1,24 +1,26 @@
-//! Ends deliveries: by the acknowledgements of a request, or with their session. The public functions run on the
-//! connection's shard, and call all owners at once.
+//! Releases the locks on delivered records, because a worker has acknowledged them, its session has ended, or the
+//! records were left out of a response. The connection's shard calls the owners of the partitions concurrently.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_groups::queue::{AcknowledgeError, Acknowledgements, AcquiredRange, Receipt, SessionEnd};
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
-use super::keeper;
+use super::Queues;
+use super::keeper::Attachment;
 use super::share_partitions::LedShare;
-use super::worker::{CallKind, Worker};
+use super::worker::Worker;
 use crate::partitions::owners::{by_shard, routes};
+use crate::peers::call::{Queue, ShardCall};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::now;
-use crate::shard::state::ShardState;
 
-/// Longest wait of a request for the coordinator. It outlasts an election, and ends before clients give up.
+/// How long a request waits for the coordinator. This outlasts an election, but ends before clients give up.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The reason why the acknowledgements for a partition are not confirmed.
@@ -31,7 +33,7 @@ pub(crate) enum Unconfirmed {
     UndeclaredRenewal,
     #[error("the group has no locks in this partition; unfinished records will be redelivered")]
     NoLocks,
-    /// After an error that passes, the acknowledgements may be stored all the same.
+    /// If the error is transient, the acknowledgements may still have been stored.
     #[error("{}", .0.sentence())]
     Failed(ErrorCode),
 }
@@ -39,118 +41,158 @@ pub(crate) enum Unconfirmed {
 /// The outcome of the acknowledgements for one partition.
 pub(crate) type Confirmation = Result<(), Unconfirmed>;
 
-/// Applies acknowledgements, and waits until they are stored (rule S4). Returns the outcomes in their order.
-pub(crate) async fn acknowledge(
-    state: &Rc<ShardState>,
-    worker: &Worker,
-    mut requests: Vec<(PartitionRef, Acknowledgements)>,
-) -> Vec<Confirmation> {
-    let routes = routes(state, requests.iter().map(|(at, _)| *at)).await;
-    let errors = routes.iter().map(|route| route.as_ref().err().copied().unwrap_or(ErrorCode::ShardUnavailable));
-    let mut outcomes = errors.map(|error| Err(Unconfirmed::Failed(error))).collect_paced().await;
-
-    let owners = by_shard(&routes);
-    let calls = owners.iter().map(|(shard, indices)| {
-        let own = indices.iter().map(|&index| (requests[index].0, std::mem::take(&mut requests[index].1))).collect();
-        worker.call(state, (*shard, CallKind::Parked), move |owner, worker| acknowledge_here(owner, worker, own))
-    });
-    for (of_shard, (_, indices)) in join_all(calls).await.into_iter().zip(&owners) {
-        for (outcome, index) in of_shard.into_iter().flatten().zip(indices) {
-            outcomes[*index] = outcome;
-        }
-    }
-    outcomes
-}
-
-/// Releases the locks of a session on all shards. No request of the session may be in flight.
-pub(crate) async fn end_session(state: &Rc<ShardState>, worker: &Worker, end: SessionEnd) {
-    let release = move |owner, worker| release_here(owner, worker, end);
-    let shards = (0..state.links.len() as u16).map(ShardIndex);
-    // A shard that has ended has no locks.
-    join_all(shards.map(|shard| worker.call(state, (shard, CallKind::Parked), release))).await;
-}
-
-/// Takes back acquired records that the response leaves out.
-pub(crate) async fn withdraw(state: &Rc<ShardState>, worker: &Worker, at: PartitionRef, ranges: Vec<AcquiredRange>) {
-    let withdraw = move |state: Rc<ShardState>, worker: Worker| async move {
-        let share = state.share_partitions.find(worker.group.as_str(), at)?;
-        let now = now(&state);
-        share.update(|machine| ranges.into_iter().for_each(|range| machine.withdraw(worker.owner, range.offsets, now)))
-    };
-    // The locks end with the leadership, and with their shard.
-    if let Ok(partition) = state.topics.route(at) {
-        let _ = worker.call(state, (partition.shard, CallKind::Short), withdraw).await;
-    }
-}
-
-/// Takes each step for all partitions before the next one, so that their loads and their stores overlap.
-async fn acknowledge_here(
-    state: Rc<ShardState>,
+/// Asks an owner to apply acknowledgements, and to wait until the coordinator has stored them.
+pub(super) struct Acknowledge {
     worker: Worker,
     requests: Vec<(PartitionRef, Acknowledgements)>,
-) -> Vec<Confirmation> {
-    let deadline = state.shard.now() + STORE_WAIT_MAX;
-    let attached = requests.iter().map(|(at, _)| keeper::attach(&state, &worker, *at)).collect_paced().await;
-
-    let mut applied = Vec::with_capacity(requests.len());
-    for (attached, (_, acknowledgements)) in attached.into_iter().zip(requests) {
-        pace().await;
-        applied.push(match attached {
-            Ok(Some((share, check))) => apply(&state, &worker, (share, check), &acknowledgements, deadline).await,
-            Ok(None) => Err(Unconfirmed::NoLocks),
-            Err(error) => Err(Unconfirmed::Failed(error)),
-        });
-    }
-
-    let mut outcomes = Vec::with_capacity(applied.len());
-    for applied in applied {
-        outcomes.push(match applied {
-            Ok((share, receipt)) => until_stored(&state, &share, receipt, deadline).await.map_err(Unconfirmed::Failed),
-            Err(error) => Err(error),
-        });
-    }
-    outcomes
 }
 
-/// Applies acknowledgements once the session's ticket is checked. Returns the store that confirms them.
-async fn apply(
-    state: &ShardState,
-    worker: &Worker,
-    (share, check): (Rc<LedShare>, Receipt),
-    acknowledgements: &Acknowledgements,
-    deadline: Instant,
-) -> Result<(Rc<LedShare>, Receipt), Unconfirmed> {
-    until_stored(state, &share, check, deadline).await.map_err(|_| Unconfirmed::NoLocks)?;
-    let receipt = share.update(|machine| machine.acknowledge(worker.owner, acknowledgements, now(state)));
-    Ok((share, receipt.ok_or(Unconfirmed::NoLocks)??))
+impl ShardCall for Acknowledge {
+    type Output = Vec<Confirmation>;
+    const QUEUE: Queue = Queue::Parked;
 }
 
-async fn release_here(state: Rc<ShardState>, worker: Worker, end: SessionEnd) {
-    let mut released = Vec::new();
-    for share in state.share_partitions.of_group(worker.group.as_str()) {
-        pace().await;
-        if share.remove_session(worker.owner) {
-            let receipt = share.update(|machine| machine.release_all(worker.owner, end, now(&state)));
-            released.extend(receipt.filter(|_| end == SessionEnd::Closed).map(|receipt| (share, receipt)));
+/// Asks a shard to release all locks of a session. It may wait for the coordinator.
+pub(super) struct ReleaseLocks {
+    worker: Worker,
+    end: SessionEnd,
+}
+
+impl ShardCall for ReleaseLocks {
+    type Output = ();
+    const QUEUE: Queue = Queue::Parked;
+}
+
+/// Asks an owner to take back records that the worker has acquired but will never receive.
+pub(super) struct WithdrawRecords {
+    worker: Worker,
+    at: PartitionRef,
+    ranges: Vec<AcquiredRange>,
+}
+
+impl ShardCall for WithdrawRecords {
+    type Output = ();
+    const QUEUE: Queue = Queue::Requests;
+}
+
+impl Queues {
+    /// Applies acknowledgements and waits until they are stored (rule S4). Returns the outcomes in request order.
+    pub(crate) async fn acknowledge(
+        &self,
+        worker: &Worker,
+        mut requests: Vec<(PartitionRef, Acknowledgements)>,
+    ) -> Vec<Confirmation> {
+        let routes = routes(&self.state, requests.iter().map(|(at, _)| *at)).await;
+        let errors = routes.iter().map(|route| route.as_ref().err().copied().unwrap_or(ErrorCode::ShardUnavailable));
+        let mut outcomes = errors.map(|error| Err(Unconfirmed::Failed(error))).collect_paced().await;
+
+        let owners = by_shard(&routes);
+        let calls = owners.iter().map(|(shard, indices)| {
+            let own = indices.iter().map(|&index| (requests[index].0, std::mem::take(&mut requests[index].1)));
+            self.call_owner(*shard, Acknowledge { worker: worker.clone(), requests: own.collect() })
+        });
+        for (response, (_, indices)) in join_all(calls).await.into_iter().zip(&owners) {
+            for (outcome, index) in response.into_iter().flatten().zip(indices) {
+                outcomes[*index] = outcome;
+            }
+        }
+        outcomes
+    }
+
+    /// Releases the locks of a session on all shards. No request of the session may be in flight.
+    pub(crate) async fn end_session(&self, worker: &Worker, end: SessionEnd) {
+        let shards = (0..self.state.links.len() as u16).map(ShardIndex);
+        // Errors are ignored, because a shard that has stopped holds no locks.
+        join_all(shards.map(|shard| self.call_owner(shard, ReleaseLocks { worker: worker.clone(), end }))).await;
+    }
+
+    /// Takes back acquired records that the response leaves out.
+    pub(crate) async fn withdraw(&self, worker: &Worker, at: PartitionRef, ranges: Vec<AcquiredRange>) {
+        // Errors are ignored, because locks disappear when the leader changes or its shard stops.
+        if let Ok(partition) = self.state.topics.route(at) {
+            let _ = self.call_owner(partition.shard, WithdrawRecords { worker: worker.clone(), at, ranges }).await;
         }
     }
 
-    let deadline = state.shard.now() + STORE_WAIT_MAX;
-    for (share, receipt) in released {
-        // A release that is not stored loses only a count (rule S5).
-        let _ = until_stored(&state, &share, receipt, deadline).await;
-    }
-}
+    /// Runs each step for all partitions before it starts the next step, so that their loads and stores overlap.
+    pub(super) async fn acknowledge_here(self: Rc<Self>, call: Acknowledge, _: Caller) -> Vec<Confirmation> {
+        let Acknowledge { worker, requests } = call;
+        let deadline = self.state.shard.now() + STORE_WAIT_MAX;
+        let attachments = requests.iter().map(|(at, _)| self.attach(&worker, *at)).collect_paced().await;
 
-async fn until_stored(
-    state: &ShardState,
-    share: &LedShare,
-    receipt: Receipt,
-    deadline: Instant,
-) -> Result<(), ErrorCode> {
-    match timeout_at(&state.shard, deadline, share.confirms(receipt)).await {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(ErrorCode::NotLeader),
-        Err(_) => Err(ErrorCode::RequestTimedOut),
+        let mut applied = Vec::with_capacity(requests.len());
+        for (attachment, (_, acknowledgements)) in attachments.into_iter().zip(requests) {
+            pace().await;
+            applied.push(match attachment {
+                Ok(Some(attachment)) => self.apply(&worker, attachment, &acknowledgements, deadline).await,
+                Ok(None) => Err(Unconfirmed::NoLocks),
+                Err(error) => Err(Unconfirmed::Failed(error)),
+            });
+        }
+
+        let mut outcomes = Vec::with_capacity(applied.len());
+        for applied in applied {
+            outcomes.push(match applied {
+                Ok((share, receipt)) => self.until_stored(&share, receipt, deadline).await.map_err(Unconfirmed::Failed),
+                Err(error) => Err(error),
+            });
+        }
+        outcomes
+    }
+
+    pub(super) async fn release_here(self: Rc<Self>, call: ReleaseLocks, _: Caller) {
+        let ReleaseLocks { worker, end } = call;
+        let mut released = Vec::new();
+        for share in self.shares.in_group(worker.group.as_str()) {
+            pace().await;
+            if !share.remove_session(worker.owner) {
+                continue;
+            }
+
+            let receipt = share.update(|machine| machine.release_all(worker.owner, end, now(&self.state)));
+            if let Some(receipt) = receipt
+                && end == SessionEnd::Closed
+            {
+                released.push((share, receipt));
+            }
+        }
+
+        let deadline = self.state.shard.now() + STORE_WAIT_MAX;
+        for (share, receipt) in released {
+            // If a release is not stored, only a delivery count is lost (rule S5).
+            let _ = self.until_stored(&share, receipt, deadline).await;
+        }
+    }
+
+    pub(super) async fn withdraw_here(self: Rc<Self>, call: WithdrawRecords, _: Caller) {
+        let WithdrawRecords { worker, at, ranges } = call;
+        let Some(share) = self.shares.find(worker.group.as_str(), at) else { return };
+
+        let now = now(&self.state);
+        share.update(|machine| ranges.into_iter().for_each(|range| machine.withdraw(worker.owner, range.offsets, now)));
+    }
+
+    /// Applies acknowledgements once the session's ticket check has passed. Returns the receipt of the store that will
+    /// confirm them.
+    async fn apply(
+        &self,
+        worker: &Worker,
+        attachment: Attachment,
+        acknowledgements: &Acknowledgements,
+        deadline: Instant,
+    ) -> Result<(Rc<LedShare>, Receipt), Unconfirmed> {
+        let Attachment { share, ticket_check } = attachment;
+        self.until_stored(&share, ticket_check, deadline).await.map_err(|_| Unconfirmed::NoLocks)?;
+
+        let receipt = share.update(|machine| machine.acknowledge(worker.owner, acknowledgements, now(&self.state)));
+        Ok((share, receipt.ok_or(Unconfirmed::NoLocks)??))
+    }
+
+    async fn until_stored(&self, share: &LedShare, receipt: Receipt, deadline: Instant) -> Result<(), ErrorCode> {
+        match timeout_at(&self.state.shard, deadline, share.confirms(receipt)).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(ErrorCode::NotLeader),
+            Err(_) => Err(ErrorCode::RequestTimedOut),
+        }
     }
 }

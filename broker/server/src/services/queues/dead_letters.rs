@@ -1,5 +1,5 @@
-//! Writes the dead letters of a share partition, one batch at a time (KIP-1191, rule S11). [`run`] lives on the owner
-//! of the source partition, and calls [`append`] on the owner of the dead-letter partition.
+//! Writes the dead letters of a share partition, one batch at a time (KIP-1191, rule S11). The writer runs on the owner
+//! of the source partition, and calls the owner of the dead-letter partition.
 
 mod letter;
 
@@ -17,6 +17,7 @@ use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
 
 use self::letter::{COPIED_BYTES, Letter, Origin};
+use super::Queues;
 use super::share_partitions::LedShare;
 use crate::limits::QUOTA_CHECK_PAUSE;
 use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
@@ -51,94 +52,100 @@ enum Obstacle {
     Append(ErrorCode),
 }
 
-/// Writes dead letters until the share partition ends. Cancel-safe.
-pub(super) async fn run(state: &Rc<ShardState>, share: &LedShare) {
-    let mut attempt_count = 0u32;
-    while share.until(SharePartition::has_dead_letters).await {
-        let Err(obstacle) = Box::pin(write_batch(state, share)).await else {
-            attempt_count = 0;
-            share.dead_letter_stall.end();
-            continue;
-        };
+impl Queues {
+    /// Writes dead letters until the share partition ends. Cancel-safe.
+    pub(super) async fn write_dead_letters(&self, share: &LedShare) {
+        let state = &self.state;
+        let mut attempt_count = 0u32;
+        while share.until(SharePartition::has_dead_letters).await {
+            let Err(obstacle) = Box::pin(self.write_dead_letter_batch(share)).await else {
+                attempt_count = 0;
+                share.dead_letter_stall.end();
+                continue;
+            };
 
-        let pause = PAUSE_MIN.saturating_mul(2u32.saturating_pow(attempt_count)).min(PAUSE_MAX);
-        attempt_count = attempt_count.saturating_add(1);
-        if matches!(obstacle, Obstacle::NoTopic) {
-            // The coordinator warns of this obstacle, even before a job dies.
-            share.dead_letter_stall.end();
-        } else {
-            let obstacle = format!("its dead letters are blocked: {obstacle}");
-            state.share_partitions.note_stall(share, &share.dead_letter_stall, &obstacle, state.shard.now());
-        }
-        state.shard.sleep(pause).await;
-        // The group may have turned its dead letters off.
-        if share.view(SharePartition::has_dead_letters) == Some(false) {
-            share.dead_letter_stall.end();
-        }
-    }
-}
-
-/// Appends dead letters to a partition of this shard, and waits until they are durable.
-pub(crate) async fn append(state: Rc<ShardState>, call: AppendDeadLetters, _: Caller) -> CallResult<()> {
-    let (at, _) = state.topics.locate(call.partition)?;
-    let (_, topic) = state.topics.owned_with_topic(at)?;
-    if !topic.config.rules().takes_dead_letters {
-        return Err(ErrorCode::InvalidTopic.into());
-    }
-    Ok(append_durably(&state, &topic, at, call.batch.0.into()).await?)
-}
-
-/// Writes the first letters, and finishes their records.
-async fn write_batch(state: &Rc<ShardState>, share: &LedShare) -> Result<(), Obstacle> {
-    let payer = quota_turn(state, share).await;
-    let _one_of_few = state.share_partitions.dead_letter_batches.acquire(1).await;
-    let dead = share.update(SharePartition::next_dead_letters).unwrap_or_default();
-    let mut letters: Vec<Letter> = dead.into_iter().flat_map(Letter::for_each_of).take(LETTER_COUNT_MAX).collect();
-
-    let destination = Destination::of(state, share).ok_or(Obstacle::NoTopic)?;
-    let mut codec = Codec::None;
-    if destination.copies_record {
-        (letters, codec) = with_records(state, share, &letters, destination.bytes_max).await?;
-    }
-    if letters.is_empty() {
-        return Err(Obstacle::NotLoaded);
-    }
-
-    let (_, source) = state.topics.owned_with_topic(share.at).map_err(Obstacle::Read)?;
-    let origin = Origin { group: share.group.as_str(), topic: &source.name, partition: share.at.partition };
-    let packed = origin.pack(letters, destination.bytes_max, state.shard.wall_ms());
-    let (batch, offsets) = packed.ok_or(Obstacle::NoRoom)?;
-    let batch = compressed(state, batch, codec).await;
-
-    let bytes = batch.0.len();
-    let partition = destination.partition;
-    let appended = state.rpc().call(Target::LeaderOf(partition), AppendDeadLetters { partition, batch }).await;
-    appended.map_err(|error| Obstacle::Append(error.code()))?;
-    if let Some(payer) = payer {
-        payer.add_debt(bytes);
-    }
-
-    share.update(|machine| offsets.into_iter().for_each(|offset| machine.archived(offset..offset.next())));
-    Ok(())
-}
-
-/// Waits for a turn at the produce quota, if the worker has one. A later request may bring another quota.
-async fn quota_turn(state: &ShardState, share: &LedShare) -> Option<BucketUser> {
-    let mut payer = BucketUser::new(share.produce_quota.borrow().clone()?);
-    while !payer.try_pay(0, state.shard.now()) {
-        let now = state.shard.now();
-        let obstacle = "its dead letters are throttled by its workers' produce quota";
-        state.share_partitions.note_stall(share, &share.dead_letter_stall, obstacle, now);
-        let (due, woken) = payer.join(0, now);
-        let next_check = now + QUOTA_CHECK_PAUSE;
-        let _ = timeout_at(&state.shard, due.unwrap_or(next_check).min(next_check), woken).await;
-
-        let bucket = share.produce_quota.borrow().clone()?;
-        if !Arc::ptr_eq(&bucket, &payer.bucket) {
-            payer = BucketUser::new(bucket);
+            let pause = PAUSE_MIN.saturating_mul(2u32.saturating_pow(attempt_count)).min(PAUSE_MAX);
+            attempt_count = attempt_count.saturating_add(1);
+            if matches!(obstacle, Obstacle::NoTopic) {
+                // The coordinator warns of this obstacle, even before a job dies.
+                share.dead_letter_stall.end();
+            } else {
+                let obstacle = format!("its dead letters are blocked: {obstacle}");
+                self.shares.record_stall(share, &share.dead_letter_stall, &obstacle, state.shard.now());
+            }
+            state.shard.sleep(pause).await;
+            // The group may have turned its dead letters off.
+            if share.view(SharePartition::has_dead_letters) == Some(false) {
+                share.dead_letter_stall.end();
+            }
         }
     }
-    Some(payer)
+
+    /// Appends dead letters to a partition of this shard, and waits until they are durable.
+    pub(super) async fn append_dead_letters(self: Rc<Self>, call: AppendDeadLetters, _: Caller) -> CallResult<()> {
+        let state = &self.state;
+        let (at, _) = state.topics.locate(call.partition)?;
+        let (_, topic) = state.topics.owned_with_topic(at)?;
+        if !topic.config.rules().takes_dead_letters {
+            return Err(ErrorCode::InvalidTopic.into());
+        }
+        Ok(append_durably(state, &topic, at, call.batch.0.into()).await?)
+    }
+
+    /// Writes the first letters, and finishes their records.
+    async fn write_dead_letter_batch(&self, share: &LedShare) -> Result<(), Obstacle> {
+        let state = &self.state;
+        let payer = self.quota_turn(share).await;
+        let _one_of_few = self.dead_letter_batches.acquire(1).await;
+        let dead = share.update(SharePartition::next_dead_letters).unwrap_or_default();
+        let mut letters: Vec<Letter> = dead.into_iter().flat_map(Letter::for_each_of).take(LETTER_COUNT_MAX).collect();
+
+        let destination = Destination::of(state, share).ok_or(Obstacle::NoTopic)?;
+        let mut codec = Codec::None;
+        if destination.copies_record {
+            (letters, codec) = with_records(state, share, &letters, destination.bytes_max).await?;
+        }
+        if letters.is_empty() {
+            return Err(Obstacle::NotLoaded);
+        }
+
+        let (_, source) = state.topics.owned_with_topic(share.at).map_err(Obstacle::Read)?;
+        let origin = Origin { group: share.group.as_str(), topic: &source.name, partition: share.at.partition };
+        let packed = origin.pack(letters, destination.bytes_max, state.shard.wall_ms());
+        let (batch, offsets) = packed.ok_or(Obstacle::NoRoom)?;
+        let batch = compressed(state, batch, codec).await;
+
+        let bytes = batch.0.len();
+        let partition = destination.partition;
+        let appended = state.rpc().call(Target::LeaderOf(partition), AppendDeadLetters { partition, batch }).await;
+        appended.map_err(|error| Obstacle::Append(error.code()))?;
+        if let Some(payer) = payer {
+            payer.add_debt(bytes);
+        }
+
+        share.update(|machine| offsets.into_iter().for_each(|offset| machine.archived(offset..offset.next())));
+        Ok(())
+    }
+
+    /// Waits for a turn at the produce quota, if the worker has one. A later request may bring another quota.
+    async fn quota_turn(&self, share: &LedShare) -> Option<BucketUser> {
+        let state = &self.state;
+        let mut payer = BucketUser::new(share.produce_quota.borrow().clone()?);
+        while !payer.try_pay(0, state.shard.now()) {
+            let now = state.shard.now();
+            let obstacle = "its dead letters are throttled by its workers' produce quota";
+            self.shares.record_stall(share, &share.dead_letter_stall, obstacle, now);
+            let (due, woken) = payer.join(0, now);
+            let next_check = now + QUOTA_CHECK_PAUSE;
+            let _ = timeout_at(&state.shard, due.unwrap_or(next_check).min(next_check), woken).await;
+
+            let bucket = share.produce_quota.borrow().clone()?;
+            if !Arc::ptr_eq(&bucket, &payer.bucket) {
+                payer = BucketUser::new(bucket);
+            }
+        }
+        Some(payer)
+    }
 }
 
 /// Returns the letters in the codec of their records, or as they are if that fails.

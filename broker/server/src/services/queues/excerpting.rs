@@ -7,13 +7,13 @@ use ouzel_protocol::records::BatchRewriter;
 use ouzel_protocol::{BatchError, BatchFilter, BatchHeader, ErrorCode, IsolationLevel, Offset};
 use ouzel_storage::Workspace;
 
+use super::Queues;
 use super::batches::content_bytes;
 use super::excerpts::{Excerpt, ExcerptSource};
 use super::share_partitions::LedShare;
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::requests::partition_requests::ReadOutcome;
-use crate::shard::state::ShardState;
 
 /// Size up to which a batch of few records costs no more than its excerpt, in bytes.
 const SMALL_BATCH_BYTES_MAX: usize = 16 * 1024;
@@ -25,36 +25,44 @@ pub(super) fn suits(record_count: u32, room_bytes: usize) -> bool {
     record_count <= Excerpt::RECORD_COUNT_MAX / DELIVERY_COUNT_MIN && room_bytes >= 2 * Excerpt::BYTES_MAX
 }
 
-/// Returns the excerpt that has the offset `from`, or else the result of `read_log`. If that offset is in the middle of
-/// a large batch, makes an excerpt for deliveries of `record_count` records.
-pub(super) async fn read(
-    state: &ShardState,
-    (share, isolation): (&LedShare, IsolationLevel),
-    (from, record_count): (Offset, u32),
-    read_log: impl Future<Output = Result<ReadOutcome, ErrorCode>>,
-) -> Result<ReadOutcome, ErrorCode> {
-    let id = share.partition.partition_id;
-    let (ticket, start_offset) =
-        share.view(|machine| (machine.ticket(), machine.start_offset())).ok_or(ErrorCode::NotLeader)?;
-    let rewrite_count = state.store.rewrite_count(id).map_err(|error| error_map::of_storage(&error))?;
-    let source = ExcerptSource { id, ticket, rewrite_count, isolation };
+impl Queues {
+    /// Returns the cached excerpt that contains the offset `from`, or else the result of `read_log`. If that offset is
+    /// in the middle of a large batch, makes an excerpt that can serve several deliveries of `record_count` records.
+    pub(super) async fn read_excerpt(
+        &self,
+        share: &LedShare,
+        isolation: IsolationLevel,
+        from: Offset,
+        record_count: u32,
+        read_log: impl Future<Output = Result<ReadOutcome, ErrorCode>>,
+    ) -> Result<ReadOutcome, ErrorCode> {
+        let state = &self.state;
+        let id = share.partition.partition_id;
+        let (ticket, start_offset) =
+            share.view(|machine| (machine.ticket(), machine.start_offset())).ok_or(ErrorCode::NotLeader)?;
+        let rewrite_count = state.store.rewrite_count(id).map_err(|error| error_map::of_storage(&error))?;
+        let source = ExcerptSource { id, ticket, rewrite_count, isolation };
 
-    let excerpts = &state.share_partitions.excerpts;
-    if let Some(known) = excerpts.find(source, from) {
-        let Some(batch) = known.batch else { return read_log.await };
-        return Ok(ReadOutcome { records: vec![batch], ..ReadOutcome::refused(ErrorCode::None) });
+        if let Some(known) = self.excerpts.find(source, from) {
+            let Some(batch) = known.batch else { return read_log.await };
+            return Ok(ReadOutcome { records: vec![batch], ..ReadOutcome::refused(ErrorCode::None) });
+        }
+
+        let read = read_log.await?;
+        let Some((header, whole)) = begun_large_batch(&read, from).await else { return Ok(read) };
+        // The client reports a batch that cannot be unpacked.
+        let made = state
+            .codecs()
+            .run(&header, |workspace| excerpt_of(workspace, whole.clone(), from))
+            .await
+            .unwrap_or_default();
+        let (made_header, batch) =
+            made.filter(|(made, _)| made.record_count >= DELIVERY_COUNT_MIN * record_count).unzip();
+
+        let offsets = from..made_header.unwrap_or(header).end_offset();
+        self.excerpts.insert(Excerpt { source, offsets, batch: batch.clone() }, start_offset);
+        Ok(ReadOutcome { records: batch.map_or(read.records, |batch| vec![batch]), ..read })
     }
-
-    let read = read_log.await?;
-    let Some((header, whole)) = begun_large_batch(&read, from).await else { return Ok(read) };
-    // The client reports a batch that cannot be unpacked.
-    let made =
-        state.codecs().run(&header, |workspace| excerpt_of(workspace, whole.clone(), from)).await.unwrap_or_default();
-    let (made_header, batch) = made.filter(|(made, _)| made.record_count >= DELIVERY_COUNT_MIN * record_count).unzip();
-
-    let offsets = from..made_header.unwrap_or(header).end_offset();
-    excerpts.insert(Excerpt { source, offsets, batch: batch.clone() }, start_offset);
-    Ok(ReadOutcome { records: batch.map_or(read.records, |batch| vec![batch]), ..read })
 }
 
 /// Returns the first batch of a read, if it is large, begins before the offset `from`, and is not aborted.

@@ -13,49 +13,49 @@ use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 const EXCERPT_COUNT_MAX: usize = 256;
 
 /// See the module.
-pub(crate) struct Excerpts {
+pub(super) struct Excerpts {
     newest_first: RefCell<VecDeque<Excerpt>>,
     count_max: usize,
 }
 
 /// The records at some offsets of one batch.
 #[derive(Clone)]
-pub(crate) struct Excerpt {
-    pub(crate) source: ExcerptSource,
-    pub(crate) offsets: Range<Offset>,
+pub(super) struct Excerpt {
+    pub(super) source: ExcerptSource,
+    pub(super) offsets: Range<Offset>,
     /// `None` if an excerpt of these offsets would save no work.
-    pub(crate) batch: Option<Bytes>,
+    pub(super) batch: Option<Bytes>,
 }
 
 /// A log as one share partition reads it. While these facts stay the same, an offset has the same record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ExcerptSource {
-    pub(crate) id: PartitionId,
+pub(super) struct ExcerptSource {
+    pub(super) id: PartitionId,
     /// A ticket ends with its leader epoch.
-    pub(crate) ticket: ShareTicket,
-    pub(crate) rewrite_count: u64,
-    pub(crate) isolation: IsolationLevel,
+    pub(super) ticket: ShareTicket,
+    pub(super) rewrite_count: u64,
+    pub(super) isolation: IsolationLevel,
 }
 
 impl Excerpt {
     /// Most bytes of keys, values and headers.
-    pub(crate) const BYTES_MAX: usize = 64 * 1024;
+    pub(super) const BYTES_MAX: usize = 64 * 1024;
     /// Most records. Each fetch walks to its own.
-    pub(crate) const RECORD_COUNT_MAX: u32 = 512;
+    pub(super) const RECORD_COUNT_MAX: u32 = 512;
 }
 
 impl Excerpts {
     /// Creates a cache of about `bytes`.
-    pub(crate) fn new(bytes: usize) -> Self {
+    pub(super) fn new(bytes: usize) -> Self {
         Self { newest_first: RefCell::default(), count_max: (bytes / Excerpt::BYTES_MAX).min(EXCERPT_COUNT_MAX) }
     }
 
-    pub(crate) fn find(&self, source: ExcerptSource, offset: Offset) -> Option<Excerpt> {
+    pub(super) fn find(&self, source: ExcerptSource, offset: Offset) -> Option<Excerpt> {
         self.newest_first.borrow().iter().find(|one| one.source == source && one.offsets.contains(&offset)).cloned()
     }
 
     /// Adds an excerpt. Drops those of its source that end by the first unfinished offset, or else the oldest.
-    pub(crate) fn insert(&self, excerpt: Excerpt, start_offset: Offset) {
+    pub(super) fn insert(&self, excerpt: Excerpt, start_offset: Offset) {
         let mut all = self.newest_first.borrow_mut();
         all.retain(|one| one.source != excerpt.source || one.offsets.end > start_offset);
         all.push_front(excerpt);

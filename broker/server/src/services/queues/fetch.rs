@@ -10,9 +10,10 @@ use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, remote_oneshot, timeout_at};
 
-use super::acquire::{Attempt, Delivery, Demand, Pass};
-use super::waiting::{self, Wait};
-use super::worker::{CallKind, Worker};
+use super::Queues;
+use super::acquire::{AcquireRecords, Attempt, Delivery, Demand, Pass};
+use super::waiting::{ParkFetch, Wait};
+use super::worker::Worker;
 use crate::connection::Connection;
 use crate::connection::throttle::FetchTurn;
 use crate::memory::fair_semaphore::FairPermit;
@@ -36,102 +37,111 @@ pub(crate) struct Fetched {
 /// The events for which a fetch waits, by owner.
 type Waits = Vec<(ShardIndex, Vec<(PartitionRef, Wait)>)>;
 
-/// Acquires records in the first `partitions` that have some. Waits for them until the deadline, or until the
-/// connection, the broker or the client's right to the group ends.
-pub(crate) async fn collect(
-    connection: &Connection,
-    worker: &Worker,
-    partitions: &[PartitionRef],
-    (demand, deadline): (Demand, Instant),
-) -> Result<Fetched, ConnectionError> {
-    let state = &connection.state;
-    loop {
-        let turn = connection.fetch_turn(deadline).await?;
-        let quota_bytes = connection.fetch_bytes_max();
-        if quota_bytes == 0 || connection.ended.is_set() || state.stopping.is_set() || !may_read(connection, worker)? {
-            return Ok(Fetched::default());
+impl Queues {
+    /// Acquires records from the first of `partitions` that have some. If none has, waits until the deadline, or until
+    /// the connection closes, the broker stops or the client loses access to the group.
+    pub(crate) async fn fetch(
+        &self,
+        connection: &Connection,
+        worker: &Worker,
+        partitions: &[PartitionRef],
+        demand: Demand,
+        deadline: Instant,
+    ) -> Result<Fetched, ConnectionError> {
+        let state = &self.state;
+        loop {
+            let turn = connection.fetch_turn(deadline).await?;
+            let quota_bytes = connection.fetch_bytes_max();
+            if quota_bytes == 0
+                || connection.ended.is_set()
+                || state.stopping.is_set()
+                || !may_read(connection, worker)?
+            {
+                return Ok(Fetched::default());
+            }
+
+            let bytes = demand.bytes.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
+            let (fetched, waits) = self.acquire(connection, worker, partitions, Demand { bytes, ..demand }).await?;
+            if !fetched.results.is_empty() || waits.is_empty() || state.shard.now() >= deadline {
+                return Ok(Fetched { turn, ..fetched });
+            }
+
+            drop((fetched, turn));
+            if timeout_at(&state.shard, deadline, self.park(connection, worker, waits)).await.is_err() {
+                return Ok(Fetched::default());
+            }
+        }
+    }
+
+    /// Makes one pass over the partitions, and begins with the owner of the first.
+    async fn acquire(
+        &self,
+        connection: &Connection,
+        worker: &Worker,
+        partitions: &[PartitionRef],
+        demand: Demand,
+    ) -> Result<(Fetched, Waits), ConnectionError> {
+        let state = &self.state;
+        let mut routes = routes(state, partitions.iter().copied()).await;
+        let _among_few = disk_turn(connection).await?;
+        let permits = reserve_records(connection, demand.bytes.max(first_batch_bytes(state, &routes))).await?;
+
+        let mut results = Vec::new();
+        let checked = routes.iter_mut().zip(partitions).for_each_paced(|(route, at)| {
+            if let Err(denial) = connection.gate.check_topic(Operation::Read, at.topic_id) {
+                *route = Err(denial);
+            }
+            results.extend(route.as_ref().err().map(|error| (*at, Err(*error))));
+        });
+        checked.await;
+
+        let mut pass = Pass::begin(state, demand);
+        let mut waits = Waits::new();
+        for (shard, indices) in by_shard(&routes) {
+            if pass.is_complete(state) {
+                break;
+            }
+
+            let owned = indices.iter().map(|index| partitions[*index]).collect();
+            let call = AcquireRecords { worker: worker.clone(), pass, partitions: owned };
+            let Ok((continued, attempts)) = self.call_owner(shard, call).await else {
+                results.extend(indices.iter().map(|index| (partitions[*index], Err(ErrorCode::ShardUnavailable))));
+                continue;
+            };
+            pass = continued;
+
+            let mut events = Vec::new();
+            for (index, attempt) in indices.into_iter().zip(attempts) {
+                let at = partitions[index];
+                match attempt {
+                    Attempt::Delivered(delivery) => results.push((at, Ok(delivery))),
+                    Attempt::Failed(error) => results.push((at, Err(error))),
+                    Attempt::Empty(wait) => events.push((at, wait)),
+                }
+            }
+            waits.push((shard, events));
         }
 
-        let bytes = demand.bytes.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
-        let (fetched, waits) = acquire(connection, worker, partitions, Demand { bytes, ..demand }).await?;
-        if !fetched.results.is_empty() || waits.is_empty() || state.shard.now() >= deadline {
-            return Ok(Fetched { turn, ..fetched });
-        }
+        connection.reads_disk.set(pass.is_from_disk);
+        Ok((Fetched { results, permits: Some(trim(permits, pass.used_bytes)), turn: None }, waits))
+    }
 
-        drop((fetched, turn));
-        if timeout_at(&state.shard, deadline, park(connection, worker, waits)).await.is_err() {
-            return Ok(Fetched::default());
-        }
+    /// Waits at all owners for the first event, or for the end of the connection or of the broker. Cancel-safe.
+    async fn park(&self, connection: &Connection, worker: &Worker, waits: Waits) {
+        let state = &self.state;
+        let at_owners = waits.into_iter().map(|(shard, events)| {
+            Box::pin(async move {
+                let (_staying, left) = remote_oneshot::channel();
+                // If the other shard has stopped, the next pass reports that.
+                let _ = self.call_owner(shard, ParkFetch { worker: worker.clone(), waits: events, left }).await;
+            })
+        });
+        select(select(pin!(connection.ended.wait()), pin!(state.stopping.wait())), select_all(at_owners)).await;
     }
 }
 
-/// Returns whether the client still has its login, and its right to the group (rule Q3).
+/// Returns whether the client is still logged in, and may still read from the group (rule Q3).
 pub(crate) fn may_read(connection: &Connection, worker: &Worker) -> Result<bool, ConnectionError> {
     connection.gate.check_login()?;
     Ok(connection.gate.authorizer().check(Operation::Read, Resource::group(worker.group.as_str())).is_ok())
-}
-
-/// Makes one pass over the partitions, and begins with the owner of the first.
-async fn acquire(
-    connection: &Connection,
-    worker: &Worker,
-    partitions: &[PartitionRef],
-    demand: Demand,
-) -> Result<(Fetched, Waits), ConnectionError> {
-    let state = &connection.state;
-    let mut routes = routes(state, partitions.iter().copied()).await;
-    let _among_few = disk_turn(connection).await?;
-    let permits = reserve_records(connection, demand.bytes.max(first_batch_bytes(state, &routes))).await?;
-
-    let mut results = Vec::new();
-    let checked = routes.iter_mut().zip(partitions).for_each_paced(|(route, at)| {
-        if let Err(denial) = connection.gate.check_topic(Operation::Read, at.topic_id) {
-            *route = Err(denial);
-        }
-        results.extend(route.as_ref().err().map(|error| (*at, Err(*error))));
-    });
-    checked.await;
-
-    let mut pass = Pass::begin(state, demand);
-    let mut waits = Waits::new();
-    for (shard, indices) in by_shard(&routes) {
-        if pass.is_complete(state) {
-            break;
-        }
-        let of_shard = || indices.iter().map(|index| partitions[*index]);
-        let own = of_shard().collect();
-        let visited = worker.call(state, (shard, CallKind::Short), move |owner, worker| pass.visit(owner, worker, own));
-        let Ok((continued, attempts)) = visited.await else {
-            results.extend(of_shard().map(|at| (at, Err(ErrorCode::ShardUnavailable))));
-            continue;
-        };
-        pass = continued;
-
-        let mut events = Vec::new();
-        for (at, attempt) in of_shard().zip(attempts) {
-            match attempt {
-                Attempt::Delivered(delivery) => results.push((at, Ok(delivery))),
-                Attempt::Failed(error) => results.push((at, Err(error))),
-                Attempt::Empty(wait) => events.push((at, wait)),
-            }
-        }
-        waits.push((shard, events));
-    }
-
-    connection.reads_disk.set(pass.is_from_disk);
-    Ok((Fetched { results, permits: Some(trim(permits, pass.used_bytes)), turn: None }, waits))
-}
-
-/// Waits at all owners for the first event, or for the end of the connection or of the broker. Cancel-safe.
-async fn park(connection: &Connection, worker: &Worker, waits: Waits) {
-    let state = &connection.state;
-    let at_owners = waits.into_iter().map(|(shard, events)| {
-        Box::pin(async move {
-            let (_staying, left) = remote_oneshot::channel();
-            let park = move |owner, worker| waiting::park(owner, worker, events, left);
-            // If the other shard has ended, the next pass reports that.
-            let _ = worker.call(state, (shard, CallKind::Parked), park).await;
-        })
-    });
-    select(select(pin!(connection.ended.wait()), pin!(state.stopping.wait())), select_all(at_owners)).await;
 }

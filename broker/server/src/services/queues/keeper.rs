@@ -1,23 +1,24 @@
-//! The task of a share partition: loads its state, stores the changes, and runs its timers and its dead letters (rules
-//! S2 to S7). After its end, the next request begins a new share partition. Lives on the partition's owner.
+//! The task that keeps a share partition running on its owner. It loads the state from the group coordinator, stores
+//! the changes, runs the timers and writes the dead letters (rules S2 to S7). When the task ends, so does the share
+//! partition, and the next request starts a new one.
 
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::select;
-use ouzel_broker_core::StateKind;
 use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::{Partition, StateKind};
 use ouzel_groups::limits::TIGHT_LOCK_COUNT_MAX;
 use ouzel_groups::queue::{Receipt, SharePartition, ShareStore};
 use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::share::ShareKey;
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId};
 use ouzel_runtime::{Account, Instant, timeout_at};
 use ouzel_storage::LogOffsets;
 
-use super::dead_letters;
+use super::Queues;
 use super::share_partitions::LedShare;
 use super::worker::Worker;
 use crate::memory::state_memory::EntryCharge;
@@ -30,39 +31,50 @@ use crate::services::coordinators::{now, partition_of};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
-use ouzel_protocol::PartitionId;
 
-/// Time between two loads of a share partition that has no stored state, or no coordinator.
+/// The pause between attempts to load a share partition that has no stored state or no coordinator.
 const LOAD_PAUSE: Duration = Duration::from_millis(250);
-/// Longest sleep of a timer.
+/// The longest time for which a timer sleeps.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
-/// Adds a session to a share partition of this shard, which may still be loading. Returns it with the session's check
-/// of the ticket, or `None` if there is no memory for it.
-pub(super) fn attach(
-    state: &Rc<ShardState>,
-    worker: &Worker,
-    at: PartitionRef,
-) -> Result<Option<(Rc<LedShare>, Receipt)>, ErrorCode> {
-    let partition = state.topics.owned(at)?;
-    let begin = || {
-        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, &worker.holder, LedShare::BYTES)?;
-        let share = Rc::new(LedShare::new(&worker.group, at, partition, charge));
-        state.share_partitions.insert(&share);
-        state.shard.spawn_for(Account::current(), keep(Rc::clone(state), Rc::clone(&share)));
-        Some(share)
-    };
-
-    let present = state.share_partitions.find(worker.group.as_str(), at).filter(|share| share.is_in_epoch(partition));
-    let attached = present.or_else(begin).and_then(|share| share.add_session(worker.owner).map(|check| (share, check)));
-    match &attached {
-        Some((share, _)) => share.produce_quota.borrow_mut().clone_from(&worker.produce_quota),
-        None => state.memory.node_state.refused(StateKind::Members, state.shard.now()),
-    }
-    Ok(attached)
+/// A share partition that a session has joined.
+pub(super) struct Attachment {
+    pub(super) share: Rc<LedShare>,
+    /// The store that must be confirmed before the session may use the share partition (rule S7).
+    pub(super) ticket_check: Receipt,
 }
 
-/// Gives a share partition the present settings of its group.
+impl Queues {
+    /// Adds a session to a share partition of this shard, which may still be loading. Returns `None` if there is not
+    /// enough memory.
+    pub(super) fn attach(self: &Rc<Self>, worker: &Worker, at: PartitionRef) -> Result<Option<Attachment>, ErrorCode> {
+        let partition = self.state.topics.owned(at)?;
+        let current = self.shares.find(worker.group.as_str(), at).filter(|share| share.is_in_epoch(partition));
+        if let Some(share) = current.or_else(|| self.start_share(worker, at, partition))
+            && let Some(ticket_check) = share.add_session(worker.owner)
+        {
+            share.produce_quota.borrow_mut().clone_from(&worker.produce_quota);
+            return Ok(Some(Attachment { share, ticket_check }));
+        }
+
+        self.state.memory.node_state.refused(StateKind::Members, self.state.shard.now());
+        Ok(None)
+    }
+
+    /// Creates a share partition and starts its task. Returns `None` if there is not enough memory.
+    fn start_share(self: &Rc<Self>, worker: &Worker, at: PartitionRef, partition: Partition) -> Option<Rc<LedShare>> {
+        let state = &self.state;
+        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, &worker.holder, LedShare::BYTES)?;
+        let share = Rc::new(LedShare::new(&worker.group, at, partition, charge));
+        self.shares.insert(&share);
+
+        let keeper = Keeper { queues: Rc::clone(self), share: Rc::clone(&share) };
+        state.shard.spawn_for(Account::current(), keeper.run());
+        Some(share)
+    }
+}
+
+/// Applies the current settings of a group to one of its share partitions.
 pub(super) fn configure(state: &ShardState, share: &LedShare) {
     let mut rules = state.topics.image().group_rules(share.group.as_str()).clone();
     if share.is_tight.get() || !share.may_grow() {
@@ -71,7 +83,7 @@ pub(super) fn configure(state: &ShardState, share: &LedShare) {
     share.update(|machine| machine.configure(&rules, now(state)));
 }
 
-/// Finishes the records that retention has deleted, and returns the bounds of the log.
+/// Marks the records that retention has deleted as finished, and returns the offsets of the log.
 pub(super) fn follow_log(state: &ShardState, share: &LedShare) -> Result<LogOffsets, ErrorCode> {
     let log = PartitionLog::new(state, share.partition.partition_id)
         .offsets()
@@ -82,136 +94,160 @@ pub(super) fn follow_log(state: &ShardState, share: &LedShare) -> Result<LogOffs
     Ok(log)
 }
 
-async fn keep(state: Rc<ShardState>, share: Rc<LedShare>) {
-    select(select(pin!(follow_metadata(&state, &share)), pin!(state.stopping.wait())), pin!(serve(&state, &share)))
-        .await;
-    state.share_partitions.end(&share);
+/// The task of one share partition.
+struct Keeper {
+    queues: Rc<Queues>,
+    share: Rc<LedShare>,
 }
 
-/// Applies changed settings until the leader epoch ends, or the partition is frozen or deleted.
-async fn follow_metadata(state: &ShardState, share: &LedShare) {
-    while state.topics.owned(share.at).is_ok_and(|partition| share.is_in_epoch(partition)) {
-        configure(state, share);
-        state.topics.changed.notified().await;
+impl Keeper {
+    async fn run(self) {
+        select(select(pin!(self.follow_metadata()), pin!(self.state().stopping.wait())), pin!(self.serve())).await;
+        self.queues.shares.end(&self.share);
     }
-}
 
-async fn serve(state: &Rc<ShardState>, share: &LedShare) {
-    while let Err(error) = Box::pin(load(state, share)).await {
-        note_stall(state, share, "loaded", error);
-        state.shard.sleep(LOAD_PAUSE).await;
-        if error == ErrorCode::GroupIdNotFound || share.is_unused() {
-            return;
+    /// Applies changed settings until the leader epoch ends, or the partition is frozen or deleted.
+    async fn follow_metadata(&self) {
+        let state = self.state();
+        while state.topics.owned(self.share.at).is_ok_and(|partition| self.share.is_in_epoch(partition)) {
+            configure(state, &self.share);
+            state.topics.changed.notified().await;
         }
     }
 
-    let archive = async {
-        if share.until(SharePartition::has_dead_letters).await {
-            Box::pin(dead_letters::run(state, share)).await;
-        }
-    };
-    select(select(pin!(run_timers(state, share)), pin!(archive)), pin!(store_changes(state, share))).await;
-}
-
-async fn load(state: &ShardState, share: &LedShare) -> Result<(), ErrorCode> {
-    let _one_of_few = state.share_partitions.loads.acquire(1).await;
-    let leader_epoch = share.partition.leader_epoch;
-    let coordinator = coordinator_of(state, share)?;
-    let call = LoadShare { coordinator, request: LoadShareRequest { key: key_of(share), leader_epoch } };
-    let loaded = state.rpc().call(Target::LeaderOf(coordinator), call).await?;
-    let LoadedShare { ticket, state: stored, is_tight } = loaded.ok_or(ErrorCode::GroupIdNotFound)?;
-    if !stored.is_sound() {
-        return Err(ErrorCode::CorruptMessage);
-    }
-
-    let epoch_end = epoch_end(state, share, stored.leader_epoch).await?;
-    let image = state.topics.image();
-    let rules = image.group_rules(share.group.as_str());
-    let mut machine = SharePartition::load(ticket, &stored, leader_epoch, epoch_end, rules, now(state));
-    machine.assume_delivered(follow_log(state, share)?.high_watermark);
-    share.note_loaded(machine);
-    note_response(state, share, is_tight);
-    Ok(())
-}
-
-/// Returns the end of a leader epoch in this log, or the end of the log if it does not know the epoch (rule S12).
-async fn epoch_end(state: &ShardState, share: &LedShare, epoch: LeaderEpoch) -> Result<Offset, ErrorCode> {
-    let known_epoch = epoch.min(share.partition.leader_epoch);
-    let found = epoch_ends::end(state, LeaderWait::begin(state), share.at, known_epoch).await?;
-    found.end.map(|(_, end)| end).ok_or(ErrorCode::NotLeader)
-}
-
-/// Stores the state whenever that is due. Ends if a store is refused, or if the share partition is unused.
-async fn store_changes(state: &ShardState, share: &LedShare) {
-    while let Some(deadline) = share.view(SharePartition::store_deadline).filter(|_| !share.is_unused()) {
-        if !is_due(state, share, deadline).await {
-            continue;
-        }
-        if follow_log(state, share).is_err() {
-            return;
-        }
-        let Some(store) = share.update(|machine| machine.next_store(now(state))).flatten() else { continue };
-
-        let ShareStore { ticket, sequence, state: stored } = store;
-        let request = StoreShareRequest { key: key_of(share), ticket, sequence, state: stored };
-        let Ok(coordinator) = coordinator_of(state, share) else { return };
-        let stored = state.rpc().call(Target::LeaderOf(coordinator), StoreShare { coordinator, request }).await;
-        match stored.map_err(ErrorCode::from) {
-            Ok(is_tight) => {
-                share.note_stored();
-                note_response(state, share, is_tight);
-            }
-            Err(ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) => return,
-            Err(error) => {
-                share.update(|machine| machine.store_failed(now(state)));
-                note_stall(state, share, "stored", error);
+    async fn serve(&self) {
+        while let Err(error) = Box::pin(self.load()).await {
+            self.record_stall("loaded", error);
+            self.state().shard.sleep(LOAD_PAUSE).await;
+            if error == ErrorCode::GroupIdNotFound || self.share.is_unused() {
+                return;
             }
         }
+
+        let dead_letters = async {
+            if self.share.until(SharePartition::has_dead_letters).await {
+                Box::pin(self.queues.write_dead_letters(&self.share)).await;
+            }
+        };
+        select(select(pin!(self.run_timers()), pin!(dead_letters)), pin!(self.store_changes())).await;
     }
-}
 
-/// Ends a stall, and adapts the lock limit to the coordinator's memory (rule S13).
-fn note_response(state: &ShardState, share: &LedShare, is_tight: bool) {
-    share.state_stall.end();
-    share.is_tight.set(is_tight);
-    configure(state, share);
-}
+    async fn load(&self) -> Result<(), ErrorCode> {
+        let state = self.state();
+        let share = &*self.share;
+        let _permit = self.queues.loads.acquire(1).await;
 
-fn note_stall(state: &ShardState, share: &LedShare, verb: &str, error: ErrorCode) {
-    let obstacle = format!("its state cannot be {verb}: {}", error.sentence());
-    state.share_partitions.note_stall(share, &share.state_stall, &obstacle, state.shard.now());
-}
+        let leader_epoch = share.partition.leader_epoch;
+        let coordinator = self.coordinator()?;
+        let call = LoadShare { coordinator, request: LoadShareRequest { key: self.key(), leader_epoch } };
+        let loaded = state.rpc().call(Target::LeaderOf(coordinator), call).await?;
+        let LoadedShare { ticket, state: stored, is_tight } = loaded.ok_or(ErrorCode::GroupIdNotFound)?;
+        if !stored.is_sound() {
+            return Err(ErrorCode::CorruptMessage);
+        }
 
-/// Ends locks, back-offs and delays at their times, also while a store is in flight.
-async fn run_timers(state: &ShardState, share: &LedShare) {
-    while let Some(deadline) = share.view(SharePartition::deadline) {
-        let is_moved = share.until(|machine| machine.deadline() != deadline);
-        if timeout_at(&state.shard, instant_of(state, deadline), is_moved).await.is_err() {
-            share.update(|machine| machine.tick(now(state)));
+        let epoch_end = self.epoch_end(stored.leader_epoch).await?;
+        let image = state.topics.image();
+        let rules = image.group_rules(share.group.as_str());
+        let mut machine = SharePartition::load(ticket, &stored, leader_epoch, epoch_end, rules, now(state));
+        machine.assume_delivered(follow_log(state, share)?.high_watermark);
+        share.on_loaded(machine);
+        self.on_response(is_tight);
+        Ok(())
+    }
+
+    /// Returns where a leader epoch ends in this log, or the end of the log if the epoch is unknown (rule S12).
+    async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Offset, ErrorCode> {
+        let state = self.state();
+        let known_epoch = epoch.min(self.share.partition.leader_epoch);
+        let found = epoch_ends::end(state, LeaderWait::begin(state), self.share.at, known_epoch).await?;
+        found.end.map(|(_, end)| end).ok_or(ErrorCode::NotLeader)
+    }
+
+    /// Stores the state whenever a store is due, until the coordinator rejects one or the share partition is unused.
+    async fn store_changes(&self) {
+        let state = self.state();
+        let share = &*self.share;
+        while let Some(deadline) = share.view(SharePartition::store_deadline)
+            && !share.is_unused()
+        {
+            if !self.is_due(deadline).await {
+                continue;
+            }
+            if follow_log(state, share).is_err() {
+                return;
+            }
+            let Some(store) = share.update(|machine| machine.next_store(now(state))).flatten() else { continue };
+
+            let ShareStore { ticket, sequence, state: stored } = store;
+            let request = StoreShareRequest { key: self.key(), ticket, sequence, state: stored };
+            let Ok(coordinator) = self.coordinator() else { return };
+            let stored = state.rpc().call(Target::LeaderOf(coordinator), StoreShare { coordinator, request }).await;
+            match stored.map_err(ErrorCode::from) {
+                Ok(is_tight) => {
+                    share.on_stored();
+                    self.on_response(is_tight);
+                }
+                Err(ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) => return,
+                Err(error) => {
+                    share.update(|machine| machine.store_failed(now(state)));
+                    self.record_stall("stored", error);
+                }
+            }
         }
     }
-}
 
-/// Waits for a deadline. Returns false if the share partition changes first.
-async fn is_due(state: &ShardState, share: &LedShare, deadline: MonotonicMs) -> bool {
-    let deadline = instant_of(state, deadline);
-    deadline <= state.shard.now() || timeout_at(&state.shard, deadline, share.changed.notified()).await.is_err()
-}
+    /// Clears any stall, and adapts the lock limit to the memory that the coordinator has left (rule S13).
+    fn on_response(&self, is_tight: bool) {
+        self.share.state_stall.end();
+        self.share.is_tight.set(is_tight);
+        configure(self.state(), &self.share);
+    }
 
-/// Converts a deadline of the state machine. A distant one, or none, becomes the longest sleep.
-fn instant_of(state: &ShardState, deadline: MonotonicMs) -> Instant {
-    (state.serving_since + Duration::from_millis(deadline.0)).min(state.shard.now() + SLEEP_MAX)
-}
+    fn record_stall(&self, verb: &str, error: ErrorCode) {
+        let reason = format!("its state cannot be {verb}: {}", error.sentence());
+        self.queues.shares.record_stall(&self.share, &self.share.state_stall, &reason, self.state().shard.now());
+    }
 
-/// Returns the partition of `__consumer_offsets` whose leader coordinates the group.
-fn coordinator_of(state: &ShardState, share: &LedShare) -> Result<PartitionId, ErrorCode> {
-    let coordinator = state.topics.image().topic_named(OFFSETS_TOPIC).and_then(|topic| {
-        topic.partition(partition_of(topic, share.group.as_str()).partition).map(|partition| partition.partition_id)
-    });
-    // Without that topic, no group has a state or a ticket.
-    coordinator.ok_or(ErrorCode::GroupIdNotFound)
-}
+    /// Expires locks, back-offs and delays on time, even while a store is in flight.
+    async fn run_timers(&self) {
+        let state = self.state();
+        while let Some(deadline) = self.share.view(SharePartition::deadline) {
+            let deadline_changed = self.share.until(|machine| machine.deadline() != deadline);
+            if timeout_at(&state.shard, self.wake_time(deadline), deadline_changed).await.is_err() {
+                self.share.update(|machine| machine.tick(now(state)));
+            }
+        }
+    }
 
-fn key_of(share: &LedShare) -> ShareKey {
-    ShareKey { group: share.group.as_str().into(), topic_id: share.at.topic_id, partition: share.at.partition }
+    /// Waits for a deadline. Returns false if the share partition changes first.
+    async fn is_due(&self, deadline: MonotonicMs) -> bool {
+        let shard = &self.state().shard;
+        let deadline = self.wake_time(deadline);
+        deadline <= shard.now() || timeout_at(shard, deadline, self.share.changed.notified()).await.is_err()
+    }
+
+    /// Converts a deadline of the state machine to an instant that is at most [`SLEEP_MAX`] away.
+    fn wake_time(&self, deadline: MonotonicMs) -> Instant {
+        let state = self.state();
+        (state.serving_since + Duration::from_millis(deadline.0)).min(state.shard.now() + SLEEP_MAX)
+    }
+
+    /// Returns the partition of `__consumer_offsets` whose leader coordinates the group.
+    fn coordinator(&self) -> Result<PartitionId, ErrorCode> {
+        let image = self.state().topics.image();
+        // Without this topic, no group has any state or a ticket.
+        let topic = image.topic_named(OFFSETS_TOPIC).ok_or(ErrorCode::GroupIdNotFound)?;
+        let index = partition_of(topic, self.share.group.as_str()).partition;
+        topic.partition(index).map(|partition| partition.partition_id).ok_or(ErrorCode::GroupIdNotFound)
+    }
+
+    fn key(&self) -> ShareKey {
+        let share = &self.share;
+        ShareKey { group: share.group.as_str().into(), topic_id: share.at.topic_id, partition: share.at.partition }
+    }
+
+    fn state(&self) -> &ShardState {
+        &self.queues.state
+    }
 }

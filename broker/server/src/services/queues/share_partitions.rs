@@ -13,17 +13,11 @@ use ouzel_groups::queue::{LockOwner, Receipt, SharePartition};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::{Notify, Semaphore};
 
-use super::excerpts::Excerpts;
 use crate::log_limit::LogLimit;
-use crate::memory::fair_semaphore::FairSemaphore;
 use crate::memory::state_memory::EntryCharge;
 use crate::requests::partition_requests::PartitionRef;
 use crate::security::bucket::Bucket;
 
-/// Loads of one principal that a shard has in flight. Stores share their queues.
-const LOAD_COUNT_MAX: usize = 64;
-/// Batches of dead letters of one principal that a shard has in flight.
-const DEAD_LETTER_BATCH_COUNT_MAX: usize = 4;
 /// Memory of one session in a share partition, in bytes.
 const SESSION_BYTES: usize = 40;
 /// Step in which the charge of a share partition changes, in bytes. Each change takes a lock of the node.
@@ -34,19 +28,15 @@ const FIRST_RECORD_BYTES: usize = 1024;
 const STALL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// See the module.
-pub(crate) struct SharePartitions {
+#[derive(Default)]
+pub(super) struct SharePartitions {
     by_group: RefCell<BTreeMap<GroupId, BTreeMap<PartitionRef, Rc<LedShare>>>>,
-    /// Limits the loads in flight.
-    pub(crate) loads: FairSemaphore,
-    /// Limits the memory of dead letters.
-    pub(crate) dead_letter_batches: FairSemaphore,
-    pub(crate) excerpts: Excerpts,
     stall_lines: LogLimit,
 }
 
 /// The attempts at one task of a share partition, since its last success.
 #[derive(Default)]
-pub(crate) struct Stall {
+pub(super) struct Stall {
     since: Cell<Option<Instant>>,
     /// The last obstacle, once the stall has lasted too long.
     warning: RefCell<Option<String>>,
@@ -56,25 +46,25 @@ pub(crate) struct Stall {
 pub(crate) struct LedShare {
     pub(crate) group: GroupId,
     pub(crate) at: PartitionRef,
-    pub(crate) partition: Partition,
+    pub(super) partition: Partition,
     /// Signals each change, and the end.
-    pub(crate) changed: Notify,
+    pub(super) changed: Notify,
     /// One permit. The fetch that reads holds it, so that no two fetches read the same records.
-    pub(crate) reading: Semaphore,
+    pub(super) reading: Semaphore,
     /// One permit. The first of the parked fetches holds it, and only that fetch looks for records.
-    pub(crate) parked: Semaphore,
+    pub(super) parked: Semaphore,
     /// The time until which a woken fetch is expected to read. No other fetch is woken meanwhile.
-    pub(crate) expects_fetch_until: Cell<Option<Instant>>,
+    pub(super) expects_fetch_until: Cell<Option<Instant>>,
     /// The bytes of the log that the last delivery needed for each record.
-    pub(crate) record_bytes: Cell<usize>,
+    pub(super) record_bytes: Cell<usize>,
     /// The records of the last delivery.
-    pub(crate) delivered_count: Cell<u32>,
+    pub(super) delivered_count: Cell<u32>,
     /// Whether the coordinator lacks the memory for a larger state (rule S13).
-    pub(crate) is_tight: Cell<bool>,
+    pub(super) is_tight: Cell<bool>,
     /// The quota of the last request's worker, which pays for the dead letters.
-    pub(crate) produce_quota: RefCell<Option<Arc<Bucket>>>,
-    pub(crate) state_stall: Stall,
-    pub(crate) dead_letter_stall: Stall,
+    pub(super) produce_quota: RefCell<Option<Arc<Bucket>>>,
+    pub(super) state_stall: Stall,
+    pub(super) dead_letter_stall: Stall,
     /// `None` during the load.
     machine: RefCell<Option<SharePartition>>,
     /// The sessions, each with the check of the ticket that precedes its first delivery (rule S7).
@@ -86,30 +76,20 @@ pub(crate) struct LedShare {
 }
 
 impl SharePartitions {
-    pub(crate) fn new(excerpt_bytes: usize) -> Self {
-        Self {
-            by_group: RefCell::default(),
-            loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
-            dead_letter_batches: FairSemaphore::new(DEAD_LETTER_BATCH_COUNT_MAX, DEAD_LETTER_BATCH_COUNT_MAX / 2),
-            excerpts: Excerpts::new(excerpt_bytes),
-            stall_lines: LogLimit::default(),
-        }
-    }
-
-    pub(crate) fn find(&self, group: &str, at: PartitionRef) -> Option<Rc<LedShare>> {
+    pub(super) fn find(&self, group: &str, at: PartitionRef) -> Option<Rc<LedShare>> {
         self.by_group.borrow().get(group)?.get(&at).cloned()
     }
 
-    pub(crate) fn of_group(&self, group: &str) -> Vec<Rc<LedShare>> {
+    pub(super) fn in_group(&self, group: &str) -> Vec<Rc<LedShare>> {
         self.by_group.borrow().get(group).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    pub(crate) fn all(&self) -> Vec<Rc<LedShare>> {
+    pub(super) fn all(&self) -> Vec<Rc<LedShare>> {
         self.by_group.borrow().values().flat_map(BTreeMap::values).cloned().collect()
     }
 
     /// Returns the first groups with a lasting stall, each with one obstacle.
-    pub(crate) fn stalled(&self, count_max: usize) -> Vec<(GroupId, String)> {
+    pub(super) fn stalled(&self, count_max: usize) -> Vec<(GroupId, String)> {
         let by_group = self.by_group.borrow();
         let stalled = by_group.iter().filter_map(|(group, shares)| {
             let mut stalls = shares.values().flat_map(|share| [&share.state_stall, &share.dead_letter_stall]);
@@ -119,7 +99,7 @@ impl SharePartitions {
     }
 
     /// Notes an attempt without success. Logs a stall that lasts, once.
-    pub(crate) fn note_stall(&self, share: &LedShare, stall: &Stall, obstacle: &str, now: Instant) {
+    pub(super) fn record_stall(&self, share: &LedShare, stall: &Stall, obstacle: &str, now: Instant) {
         let since = stall.since.get().unwrap_or(now);
         stall.since.set(Some(since));
         if now >= since + STALL_TIME_MAX
@@ -133,7 +113,7 @@ impl SharePartitions {
     }
 
     /// Adds a share partition, and ends that of an earlier leader epoch.
-    pub(crate) fn insert(&self, share: &Rc<LedShare>) {
+    pub(super) fn insert(&self, share: &Rc<LedShare>) {
         if let Some(earlier) = self.find(share.group.as_str(), share.at) {
             self.end(&earlier);
         }
@@ -141,7 +121,7 @@ impl SharePartitions {
     }
 
     /// Removes a share partition with its locks (rule S5), and wakes its requests. A second call has no effect.
-    pub(crate) fn end(&self, share: &LedShare) {
+    pub(super) fn end(&self, share: &LedShare) {
         if share.has_ended.replace(true) {
             return;
         }
@@ -157,7 +137,7 @@ impl SharePartitions {
 }
 
 impl Stall {
-    pub(crate) fn end(&self) {
+    pub(super) fn end(&self) {
         self.since.take();
         self.warning.take();
     }
@@ -165,9 +145,9 @@ impl Stall {
 
 impl LedShare {
     /// Memory of an entry and its task, without sessions and records, in bytes.
-    pub(crate) const BYTES: usize = 6 * 1024;
+    pub(super) const BYTES: usize = 6 * 1024;
 
-    pub(crate) fn new(group: &GroupId, at: PartitionRef, partition: Partition, charge: EntryCharge) -> Self {
+    pub(super) fn new(group: &GroupId, at: PartitionRef, partition: Partition, charge: EntryCharge) -> Self {
         Self {
             group: group.clone(),
             at,
@@ -191,7 +171,7 @@ impl LedShare {
     }
 
     /// Returns whether the entry belongs to the leader epoch of `partition`.
-    pub(crate) fn is_in_epoch(&self, partition: Partition) -> bool {
+    pub(super) fn is_in_epoch(&self, partition: Partition) -> bool {
         self.partition.leader_epoch == partition.leader_epoch
     }
 
@@ -201,14 +181,14 @@ impl LedShare {
     }
 
     /// Changes the state machine. Returns `None` during the load, and after the end.
-    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
+    pub(super) fn update<R>(&self, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
         let result = self.machine.borrow_mut().as_mut().filter(|_| !self.has_ended.get()).map(change);
-        self.note_change();
+        self.on_change();
         result
     }
 
     /// Waits until a condition holds for a loaded share partition. Returns false if it has ended. Cancel-safe.
-    pub(crate) async fn until(&self, holds: impl Fn(&SharePartition) -> bool) -> bool {
+    pub(super) async fn until(&self, holds: impl Fn(&SharePartition) -> bool) -> bool {
         while self.view(&holds) == Some(false) {
             self.changed.notified().await;
         }
@@ -216,7 +196,7 @@ impl LedShare {
     }
 
     /// Waits for the load, and for the store of a receipt. Returns false if the end comes first. Cancel-safe.
-    pub(crate) async fn confirms(&self, receipt: Receipt) -> bool {
+    pub(super) async fn confirms(&self, receipt: Receipt) -> bool {
         while !self.is_confirmed(receipt) && !self.has_ended.get() {
             self.stored.notified().await;
         }
@@ -224,22 +204,22 @@ impl LedShare {
     }
 
     /// Returns whether the state is loaded, and the store of a receipt is durable.
-    pub(crate) fn is_confirmed(&self, receipt: Receipt) -> bool {
+    pub(super) fn is_confirmed(&self, receipt: Receipt) -> bool {
         self.machine.borrow().as_ref().is_some_and(|machine| machine.is_confirmed(receipt))
     }
 
-    pub(crate) fn note_loaded(&self, machine: SharePartition) {
+    pub(super) fn on_loaded(&self, machine: SharePartition) {
         self.machine.replace(Some(machine));
         self.wake_all();
     }
 
-    pub(crate) fn note_stored(&self) {
+    pub(super) fn on_stored(&self) {
         self.update(SharePartition::stored);
         self.stored.notify_all();
     }
 
     /// Adds a session if it is new, and returns its check of the ticket. Returns `None` if there is no memory.
-    pub(crate) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
+    pub(super) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
         if self.ticket_check(owner).is_none() && self.may_grow() {
             // A load is a check too.
             let check = self.update(SharePartition::check_ticket).unwrap_or_default();
@@ -249,32 +229,32 @@ impl LedShare {
     }
 
     /// Returns the check of the ticket that a session waits for, if the share partition has that session.
-    pub(crate) fn ticket_check(&self, owner: LockOwner) -> Option<Receipt> {
+    pub(super) fn ticket_check(&self, owner: LockOwner) -> Option<Receipt> {
         self.sessions.borrow().get(&owner).copied()
     }
 
     /// Returns whether the share partition had the session. The caller releases its locks.
-    pub(crate) fn remove_session(&self, owner: LockOwner) -> bool {
+    pub(super) fn remove_session(&self, owner: LockOwner) -> bool {
         self.sessions.borrow_mut().remove(&owner).is_some()
     }
 
     /// Returns whether no session uses the share partition, and all its work is stored (rule S7).
-    pub(crate) fn is_unused(&self) -> bool {
+    pub(super) fn is_unused(&self) -> bool {
         let is_done = |machine: &SharePartition| machine.is_settled() && !machine.has_dead_letters();
         self.sessions.borrow().is_empty() && self.view(is_done).unwrap_or(true)
     }
 
     /// Returns whether the holder of the entry has memory for more sessions and records.
-    pub(crate) fn may_grow(&self) -> bool {
+    pub(super) fn may_grow(&self) -> bool {
         self.charge.admits(CHARGE_STEP_BYTES)
     }
 
     fn wake_all(&self) {
-        self.note_change();
+        self.on_change();
         self.stored.notify_all();
     }
 
-    fn note_change(&self) {
+    fn on_change(&self) {
         let bytes = self.view(SharePartition::bytes).unwrap_or(0) + self.sessions.borrow().len() * SESSION_BYTES;
         self.charge.set((Self::BYTES + self.group.as_str().len() + bytes).next_multiple_of(CHARGE_STEP_BYTES));
         self.changed.notify_all();

@@ -9,13 +9,16 @@ use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use ouzel_groups::queue::SharePartition;
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{IsolationLevel, Offset};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{pace, timeout_at};
 
+use super::Queues;
 use super::share_partitions::LedShare;
 use super::worker::Worker;
 use crate::partitions::log::PartitionLog;
+use crate::peers::call::{Queue, ShardCall};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
@@ -36,44 +39,61 @@ pub(super) enum Wait {
     Pause,
 }
 
-/// Waits for the first of the events, or until the sender of `left` is dropped. A fetch that has left must not take the
-/// turn of another one.
-pub(super) async fn park(state: Rc<ShardState>, worker: Worker, waits: Vec<(PartitionRef, Wait)>, left: Receiver<()>) {
-    let mut events = FuturesUnordered::new();
-    waits.into_iter().for_each_paced(|(at, wait)| events.push(until_event(&state, &worker, at, wait))).await;
-    select(left, events.next()).await;
+/// Asks an owner to wait for the first of some events.
+pub(super) struct ParkFetch {
+    pub(super) worker: Worker,
+    pub(super) waits: Vec<(PartitionRef, Wait)>,
+    /// Closes when the caller stops waiting. That ends the call, because a fetch that has left must not take the turn
+    /// of another one.
+    pub(super) left: Receiver<()>,
 }
 
-pub(super) fn isolation_of(state: &ShardState, share: &LedShare) -> IsolationLevel {
-    state.topics.image().group_rules(share.group.as_str()).share.isolation
+impl ShardCall for ParkFetch {
+    type Output = ();
+    const QUEUE: Queue = Queue::Parked;
 }
 
-async fn until_event(state: &ShardState, worker: &Worker, at: PartitionRef, wait: Wait) {
-    pace().await;
-    match (wait, state.share_partitions.find(worker.group.as_str(), at)) {
-        (Wait::Pause, _) => state.shard.sleep(RETRY_PAUSE).await,
-        (_, None) => {}
-        (Wait::Load(offset), Some(share)) => {
-            let log = PartitionLog::new(state, share.partition.partition_id);
-            Box::pin(log.until_loaded(worker.client, offset)).await;
-        }
-        (Wait::Records, Some(share)) => {
-            if let Some(check) = share.ticket_check(worker.owner)
-                && share.confirms(check).await
-            {
-                let _first = share.parked.acquire(1).await;
-                until_available(state, &share).await;
-                share.expects_fetch_until.set(Some(state.shard.now() + WOKEN_FETCH_TIME_MAX));
+impl Queues {
+    pub(super) async fn park_here(self: Rc<Self>, call: ParkFetch, _: Caller) {
+        let ParkFetch { worker, waits, left } = call;
+        let mut events = FuturesUnordered::new();
+        waits.into_iter().for_each_paced(|(at, wait)| events.push(self.until_event(&worker, at, wait))).await;
+        select(left, events.next()).await;
+    }
+
+    async fn until_event(&self, worker: &Worker, at: PartitionRef, wait: Wait) {
+        let state = &*self.state;
+        pace().await;
+        match (wait, self.shares.find(worker.group.as_str(), at)) {
+            (Wait::Pause, _) => state.shard.sleep(RETRY_PAUSE).await,
+            (_, None) => {}
+            (Wait::Load(offset), Some(share)) => {
+                let log = PartitionLog::new(state, share.partition.partition_id);
+                Box::pin(log.until_loaded(worker.client, offset)).await;
+            }
+            (Wait::Records, Some(share)) => {
+                if let Some(check) = share.ticket_check(worker.owner)
+                    && share.confirms(check).await
+                {
+                    let _first = share.parked.acquire(1).await;
+                    until_available(state, &share).await;
+                    share.expects_fetch_until.set(Some(state.shard.now() + WOKEN_FETCH_TIME_MAX));
+                }
             }
         }
     }
+}
+
+/// Returns the isolation level with which the group of a share partition reads.
+pub(super) fn isolation_level(state: &ShardState, share: &LedShare) -> IsolationLevel {
+    state.topics.image().group_rules(share.group.as_str()).share.isolation
 }
 
 /// Waits until the share partition has records that no woken fetch is about to take, or has ended.
 async fn until_available(state: &ShardState, share: &LedShare) {
     let id = share.partition.partition_id;
     while let Some(next_read) = share.view(SharePartition::next_read) {
-        let isolation = isolation_of(state, share);
+        let isolation = isolation_level(state, share);
         let is_visible = |offset| PartitionLog::new(state, id).offsets().is_ok_and(|log| offset < log.end(isolation));
         let changed = share.changed.notified();
 

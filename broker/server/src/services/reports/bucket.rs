@@ -9,10 +9,10 @@ use ouzel_protocol::units::human_age;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_remote::overtaken_warning;
 
-use super::waits::WARNING_COUNT_MAX;
 use crate::partitions::log::unreadable_chunks;
 use crate::shard::bucket::status::{BucketStatus, Outage};
 use crate::shard::lost_chunk;
+use crate::shard::report::WARNING_COUNT_MAX;
 use crate::shard::state::ShardState;
 
 /// Intervals without a backup after which the status warns, as the alert `OuzelBackupOld` does.

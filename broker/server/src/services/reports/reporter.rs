@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
+use crate::services::queues::Queues;
 use crate::shard::state::ShardState;
 
 /// Collects the reports of the other services.
 pub(crate) struct Reporter {
     pub(super) state: Rc<ShardState>,
+    pub(super) queues: Rc<Queues>,
 }

@@ -41,14 +41,18 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
-    ShardReport {
+    let mut report = ShardReport {
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        warnings: [waits::of_shard(&state), bucket::warnings(&state), queried].concat(),
+        warnings: waits::of_shard(&state),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
-    }
+    };
+    reporter.queues.report(&mut report);
+    report.warnings.extend(bucket::warnings(&state));
+    report.warnings.extend(queried);
+    report
 }
 
 /// Returns the warnings about share groups, unless their leaders are late.

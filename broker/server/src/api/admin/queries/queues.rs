@@ -26,7 +26,7 @@ use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::requests::paced::Paced;
 use crate::services::groups::Groups;
 use crate::services::queues::share_partitions::LedShare;
-use crate::services::reports::waits::WARNING_COUNT_MAX;
+use crate::shard::report::WARNING_COUNT_MAX;
 
 /// Time for which a warning stays after the workers have passed the deleted jobs.
 const LOSS_WARNING_MS: i64 = 24 * 60 * 60 * 1_000;

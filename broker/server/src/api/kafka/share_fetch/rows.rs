@@ -25,7 +25,7 @@ use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
 use crate::requests::partition_requests::PartitionRef;
 use crate::requests::wire_protocol::TopicNaming;
-use crate::services::queues::acknowledge::{Unconfirmed, acknowledge};
+use crate::services::queues::acknowledge::Unconfirmed;
 use crate::services::queues::acquire::Delivery;
 use crate::services::queues::worker::Worker;
 
@@ -94,7 +94,7 @@ impl Rows {
             }
         }
 
-        let outcomes = acknowledge(&connection.state, worker, requests).await.into_iter().zip(waiting);
+        let outcomes = connection.queues.acknowledge(worker, requests).await.into_iter().zip(waiting);
         outcomes.for_each_paced(|(outcome, row)| outcome.unwrap_or_else(|error| row.refuse(error))).await;
     }
 
