@@ -3,7 +3,7 @@
 //! not need to know about replication or tiers.
 
 pub(crate) mod committed;
-pub(crate) mod compacting;
+mod compacting;
 pub(crate) mod dispatched_batch;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
@@ -19,14 +19,15 @@ pub(crate) mod produce;
 pub(crate) mod produce_queues;
 pub(crate) mod replica_reads;
 pub(crate) mod retention;
-pub(crate) mod scrubbing;
+mod scrubbing;
+mod startup;
 mod tiered;
 
 use std::cell::RefCell;
 
 use ouzel_protocol::kafka::Gap;
 
-pub(crate) use self::tiered::upkeep::run as maintain_tiered_reads;
+pub(crate) use self::startup::{InternalTopics, start};
 
 /// Reused memory for the requests of a shard that are handled at once. Empty between two requests.
 #[derive(Default)]

@@ -16,22 +16,30 @@ pub(crate) mod tiers;
 pub(crate) mod transactions;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
-use ouzel_protocol::ShardIndex;
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_protocol::{Offset, PartitionIndex, ShardIndex};
 
 use self::backups::{schedule, upkeep};
+use self::coordinators::Mailboxes;
+use self::groups::Groups;
 use self::queues::Queues;
 use self::reports::Reporter;
 use self::tiers::{audit, reporter, uploader};
-use self::transactions::ShardCoordinators;
+use self::transactions::Transactions;
 use crate::cluster::member::ShardPeers;
+use crate::config::setup::ShardSetup;
+use crate::partitions::InternalTopics;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
 
 /// The services of one shard. They handle calls for as long as this value exists.
 pub(crate) struct Services {
-    pub(crate) coordinators: Rc<ShardCoordinators>,
     pub(crate) queues: Rc<Queues>,
+    pub(crate) groups: Rc<Groups>,
+    pub(crate) transactions: Rc<Transactions>,
     pub(crate) reporter: Rc<Reporter>,
 }
 
@@ -39,8 +47,10 @@ impl Services {
     /// Starts all services, each after those that it uses. `member` is `None` on a node without a peer port.
     pub(crate) fn start(
         state: &Rc<ShardState>,
+        setup: &ShardSetup,
         member: Option<&Rc<ShardPeers>>,
-        coordinators: Rc<ShardCoordinators>,
+        group_mailboxes: Mailboxes<Groups>,
+        transaction_mailboxes: Mailboxes<Transactions>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
         comparisons::replica::add_routes(state);
@@ -66,14 +76,36 @@ impl Services {
             tasks.spawn_vital("expiry of pins", schedule::expire_pins(Rc::clone(state)));
         }
 
-        // Coordinators.
-        coordinators.add_routes();
-        groups::share_calls::add_routes(&coordinators.groups);
         let queues = Queues::start(state);
-        let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
-        tasks.spawn_vital("watch of ongoing transactions", watch);
+        let groups = Groups::start(state, setup, group_mailboxes, member.is_some(), tasks);
+        let transactions = Transactions::start(state, setup, &groups, transaction_mailboxes, member.is_some(), tasks);
+        if state.index == ShardIndex(0) {
+            state.shard.spawn(coordinators::remove_stray_snapshots(Rc::clone(state)));
+        }
 
         let reporter = Reporter::start(state, &queues);
-        Rc::new(Self { coordinators, queues, reporter })
+        Rc::new(Self { queues, groups, transactions, reporter })
+    }
+
+    /// Tells the services that the shard has applied new metadata, in which the topics in `deleted` no longer exist.
+    pub(crate) fn metadata_changed(&self, deleted: &[&Arc<Topic>]) {
+        self.groups.metadata_changed(deleted);
+        self.transactions.metadata_changed(deleted);
+    }
+
+    /// Fails the requests that are waiting for other clients, so that they do not delay the shutdown.
+    pub(crate) fn stop(&self) {
+        self.groups.stop();
+        self.transactions.stop();
+    }
+}
+
+impl InternalTopics for Services {
+    fn tombstones_end(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
+        if topic == OFFSETS_TOPIC {
+            self.groups.tombstones_end(partition)
+        } else {
+            self.transactions.tombstones_end(partition)
+        }
     }
 }

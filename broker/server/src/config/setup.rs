@@ -64,6 +64,13 @@ pub(crate) struct ShardSetup {
     pub(crate) exits: Option<mpsc::Sender<Exit>>,
 }
 
+impl ShardSetup {
+    /// Returns the size of the largest batch that this shard's log accepts.
+    pub(crate) fn log_batch_bytes_max(&self) -> usize {
+        self.store.batch_bytes_max()
+    }
+}
+
 /// The history of the data directory, for all shards. They use it when a connection to a peer begins.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedHistory(Arc<Mutex<History>>);

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::{Either, join, select};
 use ouzel_broker_core::MetadataImage;
-use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_protocol::{Incarnation, ShardIndex};
+use ouzel_protocol::Incarnation;
 use ouzel_runtime::remote_oneshot::Sender;
 use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
@@ -34,16 +33,17 @@ use crate::node::open_files;
 use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
-use crate::partitions::{compacting, maintain_tiered_reads, owner, replica_reads, retention, scrubbing};
+use crate::partitions;
 use crate::peers::callers::PeerPort;
 use crate::services::Services;
-use crate::services::coordinators::{self, Coordinators, StateMachine};
-use crate::services::groups::{Groups, SharedByGroups};
-use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
+use crate::services::coordinators::Mailboxes;
+use crate::services::groups::Groups;
+use crate::services::transactions::Transactions;
 use crate::shard::calls;
 use crate::shard::calls::Call;
 use crate::shard::config_warnings;
 use crate::shard::controller::{Controller, OpenError};
+use crate::shard::controller_messages::ControllerMessage;
 use crate::shard::queues::{self, MetadataUpdate, ShardInboxes};
 use crate::shard::state::{ShardState, StartedNode};
 use crate::shard::tasks::Tasks;
@@ -314,115 +314,84 @@ impl Lifecycle {
         Ok(Arc::new(controller.image().clone()))
     }
 
+    /// Creates the shard's state and starts its layers. No task runs before this returns, so every handler is
+    /// registered before the first call arrives.
     fn serve(&mut self, serving: ServeSetup) -> Result<(), StartError> {
-        let store = self.store.clone().expect("a shard serves from an open store");
         let inboxes = self.inboxes.take().expect("a shard serves once");
-        let ServeSetup { node, groups: group_links, transactions: transaction_links, mut listeners } = serving;
-        let state = ShardState::new(&self.shard, &self.setup, store, node);
-        (self.watch)(Rc::downgrade(&state));
-        let batch_bytes_max = self.setup.store.batch_bytes_max();
-        let tail_bytes_max = self.setup.coordinator_tail_bytes;
-        let coordinators = Rc::new(ShardCoordinators {
-            groups: Groups::new(&state, SharedByGroups::new(), |_, _| {}, batch_bytes_max, tail_bytes_max, group_links),
-            transactions: Transactions::new(
-                &state,
-                SharedByTransactions::new(&state, self.setup.producer_epoch_max),
-                transactions::act,
-                batch_bytes_max,
-                tail_bytes_max,
-                transaction_links,
-            ),
-        });
-        let mut tasks = Tasks::new(&state, &self.failed);
-        state.routes.add(&state, replica_reads::handle);
-        let ShardCoordinators { groups, transactions } = &*coordinators;
-        let connections = Connections::new(&state);
-        state.follow_image();
-        state.store.begin();
-        if let Some(needs) = self.setup.descriptors {
-            tasks.spawn_vital("limit of open files", open_files::follow_limit(Rc::clone(&state), needs));
-        }
-        let ShardInboxes { produce, requests, parked, markers, coordinators: coordinator_calls, publish, controller } =
-            inboxes.queues;
-        let tombstones_end = {
-            let of = Rc::clone(&coordinators);
-            move |topic: &str, index| {
-                if topic == OFFSETS_TOPIC {
-                    of.groups.tombstones_end(index)
-                } else {
-                    of.transactions.tombstones_end(index)
-                }
-            }
-        };
-        tasks.spawn_vital("produce queue", owner::serve_produce_queue(Rc::clone(&state), produce));
-        tasks.spawn_vital("request queue", calls::serve(Rc::clone(&state), requests));
-        tasks.spawn_vital("queue of long polls", calls::serve(Rc::clone(&state), parked));
-        tasks.spawn_vital("watch", connections::watchman(Rc::clone(&connections)));
-        tasks.spawn_vital("evictions", connections::serve_evictions(Rc::clone(&connections)));
-        tasks.spawn_vital("retention", retention::keeper(Rc::clone(&state)));
-        tasks.spawn_vital("compaction", compacting::compactor(Rc::clone(&state), tombstones_end));
-        tasks.spawn_vital("watch of files set aside", set_aside::watch(Rc::clone(&state)));
-        tasks.spawn_vital("scrub", scrubbing::scrubber(Rc::clone(&state)));
-        if state.bucket.is_some() {
-            tasks.spawn_vital("upkeep of reads from the bucket", maintain_tiered_reads(Rc::clone(&state)));
-        }
-        tasks.spawn_vital("queue of markers", calls::serve(Rc::clone(&state), markers));
-        tasks.spawn_vital("queue of coordinator calls", calls::serve(Rc::clone(&state), coordinator_calls));
-        let publishing = serve_publish_queue(Rc::clone(&coordinators), Rc::clone(&connections), publish);
-        tasks.spawn_vital("publish queue", publishing);
-        for link in 0..state.links.len() {
-            tasks.spawn(send_batches(Rc::clone(&state), link));
-        }
-        let peer = ShardListener::take_peer(&mut listeners).map(|socket| self.shard.adopt_listener(socket));
-        if let Some(peer) = peer.or(self.peer.take()) {
-            let member = self.member.insert(ShardPeers::new(&state, &self.setup, &self.failed));
-            cluster::start(member, peer, self.controller.take().zip(Some(controller)), self.history.take());
-        } else if let Some(metadata) = self.controller.take() {
-            tasks.spawn_vital("controller", metadata.run(controller, Rc::clone(&state)));
-        }
-        if let Some(watch) = self.owner_watch.take() {
-            tasks.spawn(watch.run(Rc::clone(&state)));
-        }
+        let ShardInboxes { produce, requests, parked, markers, coordinators, publish, controller } = inboxes.queues;
+        self.listeners = serving.listeners;
 
-        let services = Services::start(&state, self.member.as_ref(), Rc::clone(&coordinators), &mut tasks);
-        let parts = ShardParts {
-            state: Rc::clone(&state),
-            services: Rc::clone(&services),
-            groups: Rc::clone(groups),
-            transactions: Rc::clone(transactions),
-            connections: Rc::clone(&connections),
-            verifications: Rc::default(),
-            _queries: Queries::start(groups, &services.queues, &connections),
-        };
-        tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
-        self.start_coordinators(groups, inboxes.groups, &mut tasks);
-        self.start_coordinators(transactions, inboxes.transactions, &mut tasks);
-        if state.index == ShardIndex(0) {
-            let state = Rc::clone(&state);
-            self.shard.spawn(async move { coordinators::remove_stray_snapshots(&state).await });
-        }
+        let state = self.create_state(serving.node);
+        let connections = Connections::new(&state);
+        let mut tasks = Tasks::new(&state, &self.failed);
+        self.start_watchers(&state, &connections, &mut tasks);
+        self.start_metadata(&state, controller, &mut tasks);
+
+        let groups = Mailboxes { inbox: inboxes.groups, senders: serving.groups };
+        let transactions = Mailboxes { inbox: inboxes.transactions, senders: serving.transactions };
+        let services = Services::start(&state, &self.setup, self.member.as_ref(), groups, transactions, &mut tasks);
+        partitions::start(&state, produce, &services, &mut tasks);
         if self.member.is_some() {
             let unhandled = state.routes.unhandled();
             assert!(unhandled.is_empty(), "these calls have no handler: {unhandled:?}");
         }
-        self.listeners = listeners;
+
+        tasks.spawn_vital("request queue", calls::serve(Rc::clone(&state), requests));
+        tasks.spawn_vital("queue of long polls", calls::serve(Rc::clone(&state), parked));
+        tasks.spawn_vital("queue of markers", calls::serve(Rc::clone(&state), markers));
+        tasks.spawn_vital("queue of coordinator calls", calls::serve(Rc::clone(&state), coordinators));
+        let publishing = serve_publish_queue(Rc::clone(&state), Rc::clone(&services), Rc::clone(&connections), publish);
+        tasks.spawn_vital("publish queue", publishing);
+
+        let parts = ShardParts {
+            state: Rc::clone(&state),
+            services: Rc::clone(&services),
+            groups: Rc::clone(&services.groups),
+            transactions: Rc::clone(&services.transactions),
+            connections: Rc::clone(&connections),
+            verifications: Rc::default(),
+            _queries: Queries::start(&services.groups, &services.queues, &connections),
+        };
+        tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
+
         self.running = Some(Running { state, services, connections, tasks });
         Ok(())
     }
 
-    /// Starts the coordinators of one kind. They load at once, because their deadlines count from then.
-    fn start_coordinators<M: StateMachine>(
-        &self,
-        host: &Rc<Coordinators<M>>,
-        inbox: Inbox<Call<Coordinators<M>>>,
-        tasks: &mut Tasks,
-    ) {
-        tasks.spawn_vital("queue of coordinators", calls::serve(Rc::clone(host), inbox));
-        tasks.spawn_vital("clock of coordinators", coordinators::clock(Rc::clone(host)));
-        if self.member.is_some() {
-            tasks.spawn_vital("leaders of coordinators", Rc::clone(host).follow_leaders());
+    /// Creates the state that the shard's tasks share, and opens the store for appends.
+    fn create_state(&self, node: StartedNode) -> Rc<ShardState> {
+        let store = self.store.clone().expect("a shard serves from an open store");
+        let state = ShardState::new(&self.shard, &self.setup, store, node);
+        (self.watch)(Rc::downgrade(&state));
+
+        state.follow_image();
+        state.store.begin();
+        state
+    }
+
+    /// Starts the tasks that watch the node's resources: open files, connections, set-aside files and the bucket claim.
+    fn start_watchers(&mut self, state: &Rc<ShardState>, connections: &Rc<Connections>, tasks: &mut Tasks) {
+        if let Some(needs) = self.setup.descriptors {
+            tasks.spawn_vital("limit of open files", open_files::follow_limit(Rc::clone(state), needs));
         }
-        host.load_all();
+        tasks.spawn_vital("watch", connections::watchman(Rc::clone(connections)));
+        tasks.spawn_vital("evictions", connections::serve_evictions(Rc::clone(connections)));
+        tasks.spawn_vital("watch of files set aside", set_aside::watch(Rc::clone(state)));
+        if let Some(watch) = self.owner_watch.take() {
+            tasks.spawn(watch.run(Rc::clone(state)));
+        }
+    }
+
+    /// Starts the source of the metadata. A node with a peer port takes part in the cluster, while a node without one
+    /// runs the controller by itself on shard 0.
+    fn start_metadata(&mut self, state: &Rc<ShardState>, inbox: Inbox<ControllerMessage>, tasks: &mut Tasks) {
+        let peer = ShardListener::take_peer(&mut self.listeners).map(|socket| self.shard.adopt_listener(socket));
+        if let Some(peer) = peer.or(self.peer.take()) {
+            let member = self.member.insert(ShardPeers::new(state, &self.setup, &self.failed));
+            cluster::start(member, peer, self.controller.take().zip(Some(inbox)), self.history.take());
+        } else if let Some(controller) = self.controller.take() {
+            tasks.spawn_vital("controller", controller.run(inbox, Rc::clone(state)));
+        }
     }
 
     /// Accepts clients once the metadata is up to date, or after a while without a majority of the cluster.
@@ -455,8 +424,7 @@ impl Lifecycle {
         self.stop_accepting();
         let Some(Running { state, services, .. }) = &self.running else { return };
         state.stopping.set();
-        services.coordinators.groups.stop();
-        services.coordinators.transactions.stop();
+        services.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
         if timeout_at(&self.shard, deadline, state.requests_in_flight.until_none()).await.is_err() {
             let left = state.requests_in_flight.count();
@@ -504,21 +472,13 @@ impl From<OpenError> for StartError {
     }
 }
 
-/// Sends dispatched batches to the shard with the index `link`.
-async fn send_batches(state: Rc<ShardState>, link: usize) {
-    // Clients wait for the batches that this task sends.
-    state.shard.prefer(true);
-    let Some(link) = state.links.get(link) else { return };
-    link.send_dispatched(|| state.topics.version()).await;
-}
-
 /// Applies new versions of the metadata, one after another.
 async fn serve_publish_queue(
-    coordinators: Rc<ShardCoordinators>,
+    state: Rc<ShardState>,
+    services: Rc<Services>,
     connections: Rc<Connections>,
     mut inbox: Inbox<MetadataUpdate>,
 ) {
-    let state = Rc::clone(coordinators.state());
     while let Some(MetadataUpdate { image, changed, response }) = inbox.recv().await {
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
@@ -532,8 +492,7 @@ async fn serve_publish_queue(
             connections.on_access_changed();
         }
         state.follow_image();
-        coordinators.groups.metadata_changed(&gone);
-        coordinators.transactions.metadata_changed(&gone);
+        services.metadata_changed(&gone);
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));
     }

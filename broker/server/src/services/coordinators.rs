@@ -26,17 +26,19 @@ use ouzel_broker_core::coordination::{MonotonicMs, partition_for};
 use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
-use ouzel_runtime::{Mailbox, Shard};
+use ouzel_runtime::{Inbox, Mailbox, Shard};
 
+use crate::config::setup::ShardSetup;
 use crate::limits;
 use crate::requests::partition_requests::PartitionRef;
-use crate::shard::calls::{Call, CallLink, Callee};
+use crate::shard::calls::{self, Call, CallLink, Callee};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
+use crate::shard::tasks::Tasks;
 use coordinator::Coordinator;
 
 pub(crate) use batches::Framing;
-pub(crate) use clock::{clock, now};
+pub(crate) use clock::now;
 pub(crate) use coordinator::CoordinatorRef;
 pub use error::CoordinatorError;
 pub(crate) use machine::{EffectsOf, StateMachine};
@@ -50,6 +52,14 @@ pub fn partition_of(topic: &Topic, key: &str) -> PartitionRef {
 
 /// Begins the work that a coordinator asks of its shard, with a response to `Waiter::SHARD`.
 type StartWork<M> = fn(&CoordinatorRef<M>, <M as StateMachine>::Response);
+
+/// The mailboxes through which the shards call one kind of coordinator, such as `Groups`.
+pub(crate) struct Mailboxes<S> {
+    /// Receives the calls to this shard.
+    pub(crate) inbox: Inbox<Call<S>>,
+    /// The senders to all shards, by index.
+    pub(crate) senders: Vec<Mailbox<Call<S>>>,
+}
 
 /// The coordinators of one kind on one shard.
 pub(crate) struct Coordinators<M: StateMachine> {
@@ -71,30 +81,40 @@ pub(crate) struct Coordinators<M: StateMachine> {
 }
 
 impl<M: StateMachine> Coordinators<M> {
-    /// Creates a shard's coordinators, without loading any. `links` are the mailboxes of each shard's coordinators, by
-    /// index. The shard's log accepts batches of up to `log_batch_bytes_max`. A snapshot is due once the coordinators
-    /// have written `tail_bytes_max` since their last ones.
-    pub(crate) fn new(
+    /// Starts the coordinators of one kind and their tasks. `is_member` says whether the node has a peer port, without
+    /// which leaders never change.
+    pub(crate) fn spawn(
         state: &Rc<ShardState>,
+        setup: &ShardSetup,
         shared: M::Shared,
         act: StartWork<M>,
-        log_batch_bytes_max: usize,
-        tail_bytes_max: u64,
-        links: Vec<Mailbox<Call<Self>>>,
+        mailboxes: Mailboxes<Self>,
+        is_member: bool,
+        tasks: &mut Tasks,
     ) -> Rc<Self> {
-        let link = |mailbox| CallLink::new(mailbox, limits::COORDINATOR_CREDIT_COUNT);
-        Rc::new(Self {
+        let links = mailboxes.senders.into_iter().map(|sender| CallLink::new(sender, limits::COORDINATOR_CREDIT_COUNT));
+        let host = Rc::new(Self {
             state: Rc::clone(state),
             shared,
             act,
-            batch_bytes_max: limits::COORDINATOR_BATCH_BYTES_MAX.min(log_batch_bytes_max / 2),
-            links: links.into_iter().map(link).collect(),
+            batch_bytes_max: limits::COORDINATOR_BATCH_BYTES_MAX.min(setup.log_batch_bytes_max() / 2),
+            links: links.collect(),
             coordinators: RefCell::default(),
             wakes_at: Cell::new(MonotonicMs::NEVER),
             due_earlier: Notify::new(),
             loading: Semaphore::new(limits::COORDINATOR_LOAD_COUNT_MAX),
-            snapshots: snapshot::Snapshots::new(tail_bytes_max),
-        })
+            snapshots: snapshot::Snapshots::new(setup.coordinator_tail_bytes),
+        });
+
+        tasks.spawn_vital("queue of coordinators", calls::serve(Rc::clone(&host), mailboxes.inbox));
+        tasks.spawn_vital("clock of coordinators", clock::run(Rc::clone(&host)));
+        if is_member {
+            tasks.spawn_vital("leaders of coordinators", Rc::clone(&host).follow_leaders());
+        }
+
+        // Load now rather than on the first request, because deadlines only start counting after the load.
+        host.load_all();
+        host
     }
 
     /// Runs `work` with the coordinator of a key, on the shard that has it.
@@ -166,7 +186,7 @@ impl<M: StateMachine> Coordinators<M> {
     }
 
     /// Returns a coordinator for each partition that this shard owns, in order. New ones begin to read their logs.
-    pub(crate) fn load_all(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
+    fn load_all(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
         let Some(topic) = self.topic() else { return Vec::new() };
         let partitions = topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition });
         partitions.filter_map(|at| CoordinatorRef::begin(self, at).ok()).collect()
@@ -206,7 +226,7 @@ impl<M: StateMachine> Coordinators<M> {
     }
 
     /// Drops and loads coordinators as the leaders of their partitions change.
-    pub(crate) async fn follow_leaders(self: Rc<Self>) {
+    async fn follow_leaders(self: Rc<Self>) {
         let topics = &self.state.topics;
         loop {
             let leaders = topics.leaders();

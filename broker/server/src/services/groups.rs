@@ -6,8 +6,9 @@ pub(crate) mod errors;
 mod list;
 mod machine;
 mod records;
-pub(crate) mod share_calls;
+mod share_calls;
 
+use std::rc::Rc;
 use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
@@ -15,19 +16,43 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_groups::{GroupCoordinator, HeartbeatOutcome};
 use ouzel_protocol::ErrorCode;
 
-use crate::services::coordinators::{self, Coordinators};
+use self::machine::SharedByGroups;
+use crate::config::setup::ShardSetup;
+use crate::services::coordinators::{self, Coordinators, Mailboxes};
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
+use crate::shard::tasks::Tasks;
 
 pub(crate) use describe::described;
-pub(crate) use list::list;
-pub(crate) use machine::SharedByGroups;
 pub(crate) use records::numbers;
 
 /// The coordinators of groups on one shard.
 pub(crate) type Groups = Coordinators<GroupCoordinator>;
 /// One coordinator of groups, as requests use it.
 pub(crate) type CoordinatorRef = coordinators::CoordinatorRef<GroupCoordinator>;
+
+impl Groups {
+    /// Starts the group coordinators of this shard, and registers the handlers that share groups need.
+    pub(crate) fn start(
+        state: &Rc<ShardState>,
+        setup: &ShardSetup,
+        mailboxes: Mailboxes<Self>,
+        is_member: bool,
+        tasks: &mut Tasks,
+    ) -> Rc<Self> {
+        let groups = Self::spawn(state, setup, SharedByGroups::new(), |_, _| {}, mailboxes, is_member, tasks);
+        state.routes.add(&groups, Self::load_share);
+        state.routes.add(&groups, Self::store_share);
+        state.routes.add(&groups, Self::find_offset);
+        groups
+    }
+
+    /// Counts a member's heartbeat, and returns how long the member should wait before it sends the next one.
+    pub(crate) fn heartbeat_interval_ms(&self, outcome: &HeartbeatOutcome) -> u32 {
+        let now = coordinators::now(&self.state).monotonic;
+        self.shared.pace.borrow_mut().heard(now, outcome.is_waiting, outcome.interval_ms)
+    }
+}
 
 pub(crate) fn offsets_topic(state: &ShardState) -> Option<Arc<Topic>> {
     state.topics.image().topic_named(OFFSETS_TOPIC).cloned()
@@ -47,10 +72,4 @@ pub(crate) async fn is_any_group_kept(state: &ShardState) -> bool {
         refresh(state).await;
     }
     offsets_topic(state).is_some()
-}
-
-/// Returns the time until the next heartbeat of a member, in milliseconds. The member has just sent one.
-pub(crate) fn heartbeat_interval_ms(groups: &Groups, outcome: &HeartbeatOutcome) -> u32 {
-    let now = coordinators::now(&groups.state).monotonic;
-    groups.shared.pace.borrow_mut().heard(now, outcome.is_waiting, outcome.interval_ms)
 }

@@ -6,7 +6,10 @@ mod coordinator_calls;
 pub(crate) mod group_log;
 mod machine;
 mod markers;
+mod participants;
 mod producer_ids;
+
+use std::rc::Rc;
 
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_protocol::holders::Holder;
@@ -14,15 +17,16 @@ use ouzel_protocol::{ErrorCode, ProducerId, ProducerIdentity};
 use ouzel_runtime::Instant;
 use ouzel_transactions::{Action, ConnectionTime, Request, Response, TransactionCoordinator};
 
+use self::machine::SharedByTransactions;
+use crate::config::setup::ShardSetup;
 use crate::peers::calls::AbortTransaction;
-use crate::services::coordinators::{CoordinatorRef, Coordinators};
+use crate::services::coordinators::{CoordinatorRef, Coordinators, Mailboxes};
+use crate::services::groups::Groups;
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{create_with_defaults, refresh, transaction_coordinator};
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
-
-pub(crate) use coordinator_calls::{ShardCoordinators, watch_ongoing_transactions};
-pub(crate) use machine::SharedByTransactions;
+use crate::shard::tasks::Tasks;
 
 /// The coordinators of transactions on one shard.
 pub(crate) type Transactions = Coordinators<TransactionCoordinator>;
@@ -55,10 +59,39 @@ pub(crate) enum TransactionError {
 }
 
 impl Transactions {
+    /// Starts the transaction coordinators of this shard, their handlers, and the watch over ongoing transactions.
+    pub(crate) fn start(
+        state: &Rc<ShardState>,
+        setup: &ShardSetup,
+        groups: &Rc<Groups>,
+        mailboxes: Mailboxes<Self>,
+        is_member: bool,
+        tasks: &mut Tasks,
+    ) -> Rc<Self> {
+        let shared = SharedByTransactions::new(state, groups, setup.producer_epoch_max);
+        let transactions = Self::spawn(state, setup, shared, act, mailboxes, is_member, tasks);
+
+        state.routes.add(&transactions, Self::write_markers);
+        state.routes.add(&transactions, Self::verify);
+        state.routes.add(&transactions, Self::resolve);
+        state.routes.add(&transactions, Self::transactional_id);
+        state.routes.add(&transactions, Self::abort);
+        state.routes.add(&transactions, Self::hold_commits);
+        state.routes.add(&transactions, Self::release_commits);
+
+        tasks.spawn_vital("watch of ongoing transactions", Rc::clone(&transactions).watch_ongoing());
+        transactions
+    }
+
+    /// Returns an unused id for an idempotent producer.
+    pub(crate) fn new_producer_id(&self) -> ProducerId {
+        self.shared.producer_ids.take()
+    }
+
     /// Takes the request of a producer to its coordinator. It has come on a connection that was `opened` then. Returns
     /// the id and epoch with which the producer continues.
     pub(crate) async fn request(
-        self: &std::rc::Rc<Self>,
+        self: &Rc<Self>,
         leader_wait: LeaderWait,
         id: &str,
         action: Action,
@@ -75,7 +108,7 @@ impl Transactions {
         }
     }
 
-    pub(crate) fn stats(self: &std::rc::Rc<Self>) -> TransactionStats {
+    pub(crate) fn stats(self: &Rc<Self>) -> TransactionStats {
         let sizes: Vec<_> =
             self.existing().iter().filter_map(|one| one.look(TransactionCoordinator::sizes).ok()).collect();
         let [id_count, open_count, ending_count] = [0, 1, 2].map(|at| sizes.iter().map(|one| one[at] as u64).sum());
@@ -93,7 +126,7 @@ impl Transactions {
 }
 
 /// Does the work that a coordinator asks of its shard.
-pub(crate) fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response: Response) {
+fn act(coordinator: &CoordinatorRef<TransactionCoordinator>, response: Response) {
     let state = coordinator.state();
     match response {
         Response::MarkersDue(id, ending) => _ = state.shard.spawn(markers::write(coordinator.clone(), id, ending)),
@@ -118,7 +151,7 @@ async fn handle(
     loop {
         match coordinator.ask(|ids, now, waiter| ids.used_by(&holder).handle(now, waiter, id, request.clone())).await? {
             Response::NeedsProducerId => {
-                let allocated = coordinator.host.shared.producer_ids.take();
+                let allocated = coordinator.host.new_producer_id();
                 request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
             }
             // A producer gives up at such a refusal, and a successor may know better (rule G22).

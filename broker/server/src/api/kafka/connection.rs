@@ -56,8 +56,8 @@ impl KafkaConnection {
     pub(crate) fn new(connection: &Rc<Connection>, services: &Services, scratch: &Rc<Scratch>) -> Rc<Self> {
         Rc::new(Self {
             connection: Rc::clone(connection),
-            groups: Rc::clone(&services.coordinators.groups),
-            transactions: Rc::clone(&services.coordinators.transactions),
+            groups: Rc::clone(&services.groups),
+            transactions: Rc::clone(&services.transactions),
             queues: Rc::clone(&services.queues),
             response_order: Rc::default(),
             fetch_session: SessionSlot::default(),

@@ -34,5 +34,5 @@ fn idempotent(connection: &KafkaConnection) -> Result<ProducerIdentity, KafkaErr
     if state.stopping.is_set() {
         return Err(KafkaError::COORDINATOR_NOT_AVAILABLE);
     }
-    Ok(ProducerIdentity { id: connection.transactions.shared.producer_ids.take(), epoch: ProducerEpoch(0) })
+    Ok(ProducerIdentity { id: connection.transactions.new_producer_id(), epoch: ProducerEpoch(0) })
 }

@@ -39,6 +39,6 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
 }
 
 async fn purge(connection: &NativeConnection, request: &PurgeRequest) -> Result<PurgeResponse, CoordinatorError> {
-    let groups = connection.services.coordinators.groups.purge(request).await?;
-    Ok(PurgeResponse { groups, transactional_ids: connection.services.coordinators.transactions.purge(request).await? })
+    let groups = connection.services.groups.purge(request).await?;
+    Ok(PurgeResponse { groups, transactional_ids: connection.services.transactions.purge(request).await? })
 }

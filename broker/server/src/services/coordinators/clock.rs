@@ -21,7 +21,7 @@ pub(crate) fn now(state: &ShardState) -> Now {
 }
 
 /// Handles the deadlines of a shard's coordinators for as long as the shard serves.
-pub(crate) async fn clock<M: StateMachine>(host: Rc<Coordinators<M>>) {
+pub(super) async fn run<M: StateMachine>(host: Rc<Coordinators<M>>) {
     let state = &host.state;
     loop {
         let mut first = MonotonicMs::NEVER;

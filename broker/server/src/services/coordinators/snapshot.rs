@@ -200,7 +200,7 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
 
 /// Removes snapshots that earlier starts left behind for partitions that are deleted or have moved. One shard does
 /// this for the whole node.
-pub(crate) async fn remove_strays(state: &ShardState) {
+pub(crate) async fn remove_strays(state: Rc<ShardState>) {
     let directory = file::directory(state.data_dir());
     let Ok(entries) = state.shard.fs().read_dir(&directory).await else { return };
     // The metadata has a partition before its snapshot exists. So the directory is read first, and the metadata after
@@ -209,5 +209,5 @@ pub(crate) async fn remove_strays(state: &ShardState) {
     let is_here = |id| image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&state.node));
     let found = entries.iter().filter_map(|entry| file::partition_of(&entry.name));
     let strays = found.filter(|id| !is_here(*id)).collect();
-    remove(state, strays).await;
+    remove(&state, strays).await;
 }

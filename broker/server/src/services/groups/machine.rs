@@ -28,7 +28,7 @@ pub(crate) struct SharedByGroups {
 }
 
 impl SharedByGroups {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { pace: RefCell::default(), lookups: Semaphore::new(OFFSET_LOOKUP_COUNT_MAX) }
     }
 }

@@ -15,6 +15,7 @@ use ouzel_transactions::{IdCursor, Response, TransactionCoordinator, Transaction
 use crate::config::cluster_values;
 use crate::memory::state_memory::{Charge, StateMemory};
 use crate::services::coordinators::{EffectsOf, StateMachine};
+use crate::services::groups::Groups;
 use crate::services::transactions::producer_ids::ProducerIds;
 use crate::shard::state::ShardState;
 
@@ -23,13 +24,15 @@ pub(crate) struct SharedByTransactions {
     epoch_max: ProducerEpoch,
     pub(super) counts: Rc<TransactionCounts>,
     /// The source of ids for idempotent and transactional producers.
-    pub(crate) producer_ids: ProducerIds,
+    pub(super) producer_ids: ProducerIds,
+    /// The group coordinators, which take part in the transactions that commit offsets.
+    pub(super) groups: Rc<Groups>,
 }
 
 impl SharedByTransactions {
-    pub(crate) fn new(state: &ShardState, epoch_max: ProducerEpoch) -> Self {
+    pub(super) fn new(state: &ShardState, groups: &Rc<Groups>, epoch_max: ProducerEpoch) -> Self {
         let producer_ids = ProducerIds::new(&state.shard, state.node, state.index);
-        Self { epoch_max, counts: Rc::default(), producer_ids }
+        Self { epoch_max, counts: Rc::default(), producer_ids, groups: Rc::clone(groups) }
     }
 }
 

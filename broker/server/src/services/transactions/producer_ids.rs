@@ -12,12 +12,12 @@ use ouzel_protocol::{NodeId, ProducerId, ShardIndex};
 use ouzel_runtime::Shard;
 
 /// The ids that one shard hands out.
-pub(crate) struct ProducerIds {
+pub(super) struct ProducerIds {
     next: Cell<u64>,
 }
 
 impl ProducerIds {
-    pub(crate) fn new(shard: &Shard, node: NodeId, index: ShardIndex) -> Self {
+    pub(super) fn new(shard: &Shard, node: NodeId, index: ShardIndex) -> Self {
         let first = if Mutation::ProducerIdsRepeat.is_active() {
             u64::from(node.0) << 40 | u64::from(index.0) << 30
         } else {
@@ -27,7 +27,7 @@ impl ProducerIds {
     }
 
     /// Returns an id for an idempotent producer, which [`ProducerId::transactional`] can turn into a transactional one.
-    pub(crate) fn take(&self) -> ProducerId {
+    pub(super) fn take(&self) -> ProducerId {
         ProducerId::idempotent(self.next.replace(self.next.get().wrapping_add(1)))
     }
 }

@@ -23,7 +23,7 @@ use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::errors;
-use crate::services::groups::{list as list_groups, offsets_topic};
+use crate::services::groups::offsets_topic;
 use crate::shard::work_memory::{OverBudget, fitted};
 
 /// First version in which a missing group is an error (KIP-1043). Earlier versions describe the group as dead.
@@ -138,7 +138,7 @@ pub(in crate::api::kafka) async fn list(
     let states = body.states_filter.iter().map(str::to_owned).collect_paced().await.into();
     let kinds = body.types_filter.iter().map(str::to_owned).collect_paced().await.into();
     let code = connection.list_code(connection.groups.has_leaderless_partition().await);
-    let ask = |room| list_groups(&connection.groups, &states, &kinds, room);
+    let ask = |room| connection.groups.list(&states, &kinds, room);
     let (mut listed, failed) = match connection.state.memory.work.fit(&mut permit.resources.work, ask).await {
         Ok(found) => found,
         Err(error) => return refuse(connection, request, permit, error).await,

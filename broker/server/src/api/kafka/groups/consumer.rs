@@ -28,7 +28,7 @@ use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::{Paced, pace_at};
 use crate::security::authorizer::Denial;
 use crate::services::groups::errors;
-use crate::services::groups::{CoordinatorRef, heartbeat_interval_ms, numbers};
+use crate::services::groups::{CoordinatorRef, numbers};
 
 /// First version in which members generate their own ids (KIP-1082).
 const MAKES_ITS_ID_FROM: i16 = 1;
@@ -104,7 +104,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
     match response.await {
         Ok(Response::ConsumerHeartbeat(Ok(outcome))) => {
             assign_if_due(&coordinator, &frame, request.group_id).await;
-            heard(&frame, &outcome, heartbeat_interval_ms(&coordinator.host, &outcome))
+            heard(&frame, &outcome, coordinator.host.heartbeat_interval_ms(&outcome))
         }
         Ok(Response::ConsumerHeartbeat(Err(error))) => refused(&frame, errors::of_consumer_group(&error), Some(&error)),
         Ok(other) => unreachable!("a heartbeat got the response {other:?}"),

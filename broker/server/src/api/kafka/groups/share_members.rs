@@ -21,7 +21,7 @@ use crate::api::kafka::refused_response::{refuse, refuse_with};
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::pace_bytes;
-use crate::services::groups::{CoordinatorRef, errors, heartbeat_interval_ms, share_calls};
+use crate::services::groups::{CoordinatorRef, errors};
 
 pub(in crate::api::kafka) async fn heartbeat(
     connection: &KafkaConnection,
@@ -42,12 +42,12 @@ pub(in crate::api::kafka) async fn heartbeat(
 async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> EncodeResult {
     let request: ShareGroupHeartbeatRequest<'_> = frame.message_paced().await?;
     let has_doubts = coordinator.direct(|groups, _| groups.doubts_topics(&request)).unwrap_or_default();
-    let confirmed = if has_doubts { Box::pin(share_calls::confirm_metadata(&coordinator.host)).await } else { None };
+    let confirmed = if has_doubts { Box::pin(coordinator.host.confirm_metadata()).await } else { None };
 
     let shard = &coordinator.state().shard;
     let drawn = shard.random() as u64;
     let due = coordinator.direct(|groups, now| groups.due_starts(now, &request, drawn)).unwrap_or_default();
-    let starts = share_calls::look_up(&coordinator.host, due, shard.now()).await;
+    let starts = coordinator.host.look_up_offsets(due, shard.now()).await;
     pace_bytes(frame.body.len()).await;
 
     let caller =
@@ -56,7 +56,7 @@ async fn heartbeat_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Encod
         Ok(Ok(outcome)) => frame.response(&ShareGroupHeartbeatResponse {
             member_id: Some(outcome.member_id.as_str()),
             member_epoch: outcome.epoch.0,
-            heartbeat_interval_ms: heartbeat_interval_ms(&coordinator.host, &outcome).try_into().unwrap_or(i32::MAX),
+            heartbeat_interval_ms: coordinator.host.heartbeat_interval_ms(&outcome).try_into().unwrap_or(i32::MAX),
             assignment: outcome.assignment.as_ref().map(assigned),
             ..ShareGroupHeartbeatResponse::default()
         }),

@@ -25,7 +25,6 @@ use crate::api::kafka::refused_response::refuse;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit, unspeakable};
 use crate::limits::RESPONSE_COPY_COUNT;
 use crate::requests::paced::Paced;
-use crate::services::groups::share_calls;
 use ouzel_protocol::kafka::TopicRef;
 
 /// First version whose response has the lag (KIP-1226).
@@ -141,7 +140,7 @@ impl Progress<'_> {
         let listed = self.topics.iter().flat_map(ListedTopic::partitions);
         listed.for_each_paced(|at| wanted.extend(self.stored(at).map(|_| at))).await;
         let wanted = wanted.into_iter().map(|at| (at, OffsetSpec::Latest));
-        self.ends = share_calls::look_up(&connection.groups, wanted, begun).await;
+        self.ends = connection.groups.look_up_offsets(wanted, begun).await;
     }
 
     async fn write(mut self, permit: &ResponsePermit, writer: &mut RowWriter) -> HandlerResult {

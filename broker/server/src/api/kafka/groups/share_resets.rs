@@ -24,7 +24,7 @@ use crate::api::kafka::refusal::{ApiError, check_count};
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
-use crate::services::groups::{CoordinatorRef, errors, is_any_group_kept, share_calls};
+use crate::services::groups::{CoordinatorRef, errors, is_any_group_kept};
 use ouzel_protocol::kafka::TopicRef;
 
 /// A topic of a request as it was before the wait for the coordinator (rule Q3), or the error of its rows.
@@ -78,7 +78,7 @@ async fn reset(
     // A load cuts a state at the end of its epoch. So a start needs the present epoch, and cannot exceed the log's end.
     let begun = coordinator.state().shard.now();
     let all_at = |spec: OffsetSpec| offsets.keys().map(move |at| (*at, spec));
-    let look_up = |spec| share_calls::look_up(&coordinator.host, all_at(spec), begun);
+    let look_up = |spec| coordinator.host.look_up_offsets(all_at(spec), begun);
     let (mut starts, log_starts) = join(look_up(OffsetSpec::Latest), look_up(OffsetSpec::Earliest)).await;
     let clamped = starts.iter_mut().for_each_paced(|(at, start)| {
         // Offsets below the log's start would count as expired jobs.
