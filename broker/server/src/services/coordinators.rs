@@ -1,9 +1,8 @@
-//! Runs coordinators. A coordinator is a [`StateMachine`] whose records are one partition of an internal topic. It
-//! lives on the shard that owns the partition, and follows its leader. Owns the coordinators of this shard and the
-//! links to those of other shards. Lives on every shard, once for each kind of coordinator.
+//! The runtime that group and transaction coordinators share. A coordinator is a [`StateMachine`] whose records are
+//! stored in one partition of an internal topic, and it runs on whichever shard leads that partition.
 //!
-//! A request is a call to the shard of its coordinator: it runs there, and its result is sent back. The changes are
-//! written as a batch of the partition. No response is sent before the batch is durable.
+//! A request is sent to its coordinator's shard and handled there. The changes that it causes are appended to the
+//! partition as a batch, and the response waits until that batch is durable.
 
 mod batches;
 mod clock;
@@ -22,8 +21,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ouzel_broker_core::Topic;
 use ouzel_broker_core::coordination::{MonotonicMs, partition_for};
-use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::{ErrorCode, MetadataVersion, Offset, PartitionIndex, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{Inbox, Mailbox, Shard};
@@ -44,13 +43,13 @@ pub use error::CoordinatorError;
 pub(crate) use machine::{EffectsOf, StateMachine};
 pub(crate) use snapshot::remove_strays as remove_stray_snapshots;
 
-/// Returns the partition whose coordinator has a key, such as the id of a group.
+/// Returns the partition whose coordinator is responsible for a key, such as a group id.
 pub fn partition_of(topic: &Topic, key: &str) -> PartitionRef {
     let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     PartitionRef { topic_id: topic.topic_id, partition: partition_for(key, count) }
 }
 
-/// Begins the work that a coordinator asks of its shard, with a response to `Waiter::SHARD`.
+/// A function that starts the work which a state machine requests by responding to `Waiter::SHARD`.
 type StartWork<M> = fn(&CoordinatorRef<M>, <M as StateMachine>::Response);
 
 /// The mailboxes through which the shards call one kind of coordinator, such as `Groups`.
@@ -66,12 +65,12 @@ pub(crate) struct Coordinators<M: StateMachine> {
     pub(crate) state: Rc<ShardState>,
     pub(crate) shared: M::Shared,
     act: StartWork<M>,
-    /// Size at which a batch of records accepts no further one.
+    /// The size at which a batch is full.
     batch_bytes_max: usize,
     /// Links to the coordinators of each shard, by index.
     links: Vec<CallLink<Self>>,
     coordinators: RefCell<BTreeMap<PartitionIndex, Rc<Coordinator<M>>>>,
-    /// Time at which the clock checks the coordinators next.
+    /// The time at which the clock task next checks the coordinators.
     wakes_at: Cell<MonotonicMs>,
     /// Signals a deadline before `wakes_at`.
     due_earlier: Notify,
@@ -131,7 +130,7 @@ impl<M: StateMachine> Coordinators<M> {
     {
         let topic = self.topic().ok_or(CoordinatorError::NotHere)?;
         let at = partition_of(&topic, key);
-        // librdkafka does not recover if it is sent away, and then finds the same coordinator again.
+        // Wait for an election, because librdkafka does not recover if it is redirected to the same coordinator.
         leader_wait.until_elected(&self.state, at).await;
         let shard = self.state.topics.route(at).map_err(|_| CoordinatorError::NotHere)?.shard;
         let call = async move |host: Rc<Self>| Ok(work(CoordinatorRef::open(&host, leader_wait, at).await?).await);
@@ -144,7 +143,9 @@ impl<M: StateMachine> Coordinators<M> {
         leader_wait: LeaderWait,
         at: PartitionRef,
     ) -> Result<CoordinatorRef<M>, CoordinatorError> {
-        self.topic().filter(|topic| topic.topic_id == at.topic_id).ok_or(CoordinatorError::NotHere)?;
+        if self.topic().is_none_or(|topic| topic.topic_id != at.topic_id) {
+            return Err(CoordinatorError::NotHere);
+        }
         CoordinatorRef::open(self, leader_wait, at).await
     }
 
@@ -173,7 +174,7 @@ impl<M: StateMachine> Coordinators<M> {
         Ok(serving)
     }
 
-    /// Returns whether a partition has no leader, so that no node knows its entries. First waits for elections.
+    /// Waits for running elections, and returns whether some partition has no leader to report its entries.
     pub(crate) async fn has_leaderless_partition(&self) -> bool {
         let Some(topic) = self.topic() else { return false };
         let leader_wait = LeaderWait::begin(&self.state);
@@ -181,11 +182,11 @@ impl<M: StateMachine> Coordinators<M> {
             leader_wait.until_elected(&self.state, PartitionRef { topic_id: topic.topic_id, partition }).await;
         }
 
-        let is_leaderless = |partition: &Partition| self.state.topics.resolve(partition).leader.is_none();
-        self.topic().is_some_and(|topic| topic.partitions.iter().any(is_leaderless))
+        let Some(topic) = self.topic() else { return false };
+        topic.partitions.iter().any(|partition| self.state.topics.resolve(partition).leader.is_none())
     }
 
-    /// Returns a coordinator for each partition that this shard owns, in order. New ones begin to read their logs.
+    /// Returns a coordinator for each partition that this shard owns, in order. New ones start loading.
     fn load_all(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
         let Some(topic) = self.topic() else { return Vec::new() };
         let partitions = topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition });
@@ -194,12 +195,12 @@ impl<M: StateMachine> Coordinators<M> {
 
     /// Returns the coordinators that exist on this shard, in the order of their partitions, loaded or not.
     pub(crate) fn existing(self: &Rc<Self>) -> Vec<CoordinatorRef<M>> {
-        self.coordinators.borrow().values().map(|coordinator| CoordinatorRef::to(self, coordinator)).collect()
+        self.coordinators.borrow().values().map(|coordinator| CoordinatorRef::new(self, coordinator)).collect()
     }
 
-    /// Returns the offset from which the tombstones of a partition must stay, because a load continues there behind a
-    /// snapshot. [`Offset::MAX`] says that no snapshot is in use: the caller must remove an old one first. Returns
-    /// `None` while that is not known.
+    /// Returns the offset from which compaction must keep the tombstones of a partition, because a load replays the log
+    /// from there on top of a snapshot. [`Offset::MAX`] means that no snapshot is in use, but the caller must first
+    /// remove any old one. Returns `None` while the offset is not known.
     pub(crate) fn tombstones_end(&self, partition: PartitionIndex) -> Option<Offset> {
         let at = PartitionRef { topic_id: self.topic()?.topic_id, partition };
         let snapshot_offset = match self.coordinators.borrow().get(&partition) {
@@ -211,7 +212,7 @@ impl<M: StateMachine> Coordinators<M> {
         Some(if may_have_snapshot { Offset(snapshot_offset) } else { Offset::MAX })
     }
 
-    /// Ends the requests that wait for other clients, because the broker stops.
+    /// Fails the requests that are waiting for other clients, because the broker is stopping.
     pub(crate) fn stop(self: &Rc<Self>) {
         self.existing().iter().for_each(CoordinatorRef::stop);
     }
@@ -238,9 +239,12 @@ impl<M: StateMachine> Coordinators<M> {
     }
 
     fn drop_outdated(&self) {
-        let is_outdated = |_: &_, coordinator: &mut Rc<Coordinator<M>>| !coordinator.is_current(&self.state);
-        let outdated: Vec<_> = self.coordinators.borrow_mut().extract_if(.., is_outdated).collect();
-        outdated.iter().for_each(|(_, coordinator)| coordinator.give_up());
+        let outdated: Vec<_> = self
+            .coordinators
+            .borrow_mut()
+            .extract_if(.., |_, coordinator| !coordinator.is_current(&self.state))
+            .collect();
+        outdated.iter().for_each(|(_, coordinator)| coordinator.unload());
     }
 
     fn topic(&self) -> Option<Arc<Topic>> {

@@ -1,5 +1,6 @@
-//! The groups on a shard: each partition of `__consumer_offsets` has a coordinator, on the shard that owns the
-//! partition. `ouzel_groups` decides what a group does, and `coordinators` runs that. Lives on every shard.
+//! The group service, for classic, consumer and share groups. Each partition of `__consumer_offsets` has a coordinator
+//! on the shard that leads it, which runs the state machine of `ouzel_groups` in the runtime of
+//! `services/coordinators`.
 
 mod describe;
 pub(crate) mod errors;
@@ -26,9 +27,9 @@ use crate::shard::tasks::Tasks;
 pub(crate) use describe::described;
 pub(crate) use records::numbers;
 
-/// The coordinators of groups on one shard.
+/// The group coordinators of one shard.
 pub(crate) type Groups = Coordinators<GroupCoordinator>;
-/// One coordinator of groups, as requests use it.
+/// A handle to one group coordinator.
 pub(crate) type CoordinatorRef = coordinators::CoordinatorRef<GroupCoordinator>;
 
 impl Groups {
@@ -60,14 +61,14 @@ pub(crate) fn offsets_topic(state: &ShardState) -> Option<Arc<Topic>> {
 
 /// Creates `__consumer_offsets` on first use, as Kafka does.
 pub(crate) async fn ensure_offsets_topic(state: &ShardState) -> Result<(), ErrorCode> {
-    if is_any_group_kept(state).await {
+    if offsets_topic_exists(state).await {
         return Ok(());
     }
     create_with_defaults(state, OFFSETS_TOPIC, None).await.map(drop)
 }
 
 /// Returns whether `__consumer_offsets` exists. Asks for the newest metadata if this shard does not know the topic.
-pub(crate) async fn is_any_group_kept(state: &ShardState) -> bool {
+pub(crate) async fn offsets_topic_exists(state: &ShardState) -> bool {
     if offsets_topic(state).is_none() {
         refresh(state).await;
     }

@@ -1,6 +1,6 @@
-//! Transactions on a shard: each partition of `__transaction_state` has a coordinator, on the shard that owns the
-//! partition. `ouzel_transactions` decides, and `coordinators` runs that. The leaders of the participants do their part
-//! in `partitions/participation.rs`. Lives on every shard.
+//! The transaction service. Each partition of `__transaction_state` has a coordinator on the shard that leads it, which
+//! runs the state machine of `ouzel_transactions` in the runtime of `services/coordinators`. The partitions that take
+//! part in a transaction do their share in `partitions/participation.rs`.
 
 mod coordinator_calls;
 pub(crate) mod group_log;
@@ -28,10 +28,10 @@ use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
 
-/// The coordinators of transactions on one shard.
+/// The transaction coordinators of one shard.
 pub(crate) type Transactions = Coordinators<TransactionCoordinator>;
 
-/// The transactions of one shard: the present sizes, and the events since the start.
+/// The transaction statistics of one shard: current sizes, and counters since the broker started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TransactionStats {
     /// Transactional ids of the shard's coordinators.
@@ -50,11 +50,11 @@ pub struct TransactionStats {
     pub orphans: u64,
 }
 
-/// The reason why a producer's request has no result.
+/// The reason why a producer's request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionError {
     Refused(ErrorCode),
-    /// The connection must close (rule X8).
+    /// The producer has moved on to a newer connection, so this one must be closed (rule X8).
     OldConnection,
 }
 
@@ -88,8 +88,8 @@ impl Transactions {
         self.shared.producer_ids.take()
     }
 
-    /// Takes the request of a producer to its coordinator. It has come on a connection that was `opened` then. Returns
-    /// the id and epoch with which the producer continues.
+    /// Passes a producer's request to its coordinator, and returns the id and epoch with which the producer continues.
+    /// `opened` is the time at which the request's connection was opened.
     pub(crate) async fn request(
         self: &Rc<Self>,
         leader_wait: LeaderWait,
@@ -109,9 +109,13 @@ impl Transactions {
     }
 
     pub(crate) fn stats(self: &Rc<Self>) -> TransactionStats {
-        let sizes: Vec<_> =
-            self.existing().iter().filter_map(|one| one.look(TransactionCoordinator::sizes).ok()).collect();
-        let [id_count, open_count, ending_count] = [0, 1, 2].map(|at| sizes.iter().map(|one| one[at] as u64).sum());
+        let mut sizes = [0; 3];
+        for coordinator in self.existing() {
+            let Ok(own) = coordinator.look(TransactionCoordinator::sizes) else { continue };
+            sizes.iter_mut().zip(own).for_each(|(sum, size)| *sum += size as u64);
+        }
+
+        let [id_count, open_count, ending_count] = sizes;
         let counts = &self.shared.counts;
         TransactionStats {
             id_count,
@@ -154,7 +158,7 @@ async fn handle(
                 let allocated = coordinator.host.new_producer_id();
                 request.fresh_id = Some(ProducerId::transactional(allocated, coordinator.partition().partition));
             }
-            // A producer gives up at such a refusal, and a successor may know better (rule G22).
+            // This error is fatal for the producer, so make sure that no newer coordinator exists (rule G22).
             Response::Refused(error) if !error.is_retriable() => {
                 coordinator.confirm(leader_wait).await?;
                 return Ok(Response::Refused(error));
@@ -165,7 +169,7 @@ async fn handle(
 }
 
 /// Returns whether `__transaction_state` exists. Asks for the newest metadata if this shard does not know the topic.
-pub(crate) async fn is_any_id_kept(state: &ShardState) -> bool {
+pub(crate) async fn topic_exists(state: &ShardState) -> bool {
     let exists = || state.topics.image().topic_named(TRANSACTIONS_TOPIC).is_some();
     if !exists() {
         refresh(state).await;
@@ -175,7 +179,7 @@ pub(crate) async fn is_any_id_kept(state: &ShardState) -> bool {
 
 /// Creates `__transaction_state` on first use, as Kafka does.
 pub(crate) async fn ensure_topic(state: &ShardState) -> Result<(), ErrorCode> {
-    if is_any_id_kept(state).await {
+    if topic_exists(state).await {
         return Ok(());
     }
     create_with_defaults(state, TRANSACTIONS_TOPIC, None).await.map(drop)

@@ -1,4 +1,4 @@
-//! Packs the records of a coordinator into batches, for its log and for its snapshots. Any core.
+//! Packs a coordinator's records into batches, both for its log and for its snapshots.
 
 use ouzel_broker_core::coordination::WallMs;
 use ouzel_protocol::holders::Holder;
@@ -9,13 +9,13 @@ use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Marker, ProducerIdentity};
 use super::machine::StateMachine;
 use crate::limits;
 
-/// Key of the record header that names the holder. Kafka's tools ignore it.
+/// The key of the record header that names the holder. Kafka's tools ignore it.
 const HOLDER_HEADER: &str = "holder";
 
-/// The place of an event's records in the transactions of a log.
+/// How an event's records relate to the transactions in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// The records are no part of a transaction.
+    /// The records are not part of a transaction.
     Plain,
     /// The records are part of a producer's open transaction.
     Transaction(ProducerIdentity),
@@ -34,29 +34,31 @@ pub(super) enum RecordError {
     Field(#[from] EncodeError),
 }
 
-/// Returns the name of the holder that is stored with a record; empty if there is none.
+/// Returns the name of the holder that is stored with a record, or an empty string if there is none.
 pub(super) fn stored_holder<'a>(record: &Record<'a>) -> &'a str {
     let header = record.headers.clone().find(|header| header.key == HOLDER_HEADER.as_bytes());
     header.and_then(|header| str::from_utf8(header.value?).ok()).unwrap_or_default()
 }
 
-/// Encodes records as batches, in the same order, one at a time. A batch accepts no further record once it has
-/// `bytes_max`. Records repeat their ids, so all batches together can be far larger than the state. With a `producer`,
-/// the batches are part of its transaction.
+/// Encodes records as batches, in order. A batch is full once it reaches `bytes_max`. The batches are built lazily,
+/// because every record repeats its ids, so together they can be far larger than the state. With a `producer`, they
+/// become part of its transaction.
 pub(super) fn encode<'a, M: StateMachine>(
     records: impl Iterator<Item = (&'a M::Record, Holder)>,
-    (now, producer): (WallMs, Option<ProducerIdentity>),
+    now: WallMs,
+    producer: Option<ProducerIdentity>,
     bytes_max: usize,
 ) -> impl Iterator<Item = Result<Vec<u8>, RecordError>> {
     let mut records = records.peekable();
     std::iter::from_fn(move || {
-        records.peek().is_some().then(|| next_batch::<M>(&mut records, (now, producer), bytes_max))
+        records.peek().is_some().then(|| next_batch::<M>(&mut records, now, producer, bytes_max))
     })
 }
 
 fn next_batch<'a, M: StateMachine>(
     records: impl Iterator<Item = (&'a M::Record, Holder)>,
-    (now, producer): (WallMs, Option<ProducerIdentity>),
+    now: WallMs,
+    producer: Option<ProducerIdentity>,
     bytes_max: usize,
 ) -> Result<Vec<u8>, RecordError> {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);

@@ -1,5 +1,5 @@
-//! The deadlines of coordinators. Owns one task for each kind and shard, which sleeps until the earliest deadline.
-//! Lives on every shard.
+//! The timers of coordinators. Each shard has one task for each kind of coordinator, which sleeps until the earliest
+//! deadline among them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::Coordinators;
 use super::machine::StateMachine;
 use crate::shard::state::ShardState;
 
-/// Returns the time of an event, by the monotonic clock and by the wall clock.
+/// Returns the current time of both the monotonic clock and the wall clock, as state machines expect it.
 pub(crate) fn now(state: &ShardState) -> Now {
     let since = state.shard.now() - state.serving_since;
     Now {
@@ -31,7 +31,7 @@ pub(super) async fn run<M: StateMachine>(host: Rc<Coordinators<M>>) {
         }
         host.wakes_at.set(first);
         if first <= now.monotonic {
-            // Long work, such as a search for expired offsets, runs in slices. Other tasks run in between.
+            // Long work, such as a search for expired offsets, runs in slices so that other tasks can run in between.
             state.shard.yield_now().await;
         } else if first == MonotonicMs::NEVER {
             host.due_earlier.notified().await;

@@ -1,11 +1,10 @@
-//! One coordinator: the state machine of one partition, the requests that wait for it, and the records that it writes.
-//! Owns the order in which effects become durable and responses are sent; decides nothing. Lives on the shard that owns
-//! the partition.
+//! A single coordinator: the state machine of one partition, the requests that wait for it, and the records that it
+//! still has to write.
 //!
-//! The state changes at once. The effects of each change wait in a queue, and their records are appended in that order.
-//! Effects that are queued during one append share the next one, up to a limit. A response is sent when all records
-//! before it are durable. If an append fails, the coordinator is given up: all waiting requests get an error that
-//! clients retry, and the next request loads a new coordinator from the log.
+//! An event changes the state immediately, and its effects join a queue, from which their records are appended in
+//! order. Effects that are queued during one append share the next one, up to a limit. A response is only sent once all
+//! records before it are durable. If an append fails, the state is ahead of the log, so the coordinator is unloaded:
+//! the waiting requests get an error that clients retry, and the next request loads a new coordinator from the log.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -37,10 +36,10 @@ use crate::shard::state::ShardState;
 
 pub(crate) struct Coordinator<M: StateMachine> {
     at: PartitionRef,
-    /// The epoch in which the log was read. In any other, another node may have changed the state.
+    /// The epoch in which the log was read. In any other epoch, another node may have changed the state.
     epoch: LeaderEpoch,
     phase: RefCell<Phase<M>>,
-    /// Set when the log was read, or when the coordinator was given up.
+    /// Set when the log was read, or when the coordinator was unloaded.
     loaded: Event,
     pub(super) stored: StoredSizes,
 }
@@ -53,7 +52,7 @@ enum Phase<M: StateMachine> {
 
 struct LoadedCoordinator<M: StateMachine> {
     machine: M,
-    /// The memory of `machine` in the sums of the node.
+    /// The memory of `machine`, as charged to the node's limits.
     charge: Charge,
     waiting: BTreeMap<Waiter, oneshot::Sender<M::Response>>,
     next_waiter: u64,
@@ -76,7 +75,7 @@ impl<M: StateMachine> PendingEffects<M> {
     }
 }
 
-/// A coordinator and the others of its shard, as requests use them.
+/// A handle through which requests use a coordinator.
 pub(crate) struct CoordinatorRef<M: StateMachine> {
     pub(crate) host: Rc<Coordinators<M>>,
     coordinator: Rc<Coordinator<M>>,
@@ -84,12 +83,12 @@ pub(crate) struct CoordinatorRef<M: StateMachine> {
 
 impl<M: StateMachine> Clone for CoordinatorRef<M> {
     fn clone(&self) -> Self {
-        Self::to(&self.host, &self.coordinator)
+        Self::new(&self.host, &self.coordinator)
     }
 }
 
 impl<M: StateMachine> CoordinatorRef<M> {
-    pub(super) fn to(host: &Rc<Coordinators<M>>, coordinator: &Rc<Coordinator<M>>) -> Self {
+    pub(super) fn new(host: &Rc<Coordinators<M>>, coordinator: &Rc<Coordinator<M>>) -> Self {
         Self { host: Rc::clone(host), coordinator: Rc::clone(coordinator) }
     }
 
@@ -131,7 +130,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
             Some(known) if (known.at, known.epoch) == (at, epoch) && !known.is_gone() => known,
             _ => Self::load(host, at, epoch),
         };
-        Ok(Self::to(host, &coordinator))
+        Ok(Self::new(host, &coordinator))
     }
 
     /// Waits until the coordinator has read its log, at most until `deadline`.
@@ -147,14 +146,13 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     fn load(host: &Rc<Coordinators<M>>, at: PartitionRef, epoch: LeaderEpoch) -> Rc<Coordinator<M>> {
         let phase = RefCell::new(Phase::Loading);
-        let loaded = Event::new();
-        let stored = StoredSizes::default();
-        let coordinator = Rc::new(Coordinator { at, epoch, phase, loaded, stored });
+        let coordinator =
+            Rc::new(Coordinator { at, epoch, phase, loaded: Event::new(), stored: StoredSizes::default() });
         let earlier = host.coordinators.borrow_mut().insert(at.partition, Rc::clone(&coordinator));
         if let Some(earlier) = earlier {
-            earlier.give_up();
+            earlier.unload();
         }
-        let this = Self::to(host, &coordinator);
+        let this = Self::new(host, &coordinator);
         host.state.shard.spawn(async move { this.read_log().await });
         coordinator
     }
@@ -170,44 +168,49 @@ impl<M: StateMachine> CoordinatorRef<M> {
         };
         match loaded {
             _ if self.coordinator.is_gone() => {}
-            _ if !self.coordinator.is_current(self.state()) => self.coordinator.give_up(),
-            Ok(LoadedState { mut machine, next_record, tail_bytes, snapshot_bytes, snapshot_offset, .. }) => {
-                machine.follow(&self.host.shared, self.state().topics.image());
-                let serving = LoadedCoordinator {
-                    machine,
-                    charge: Charge::new(&self.state().memory.node_state),
-                    waiting: BTreeMap::new(),
-                    next_waiter: 0,
-                    queue: VecDeque::new(),
-                    is_writing: false,
-                };
-                *self.coordinator.phase.borrow_mut() = Phase::Serving(Box::new(serving));
-                let now = clock::now(self.state());
-                let _ = self.with(|serving| {
-                    let mut effects = serving.machine.start(now);
-                    effects.records.splice(..0, next_record);
-                    serving.take(PendingEffects::plain(effects));
-                });
-                self.stored().snapshot_bytes.set(snapshot_bytes);
-                self.stored().snapshot_offset.set(snapshot_offset.0);
-                snapshot::grown(&self, tail_bytes);
-            }
-            Err(error) if error.awaits_repair() => self.coordinator.give_up(),
+            _ if !self.coordinator.is_current(self.state()) => self.coordinator.unload(),
+            Ok(loaded) => self.start_serving(loaded),
+            Err(error) if error.awaits_repair() => self.coordinator.unload(),
             Err(error) => {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
                 tracing::error!(shard, partition, %error, "failed to load a partition's {}", M::SUBJECT);
-                self.coordinator.give_up();
+                self.coordinator.unload();
             }
         }
         self.coordinator.loaded.set();
         self.drop_deleted_topics().await;
     }
 
+    fn start_serving(&self, loaded: LoadedState<M>) {
+        let LoadedState { mut machine, next_record, tail_bytes, snapshot_bytes, snapshot_offset, .. } = loaded;
+        machine.follow(&self.host.shared, self.state().topics.image());
+        let serving = LoadedCoordinator {
+            machine,
+            charge: Charge::new(&self.state().memory.node_state),
+            waiting: BTreeMap::new(),
+            next_waiter: 0,
+            queue: VecDeque::new(),
+            is_writing: false,
+        };
+        *self.coordinator.phase.borrow_mut() = Phase::Serving(Box::new(serving));
+
+        let now = clock::now(self.state());
+        let _ = self.with(|serving| {
+            let mut effects = serving.machine.start(now);
+            effects.records.splice(..0, next_record);
+            serving.enqueue(PendingEffects::plain(effects));
+        });
+
+        self.stored().snapshot_bytes.set(snapshot_bytes);
+        self.stored().snapshot_offset.set(snapshot_offset.0);
+        snapshot::on_log_grown(self, tail_bytes);
+    }
+
     /// Forgets the topics that were deleted while the partition had no coordinator.
     async fn drop_deleted_topics(&self) {
         let state = self.state();
-        // The metadata of a cluster's node may be behind, so an unknown topic may be a new one (rule G13).
+        // In a cluster, this node's metadata may lag, so an unknown topic may be a new one (rule G13).
         while !state.topics.image().members().is_empty() {
             if !self.look(M::refers_to_topics).unwrap_or(false) {
                 return;
@@ -219,7 +222,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 return;
             }
         }
-        // If the coordinator was given up, its successor forgets the topics.
+        // If the coordinator was unloaded, its successor forgets the topics.
         let _ = self.with(|serving| {
             serving.machine.follow(&self.host.shared, state.topics.image());
             serving.machine.forget_unknown_topics();
@@ -278,13 +281,13 @@ impl<M: StateMachine> CoordinatorRef<M> {
             serving.next_waiter += 1;
             serving.waiting.insert(waiter, sender);
             let effects = event(&mut serving.machine, now, waiter);
-            serving.take(PendingEffects { effects, framing, reader: None });
+            serving.enqueue(PendingEffects { effects, framing, reader: None });
             receiver
         })?;
         response.await.map_err(|_| CoordinatorError::Failed)
     }
 
-    /// Handles an event and returns its result at once, before its records are durable. [`Self::read`] waits for them.
+    /// Handles an event and returns its result without waiting for its records. [`Self::read`] waits for them.
     pub(crate) fn submit<R>(
         &self,
         event: impl FnOnce(&mut M, Now) -> (R, EffectsOf<M>),
@@ -293,12 +296,12 @@ impl<M: StateMachine> CoordinatorRef<M> {
         let now = clock::now(self.state());
         self.with(|serving| {
             let (result, effects) = event(&mut serving.machine, now);
-            serving.take(PendingEffects::plain(effects));
+            serving.enqueue(PendingEffects::plain(effects));
             result
         })
     }
 
-    /// Does the same as [`Self::submit`], but returns the result when all records until then are durable.
+    /// Does the same as [`Self::submit`], but returns the result once all records up to its own are durable.
     pub(crate) async fn commit<R>(
         &self,
         event: impl FnOnce(&mut M, Now) -> (R, EffectsOf<M>),
@@ -313,7 +316,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         let (sender, durable) = oneshot::channel();
         self.with(|serving| {
             change(&mut serving.machine);
-            serving.take(PendingEffects { effects: Effects::new(), framing, reader: Some(sender) });
+            serving.enqueue(PendingEffects { effects: Effects::new(), framing, reader: Some(sender) });
         })?;
         durable.await.map_err(|_| CoordinatorError::Failed)
     }
@@ -326,7 +329,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
     fn check_appends(&self) -> Result<(), CoordinatorError> {
         let is_refused = self.refuses_appends();
         if is_refused {
-            self.turn_away();
+            self.postpone_deadlines();
         }
         if is_refused || self.state().stopping.is_set() { Err(CoordinatorError::Failed) } else { Ok(()) }
     }
@@ -336,16 +339,16 @@ impl<M: StateMachine> CoordinatorRef<M> {
         PartitionLeader::find(self.state(), self.partition()).is_ok_and(|leader| leader.refuses_appends(self.state()))
     }
 
-    /// Notes that the log accepts no appends, so that requests are refused and deadlines are postponed.
-    fn turn_away(&self) {
+    /// Postpones the clients' deadlines, because the log is rejecting appends and with them their requests.
+    fn postpone_deadlines(&self) {
         // No deadline becomes earlier, so the clock need not be told.
         if let Phase::Serving(serving) = &mut *self.coordinator.phase.borrow_mut() {
             serving.machine.postpone();
         }
     }
 
-    /// Ends the requests that wait for other clients, because the broker stops. Requests whose records are being
-    /// written still get their responses.
+    /// Fails the requests that are waiting for other clients, because the broker is stopping. Requests whose records
+    /// are being written still get their responses.
     pub(super) fn stop(&self) {
         // A coordinator that is not loaded has no such requests.
         let _ = self.with(|serving| {
@@ -363,8 +366,10 @@ impl<M: StateMachine> CoordinatorRef<M> {
 
     /// Waits until a majority confirms that no successor has newer commits (rule G22).
     pub(crate) async fn confirm(&self, leader_wait: LeaderWait) -> Result<(), CoordinatorError> {
-        let confirmed = leader_wait.confirmed(self.state(), self.coordinator.at).await;
-        confirmed.ok().filter(|now| now.leader_epoch == self.epoch()).map(drop).ok_or(CoordinatorError::NotHere)
+        match leader_wait.confirmed(self.state(), self.coordinator.at).await {
+            Ok(partition) if partition.leader_epoch == self.epoch() => Ok(()),
+            _ => Err(CoordinatorError::NotHere),
+        }
     }
 
     /// Reads the state, and waits until every change in it is durable.
@@ -375,7 +380,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 return (response, None);
             }
             let (sender, receiver) = oneshot::channel();
-            serving.take(PendingEffects { reader: Some(sender), ..PendingEffects::plain(Effects::new()) });
+            serving.enqueue(PendingEffects { reader: Some(sender), ..PendingEffects::plain(Effects::new()) });
             (response, Some(receiver))
         })?;
         if let Some(settled) = settled {
@@ -384,7 +389,7 @@ impl<M: StateMachine> CoordinatorRef<M> {
         Ok(response)
     }
 
-    /// Reads the state with changes that are not durable yet. For observers only.
+    /// Reads the state, including changes that are not durable yet. It is meant for observers, such as metrics.
     pub(crate) fn look<R>(&self, question: impl FnOnce(&M) -> R) -> Result<R, CoordinatorError> {
         match &*self.coordinator.phase.borrow() {
             Phase::Serving(serving) => Ok(question(&serving.machine)),
@@ -403,13 +408,13 @@ impl<M: StateMachine> CoordinatorRef<M> {
         if self.refuses_appends() {
             // Handling a deadline writes records, so all deadlines are postponed. Clients may have been silent only
             // because their requests were refused.
-            self.turn_away();
+            self.postpone_deadlines();
             return now.monotonic.after(limits::COORDINATOR_RETRY_MS);
         }
         let next = self.with(|serving| {
             if serving.machine.next_deadline() <= now.monotonic {
                 let effects = serving.machine.tick(now);
-                serving.take(PendingEffects::plain(effects));
+                serving.enqueue(PendingEffects::plain(effects));
             }
             serving.machine.next_deadline()
         });
@@ -445,14 +450,21 @@ impl<M: StateMachine> CoordinatorRef<M> {
                 early.for_each(|(_, response)| (self.host.act)(self, response));
             }
             let events: Vec<_> = batch.iter().map(|one| (one.framing, one.effects.records.as_slice())).collect();
-            let at = (self.partition(), self.epoch());
-            let holder_of = |record: &M::Record| self.holder_of(record);
-            let written = writer::append::<M>(self.state(), at, &events, holder_of, self.host.batch_bytes_max).await;
-            if let Err(error) = written.map(|bytes| snapshot::grown(self, bytes)) {
+
+            let written = writer::append::<M>(
+                self.state(),
+                self.partition(),
+                self.epoch(),
+                &events,
+                |record| self.holder_of(record),
+                self.host.batch_bytes_max,
+            )
+            .await;
+            if let Err(error) = written.map(|bytes| snapshot::on_log_grown(self, bytes)) {
                 let shard = self.state().index.0;
                 let partition = self.coordinator.at.partition.0;
                 tracing::warn!(shard, partition, ?error, "could not write records: reloading the {}", M::SUBJECT);
-                self.coordinator.give_up();
+                self.coordinator.unload();
                 return;
             }
             self.respond(batch);
@@ -493,8 +505,8 @@ impl<M: StateMachine> Coordinator<M> {
         matches!(&*self.phase.borrow(), Phase::Gone)
     }
 
-    /// Ends the coordinator. All requests that wait for it fail.
-    pub(super) fn give_up(&self) {
+    /// Drops the coordinator's state, which fails all requests that are waiting for it.
+    pub(super) fn unload(&self) {
         let phase = std::mem::replace(&mut *self.phase.borrow_mut(), Phase::Gone);
         drop(phase);
         self.loaded.set();
@@ -502,8 +514,8 @@ impl<M: StateMachine> Coordinator<M> {
 }
 
 impl<M: StateMachine> LoadedCoordinator<M> {
-    /// Queues effects. If there is nothing to write or to wait for, sends the responses at once.
-    fn take(&mut self, pending: PendingEffects<M>) {
+    /// Queues effects. If there is nothing to write or to wait for, sends the responses immediately.
+    fn enqueue(&mut self, pending: PendingEffects<M>) {
         let PendingEffects { effects, framing, reader } = pending;
         let is_work = !effects.records.is_empty()
             || matches!(framing, Framing::Marker(..))

@@ -1,17 +1,17 @@
-//! The reasons why a coordinator does not handle a request. Plain values, any core.
+//! The reasons why a coordinator cannot handle a request.
 
 use ouzel_protocol::ErrorCode;
 
 use crate::peers::call::CallError;
 
-/// Reason why a coordinator is not available. All of these states pass.
+/// The reason why a coordinator is not available. All of them are temporary, so clients retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CoordinatorError {
     /// The coordinator is not on this shard, or there is none yet. The client has to look for it again.
     NotHere,
-    /// The coordinator reads its log.
+    /// The coordinator is still reading its log.
     Loading,
-    /// The log of the coordinator cannot be read or written now.
+    /// The coordinator's log cannot be read or written at the moment.
     Failed,
 }
 
@@ -26,7 +26,7 @@ impl From<CoordinatorError> for ErrorCode {
 }
 
 impl CoordinatorError {
-    /// Returns the reason as a sentence for people.
+    /// Returns the reason in a form that can be shown to users.
     pub fn sentence(self) -> &'static str {
         match self {
             Self::NotHere => "its coordinator has moved or is moving to another shard",

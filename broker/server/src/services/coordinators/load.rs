@@ -1,7 +1,7 @@
-//! Loading of a coordinator from the log of its partition, and from its snapshot if there is one. Owns the reading; the
-//! state machine decides the effect of a record. Lives on the shard that owns the partition.
+//! Loads a coordinator by replaying its snapshot, if it has one, and then the rest of its partition's log.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use ouzel_broker_core::{LogEnd, Partition};
 use ouzel_protocol::batch::{batches, check_batch};
@@ -34,7 +34,7 @@ pub(super) enum LoadError {
 }
 
 impl LoadError {
-    /// Returns whether the load can succeed after a repair. The repair logs its own obstacles.
+    /// Returns whether the load can succeed after a repair. The repair logs its own errors.
     pub(super) fn awaits_repair(&self) -> bool {
         matches!(self, Self::Storage(StorageError::AwaitsRepair { .. } | StorageError::DamagedRecords { .. }))
     }
@@ -61,9 +61,9 @@ pub(super) struct LoadedState<M: StateMachine> {
     has_copied: bool,
 }
 
-/// Loads the state from the snapshot and the log after it, or from the whole log. Skips records that have no meaning
-/// here, and logs how many. Reads damaged batches from another replica. A partition without replicas skips them, and
-/// logs an error for each.
+/// Loads the state from the snapshot and the log after it, or from the whole log. Skips records that it does not
+/// understand, and logs how many. Damaged batches are read from another replica, or skipped with an error if there
+/// are no replicas.
 pub(super) async fn from_disk<M: StateMachine>(
     state: &ShardState,
     at: PartitionRef,
@@ -75,7 +75,7 @@ pub(super) async fn from_disk<M: StateMachine>(
     let stored = *state.topics.image().locate(partition_id).expect("the partition is owned").2;
     let log_end = LogEnd::of(&stored, leader_epoch, log.last_epoch()?);
     let empty = || LoadedState::new(M::empty(shared, &state.topics.image()));
-    let (mut loaded, from) = match from_snapshot(state, partition_id, (start, end), empty()).await {
+    let (mut loaded, from) = match from_snapshot(state, partition_id, start..end, empty()).await {
         Ok(Some(from_snapshot)) => from_snapshot,
         Ok(None) => (empty(), start),
         Err(error) => {
@@ -90,24 +90,28 @@ pub(super) async fn from_disk<M: StateMachine>(
             (empty(), start)
         }
     };
+
     let mut snapshot_records = loaded.record_count;
-    loaded.read_log(state, (partition_id, set), from, end).await?;
+    loaded.read_log(state, partition_id, set, from, end).await?;
     if loaded.has_copied && loaded.snapshot_bytes > 0 {
         // The other replica may have removed tombstones that the snapshot needs.
         loaded = empty();
         snapshot_records = 0;
-        loaded.read_log(state, (partition_id, set), start, end).await?;
+        loaded.read_log(state, partition_id, set, start, end).await?;
     }
-    // Only damage takes a marker from the log. Its transaction would stay pending for ever.
-    let is_closed = |id: &ProducerId| !log.has_ongoing_transaction(*id);
-    for producer in std::mem::take(&mut loaded.unmarked).into_iter().filter(is_closed) {
-        loaded.machine.replay_marker(producer, Outcome::Abort);
+
+    // A marker can only be missing because of damage, and its transaction would otherwise stay pending forever.
+    for producer in std::mem::take(&mut loaded.unmarked) {
+        if !log.has_ongoing_transaction(producer) {
+            loaded.machine.replay_marker(producer, Outcome::Abort);
+        }
     }
     loaded.next_record = match log_end {
         LogEnd::Recent => None,
         LogEnd::Stale => loaded.machine.renewal(),
         LogEnd::Lost => loaded.machine.replay_loss(),
     };
+
     if loaded.record_count > 0 {
         tracing::info!(
             shard = state.index.0,
@@ -129,18 +133,18 @@ pub(super) async fn from_disk<M: StateMachine>(
 async fn from_snapshot<M: StateMachine>(
     state: &ShardState,
     partition_id: PartitionId,
-    (start, end): (Offset, Offset),
+    log: Range<Offset>,
     mut loaded: LoadedState<M>,
 ) -> Result<Option<(LoadedState<M>, Offset)>, SnapshotError> {
     let opened = SnapshotReader::open(&state.shard.fs(), state.data_dir(), partition_id).await?;
     let Some(mut reader) = opened else { return Ok(None) };
     let offset = reader.offset();
-    if offset > end {
-        return Err(FormatError::new("offset of a snapshot, at most", end.0, offset.0).into());
+    if offset > log.end {
+        return Err(FormatError::new("offset of a snapshot, at most", log.end.0, offset.0).into());
     }
-    if offset < start {
+    if offset < log.start {
         // The log start is after the snapshot's offset. The records between them are gone, and so are their changes.
-        return Err(FormatError::new("offset of a snapshot, at least", start.0, offset.0).into());
+        return Err(FormatError::new("offset of a snapshot, at least", log.start.0, offset.0).into());
     }
     loaded.snapshot_bytes = reader.file_bytes();
     loaded.snapshot_offset = offset;
@@ -179,7 +183,8 @@ impl<M: StateMachine> LoadedState<M> {
     async fn read_log(
         &mut self,
         state: &ShardState,
-        (partition_id, set): (PartitionId, Option<SetId>),
+        partition_id: PartitionId,
+        set: Option<SetId>,
         from: Offset,
         end: Offset,
     ) -> Result<(), LoadError> {
@@ -197,7 +202,7 @@ impl<M: StateMachine> LoadedState<M> {
                 }
                 Err(error) => {
                     let StorageError::DamagedRecords { end: next, .. } = error else { return Err(error.into()) };
-                    self.give_up(state, partition_id, (offset, next), &error);
+                    self.skip_damage(state, partition_id, offset..next, &error);
                     offset = next;
                     continue;
                 }
@@ -207,7 +212,7 @@ impl<M: StateMachine> LoadedState<M> {
             for batch in batches(&bytes) {
                 let (header, batch) = batch.map_err(|error| LoadError::Batch { offset, error })?;
                 if let Err(error) = self.apply_batch(state, header, batch).await {
-                    self.give_up(state, partition_id, (offset, header.end_offset()), &error);
+                    self.skip_damage(state, partition_id, offset..header.end_offset(), &error);
                 }
                 self.tail_bytes += batch.len() as u64;
                 offset = header.end_offset();
@@ -219,21 +224,21 @@ impl<M: StateMachine> LoadedState<M> {
         Ok(())
     }
 
-    /// Skips a damaged part of the log and logs an error. Otherwise the coordinator could serve nobody.
-    fn give_up(
+    /// Skips a damaged part of the log and logs an error. Failing instead would make the coordinator unavailable.
+    fn skip_damage(
         &mut self,
         state: &ShardState,
         partition_id: PartitionId,
-        (from, end): (Offset, Offset),
+        offsets: Range<Offset>,
         error: &dyn std::error::Error,
     ) {
         self.damaged_count += 1;
-        // The next load meets the damage again, so the log needs no record.
+        // The next load will find the same damage, so the loss does not need to be recorded.
         self.machine.replay_loss();
         let shard = state.index.0;
         let partition = partition_id.0;
-        let from = from.0;
-        let end = end.0;
+        let from = offsets.start.0;
+        let end = offsets.end.0;
         tracing::error!(shard, partition, from, end, %error, "the log that stores {0} is damaged: the changes in \
              these records are lost; the {0} are rebuilt from the remaining records", M::SUBJECT);
     }
@@ -257,11 +262,11 @@ impl<M: StateMachine> LoadedState<M> {
                 holder = Holder::named(name);
             }
             self.machine.replay_holder(&holder);
-            let has_meaning = record.key.is_some_and(|key| match producer {
+            let is_understood = record.key.is_some_and(|key| match producer {
                 Some(producer) => self.machine.replay_pending(producer, key, record.value),
                 None => self.machine.replay(key, record.value),
             });
-            self.skipped_count += u64::from(!has_meaning);
+            self.skipped_count += u64::from(!is_understood);
             if self.record_count.is_multiple_of(limits::COORDINATOR_LOAD_RECORDS) {
                 state.shard.yield_now().await;
             }

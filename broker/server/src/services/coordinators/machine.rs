@@ -1,4 +1,4 @@
-//! The contract between a kind of coordinator and the shard that runs it.
+//! The trait that a state machine implements so that the coordinator runtime can load, run and snapshot it.
 
 use std::sync::Arc;
 
@@ -14,16 +14,16 @@ use crate::memory::state_memory::{Charge, StateMemory};
 /// The effects of one kind of coordinator.
 pub(crate) type EffectsOf<M> = Effects<<M as StateMachine>::Record, <M as StateMachine>::Response>;
 
-/// The state of one partition of an internal topic. Its records must suffice to rebuild it.
+/// The state of one partition of an internal topic. It must be possible to rebuild it from its records.
 pub(crate) trait StateMachine: Sized + 'static {
-    /// The name of the compacted topic that has the records.
+    /// The name of the compacted topic that stores the records.
     const TOPIC: &str;
-    /// The things that the state consists of, in the plural, for the log.
+    /// A plural noun for the entries of the state, such as "groups", for log messages.
     const SUBJECT: &str;
 
     type Record;
     type Response;
-    /// The part that all coordinators of this kind on a shard have in common, such as the settings of the node.
+    /// The state that all coordinators of this kind on a shard share, such as the node's settings.
     type Shared;
     /// The position of a snapshot. The default is the start.
     type SnapshotCursor: Default;
@@ -36,22 +36,22 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Appends the bytes of a record to `key` and `value`. Returns false for a tombstone, which has no value.
     fn encode(record: &Self::Record, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError>;
 
-    /// Returns the present holder of the entry that a record is about. It is stored with the record.
+    /// Returns the current holder of the entry that a record is about. It is stored with the record.
     fn holder_of(&self, record: &Self::Record) -> Holder;
 
-    /// Names the holder that is stored with the next record of the replay.
+    /// Sets the holder of the next record that is replayed.
     fn replay_holder(&mut self, holder: &Holder);
 
-    /// Applies a record of a snapshot or of the log, before the start. Returns whether the record had a meaning.
+    /// Applies a record from a snapshot or from the log during the load. Returns whether the record was understood.
     fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> bool;
 
-    /// Returns the thing whose whole state a record has, if it is such a record. Of several records for one thing in
-    /// one append, only the last is written.
+    /// Returns the key of the entry whose whole state a record contains, if it does. When one append has several such
+    /// records for the same key, only the last one is written.
     fn subject_of(_: &Self::Record) -> Option<&str> {
         None
     }
 
-    /// Applies a record of a producer's open transaction, as [`Self::replay`] does. Only a participant has any.
+    /// Applies a record of a producer's open transaction, as [`Self::replay`] does. Only participants have these.
     fn replay_pending(&mut self, _: ProducerId, _key: &[u8], _value: Option<&[u8]>) -> bool {
         false
     }
@@ -59,13 +59,13 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Applies a marker of the log.
     fn replay_marker(&mut self, _: ProducerId, _: Outcome) {}
 
-    /// Notes that the log has lost records at this point of the replay. Returns a record with the same effect, if the
-    /// loss changes the state.
+    /// Tells the state that the log has lost records at this point of the replay. If that changes the state,
+    /// returns a record with the same effect.
     fn replay_loss(&mut self) -> Option<Self::Record> {
         None
     }
 
-    /// Returns a record without an effect, if a loss would change the state. Its batch gives the log a recent epoch.
+    /// Returns a no-op record if a loss would change the state. Appending it gives the log a recent leader epoch.
     fn renewal(&self) -> Option<Self::Record> {
         None
     }
@@ -83,13 +83,13 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Handles the deadlines that have passed.
     fn tick(&mut self, now: Now) -> EffectsOf<Self>;
 
-    /// Notes that the log accepts no appends, so that requests are refused. Clients must not expire for that reason.
+    /// Extends the deadlines of clients, which must not expire while the log is full and their requests are rejected.
     fn postpone(&mut self);
 
     /// Returns the requests that wait for other clients, and not only for the log.
     fn parked(&self) -> impl Iterator<Item = Waiter>;
 
-    /// Takes over newer metadata, with the settings of the cluster.
+    /// Applies newer metadata, including the cluster settings.
     fn follow(&mut self, shared: &Self::Shared, image: Arc<MetadataImage>);
 
     /// Returns whether the state has anything to forget if a topic is deleted.
@@ -98,7 +98,7 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Forgets a topic that was deleted.
     fn forget_topic(&mut self, topic: &Topic);
 
-    /// Forgets the topics that the metadata lacks. The caller has made sure that the metadata is current.
+    /// Forgets the topics that are not in the metadata. The caller has made sure that the metadata is current.
     fn forget_unknown_topics(&mut self);
 
     /// Does the next slice of a purge, and adds its entries to `found`. Returns whether entries may be left.
@@ -112,6 +112,6 @@ pub(crate) trait StateMachine: Sized + 'static {
     /// Limits the growth of the next event to the memory that the node has left.
     fn limit_growth(&mut self, memory: &StateMemory);
 
-    /// Charges the memory of the state after an event. Returns the kind of state whose growth the event was refused.
+    /// Charges the memory of the state after an event. Returns the kind of state that was not allowed to grow, if any.
     fn charge(&mut self, charge: &mut Charge) -> Option<StateKind>;
 }

@@ -1,5 +1,5 @@
-//! Finds the entries of one holder in all coordinators of a node, and deletes the idle ones. Owns the pace; the state
-//! machines decide. Runs on the connection's shard, and calls each shard in turn.
+//! Finds the entries of one holder in all coordinators of a node, and deletes the idle ones. It visits one shard after
+//! another and works in slices, while the state machines decide what counts as idle.
 
 use std::rc::Rc;
 

@@ -1,14 +1,14 @@
-//! Snapshots of coordinators, so that a start need not read a log of many years. Owns when a snapshot is taken, one at
-//! a time for each kind; the state machine decides the content. Lives on every shard.
+//! Takes snapshots of coordinators, so that a restart does not have to replay years of log.
 //!
-//! A snapshot is taken in slices, while events change the state. It shows the state in memory, which may be ahead of
-//! the log. So it gets its final name only when all of its content is durable in the log. Its offset is the last stable
-//! one at the time when it was begun, because it has nothing of open transactions. A load reads the log from there on.
-//! Only the log is authoritative. If
-//! a snapshot is damaged, belongs to another partition or is ahead of the log, it is removed and the whole log is read.
+//! A snapshot is written in slices while events keep changing the state. Because the state in memory can be ahead of
+//! the log, the file only gets its final name once everything in it is durable in the log. A snapshot contains nothing
+//! from open transactions, so a load continues at the offset that was the last stable one when the snapshot began.
 //!
-//! One limit applies to the log bytes that a start would read for all coordinators of one kind and shard, because a
-//! start reads all of them. The coordinator with the most bytes to read is the first to get a snapshot.
+//! The log remains the source of truth. If a snapshot is damaged, belongs to another partition or is ahead of the log,
+//! it is removed and the whole log is replayed.
+//!
+//! A restart loads all coordinators of a shard, so there is one limit on the log that those of one kind would have to
+//! replay together. When it is reached, they take snapshots one at a time, starting with the one that has the most log.
 
 mod file;
 mod format;
@@ -18,9 +18,9 @@ mod tests;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use ouzel_broker_core::Topic;
-use ouzel_protocol::PartitionId;
+use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{NodeId, Offset, PartitionId};
 
 use super::coordinator::{Coordinator, CoordinatorRef};
 use super::machine::StateMachine;
@@ -32,7 +32,7 @@ use file::SnapshotWriter;
 
 pub(super) use file::{SnapshotError, SnapshotReader};
 
-/// Bytes that a start would read for one coordinator.
+/// Bytes that a restart would read for one coordinator.
 #[derive(Default)]
 pub(super) struct StoredSizes {
     /// Bytes of the log after the snapshot.
@@ -48,7 +48,7 @@ pub(super) struct Snapshots {
     /// The log bytes of all coordinators together at which a snapshot is due.
     tail_bytes_max: u64,
     pub(super) is_under_way: Cell<bool>,
-    /// After a failure: the log bytes that a start would have to read before the next attempt.
+    /// After a failure: the log bytes that a restart would have to read before the next attempt.
     retry_at: Cell<u64>,
     /// Whether a warning about the full disk was already logged.
     is_full: Cell<bool>,
@@ -60,14 +60,14 @@ impl Snapshots {
     }
 }
 
-/// Counts log bytes that a start would have to read, after an append or a load. Starts to take snapshots if one is due.
-pub(super) fn grown<M: StateMachine>(at: &CoordinatorRef<M>, bytes: u64) {
-    let stored = at.stored();
+/// Counts log bytes that a restart would have to read, after an append or a load. Starts a snapshot if one is due.
+pub(super) fn on_log_grown<M: StateMachine>(coordinator: &CoordinatorRef<M>, bytes: u64) {
+    let stored = coordinator.stored();
     stored.tail_bytes.set(stored.tail_bytes.get() + bytes);
-    let snapshots = &at.host.snapshots;
-    if !snapshots.is_under_way.get() && due(&at.host).is_some() {
+    let snapshots = &coordinator.host.snapshots;
+    if !snapshots.is_under_way.get() && due(&coordinator.host).is_some() {
         snapshots.is_under_way.set(true);
-        let host = Rc::clone(&at.host);
+        let host = Rc::clone(&coordinator.host);
         host.state.shard.clone().spawn(async move {
             take_all(&host).await;
             host.snapshots.is_under_way.set(false);
@@ -82,11 +82,13 @@ fn due<M: StateMachine>(host: &Coordinators<M>) -> Option<Rc<Coordinator<M>>> {
     let serving = || coordinators.values().filter(|one| one.is_serving());
     let snapshots: u64 = serving().map(|one| one.stored.snapshot_bytes.get()).sum();
     let allowed = host.snapshots.tail_bytes_max.max(snapshots / 2).max(host.snapshots.retry_at.get());
-    let is_due = tail_bytes(host) >= allowed;
-    serving().max_by_key(|one| one.stored.tail_bytes.get()).filter(|_| is_due).cloned()
+    if tail_bytes(host) < allowed {
+        return None;
+    }
+    serving().max_by_key(|one| one.stored.tail_bytes.get()).cloned()
 }
 
-/// Returns the log bytes that a start would read for the coordinators of this shard. A coordinator that was given up
+/// Returns the log bytes that a restart would read for the coordinators of this shard. A coordinator that was unloaded
 /// counts again when it is loaded.
 fn tail_bytes<M: StateMachine>(host: &Coordinators<M>) -> u64 {
     let coordinators = host.coordinators.borrow();
@@ -97,11 +99,11 @@ fn tail_bytes<M: StateMachine>(host: &Coordinators<M>) -> u64 {
 async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
     let state = &host.state;
     while let Some(coordinator) = due(host) {
-        let at = CoordinatorRef::to(host, &coordinator);
+        let coordinator = CoordinatorRef::new(host, &coordinator);
         let shard = state.index.0;
-        let partition = at.partition().partition.0;
+        let partition = coordinator.partition().partition.0;
         let snapshots = &host.snapshots;
-        match take(&at).await {
+        match take(&coordinator).await {
             Ok(bytes) => {
                 tracing::debug!(shard, partition, bytes, "a snapshot of {} was taken", M::SUBJECT);
                 snapshots.retry_at.set(0);
@@ -110,7 +112,7 @@ async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
             Err(error) => {
                 snapshots.retry_at.set(tail_bytes(host) + snapshots.tail_bytes_max);
                 let is_known = error.is_full() && snapshots.is_full.replace(true);
-                // A coordinator that has gone to another leader needs no snapshot here.
+                // A coordinator that has moved to another node needs no snapshot here.
                 if !is_known && !matches!(error, SnapshotError::Gone) && !state.stopping.is_set() {
                     tracing::warn!(shard, partition, %error, "a snapshot of {} failed: retrying later", M::SUBJECT);
                 }
@@ -121,58 +123,66 @@ async fn take_all<M: StateMachine>(host: &Rc<Coordinators<M>>) {
 }
 
 /// Takes the snapshot of one coordinator. Returns its size in bytes.
-async fn take<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<u64, SnapshotError> {
-    let state = at.state();
-    let partition_id = owned(at)?;
-    let included_bytes = at.stored().tail_bytes.get();
+async fn take<M: StateMachine>(coordinator: &CoordinatorRef<M>) -> Result<u64, SnapshotError> {
+    let state = coordinator.state();
+    let partition_id = owned(coordinator)?;
+    let included_bytes = coordinator.stored().tail_bytes.get();
     let offsets = PartitionLog::new(state, partition_id).local_offsets().map_err(|_| SnapshotError::Gone)?;
     let offset = if Mutation::SnapshotSkipsPending.is_active() { offsets.high_watermark } else { offsets.last_stable };
     let mut writer = SnapshotWriter::create(&state.shard.fs(), state.data_dir(), partition_id).await?;
-    let taken = async {
-        write_state(at, &mut writer).await?;
-        // A snapshot must not contain anything that the log could still lose.
-        at.read(|_| ()).await.map_err(|_| SnapshotError::Gone)?;
-        owned(at)?;
-        writer.finish(offset).await
-    };
-    let taken = taken.await;
+    let taken = write_and_finish(coordinator, &mut writer, offset).await;
     if taken.is_err() {
         writer.discard().await;
     }
     let bytes = taken?;
-    let stored = at.stored();
+
+    let stored = coordinator.stored();
     stored.snapshot_bytes.set(bytes);
     stored.snapshot_offset.set(offset.0);
     stored.tail_bytes.set(stored.tail_bytes.get().saturating_sub(included_bytes));
-    if owned(at).is_err() {
+    if owned(coordinator).is_err() {
         // The topic was deleted during the rename, and `topic_gone` may have looked for the file too early.
         remove(state, vec![partition_id]).await;
     }
     Ok(bytes)
 }
 
+async fn write_and_finish<M: StateMachine>(
+    coordinator: &CoordinatorRef<M>,
+    writer: &mut SnapshotWriter,
+    offset: Offset,
+) -> Result<u64, SnapshotError> {
+    write_state(coordinator, writer).await?;
+
+    // A snapshot must not contain anything that the log could still lose.
+    coordinator.read(|_| ()).await.map_err(|_| SnapshotError::Gone)?;
+    owned(coordinator)?;
+    writer.finish(offset).await
+}
+
 async fn write_state<M: StateMachine>(
-    at: &CoordinatorRef<M>,
+    coordinator: &CoordinatorRef<M>,
     writer: &mut SnapshotWriter,
 ) -> Result<(), SnapshotError> {
-    let state = at.state();
+    let state = coordinator.state();
     let mut cursor = M::SnapshotCursor::default();
     loop {
         if state.stopping.is_set() {
             return Err(SnapshotError::Gone);
         }
-        let slice = at.look(|machine| machine.next_slice(&mut cursor, limits::COORDINATOR_SNAPSHOT_SLICE_RECORDS));
+        let slice =
+            coordinator.look(|machine| machine.next_slice(&mut cursor, limits::COORDINATOR_SNAPSHOT_SLICE_RECORDS));
         let Some(slice) = slice.map_err(|_| SnapshotError::Gone)? else { return Ok(()) };
-        let records = slice.iter().map(|record| (record, at.holder_of(record)));
-        for batch in batches::encode::<M>(records, (clock::now(state).wall, None), at.host.batch_bytes_max) {
+        let records = slice.iter().map(|record| (record, coordinator.holder_of(record)));
+        for batch in batches::encode::<M>(records, clock::now(state).wall, None, coordinator.host.batch_bytes_max) {
             writer.write(&batch.map_err(SnapshotError::Record)?).await?;
         }
         state.shard.yield_now().await;
     }
 }
 
-fn owned<M: StateMachine>(at: &CoordinatorRef<M>) -> Result<PartitionId, SnapshotError> {
-    let partition = at.state().topics.owned(at.partition()).map_err(|_| SnapshotError::Gone)?;
+fn owned<M: StateMachine>(coordinator: &CoordinatorRef<M>) -> Result<PartitionId, SnapshotError> {
+    let partition = coordinator.state().topics.owned(coordinator.partition()).map_err(|_| SnapshotError::Gone)?;
     Ok(partition.partition_id)
 }
 
@@ -203,11 +213,13 @@ pub(super) async fn remove(state: &ShardState, partitions: Vec<PartitionId>) {
 pub(crate) async fn remove_strays(state: Rc<ShardState>) {
     let directory = file::directory(state.data_dir());
     let Ok(entries) = state.shard.fs().read_dir(&directory).await else { return };
-    // The metadata has a partition before its snapshot exists. So the directory is read first, and the metadata after
-    // it.
+    // Read the metadata after the directory, so that it includes the partition of every snapshot that was found.
     let image = state.topics.image();
-    let is_here = |id| image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&state.node));
     let found = entries.iter().filter_map(|entry| file::partition_of(&entry.name));
-    let strays = found.filter(|id| !is_here(*id)).collect();
+    let strays = found.filter(|id| !has_replica(&image, *id, state.node)).collect();
     remove(&state, strays).await;
+}
+
+fn has_replica(image: &MetadataImage, id: PartitionId, node: NodeId) -> bool {
+    image.locate(id).is_some_and(|(.., partition)| image.replicas(partition).contains(&node))
 }

@@ -1,4 +1,4 @@
-//! Appends the records of a coordinator's events to its partition. Lives on the shard that owns the partition.
+//! Appends the records of a coordinator's events to its partition.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,11 +16,12 @@ use crate::partitions::owner;
 use crate::requests::partition_requests::{AppendRequest, PartitionRef};
 use crate::shard::state::ShardState;
 
-/// Appends the records of events in order, in the leader epoch of their coordinator. Neighbours with the same framing
-/// share a batch, and the batches of one turn share a commit. Returns their bytes when they are durable.
+/// Appends the records of events in order, in the coordinator's leader epoch, and returns their size once they are
+/// durable. Consecutive events with the same framing share a batch, and batches dispatched together share a commit.
 pub(super) async fn append<M: StateMachine>(
     state: &Rc<ShardState>,
-    to: (PartitionRef, LeaderEpoch),
+    at: PartitionRef,
+    epoch: LeaderEpoch,
     events: &[(Framing, &[M::Record])],
     holder_of: impl Fn(&M::Record) -> Holder,
     batch_bytes_max: usize,
@@ -36,10 +37,10 @@ pub(super) async fn append<M: StateMachine>(
         };
         let records = without_replaced::<M>(run.iter().flat_map(|(_, records)| *records));
         let records = records.into_iter().map(|record| (record, holder_of(record)));
-        for batch in batches::encode::<M>(records, (now, producer), batch_bytes_max).chain(marker.map(Ok)) {
+        for batch in batches::encode::<M>(records, now, producer, batch_bytes_max).chain(marker.map(Ok)) {
             let batch = batch.map_err(|_| ErrorCode::MessageTooLarge)?;
             bytes += batch.len() as u64;
-            dispatched.push(dispatch(state, to, batch).await?);
+            dispatched.push(dispatch(state, at, epoch, batch).await?);
             pace().await;
         }
     }
@@ -53,20 +54,21 @@ fn without_replaced<'a, M: StateMachine>(
 ) -> Vec<&'a M::Record> {
     let mut seen = BTreeSet::new();
     let mut kept: Vec<_> =
-        records.rev().filter(|record| M::subject_of(record).is_none_or(|it| seen.insert(it))).collect();
+        records.rev().filter(|record| M::subject_of(record).is_none_or(|key| seen.insert(key))).collect();
     kept.reverse();
     kept
 }
 
 async fn dispatch(
     state: &Rc<ShardState>,
-    (at, epoch): (PartitionRef, LeaderEpoch),
+    at: PartitionRef,
+    epoch: LeaderEpoch,
     batch: Vec<u8>,
 ) -> Result<DispatchedBatch, ErrorCode> {
     if !state.topics.owned(at).is_ok_and(|partition| partition.leader_epoch == epoch) {
         return Err(ErrorCode::NotLeader);
     }
-    let header = check_batch(&batch).expect("what was built is a batch");
+    let header = check_batch(&batch).expect("the batch was just built");
     let request = AppendRequest::internal(at, header, batch);
     let dispatched = owner::append(state, vec![request]).await.pop().expect("each batch has an outcome");
     if dispatched.outcome.error.is_none() { Ok(dispatched) } else { Err(dispatched.outcome.error) }

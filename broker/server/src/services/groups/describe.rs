@@ -1,20 +1,21 @@
-//! The description of one group of any type for the admin API, with the partitions of its members. In a classic
-//! group, the leader assigns opaque bytes. In a classic group of consumers, these bytes are decoded, because operators
-//! ask for partitions. A leader may assign partitions that do not exist, as many as its bytes can hold. So the caller
-//! limits the number of partitions that are described.
+//! Describes a group of any kind for the admin API, including the partitions of its members.
+//!
+//! In a classic group, the assignments are opaque bytes that the group's leader chose. They are decoded for groups of
+//! consumers, because operators want to see partitions. Those bytes can name any number of partitions, even ones that
+//! do not exist, so the caller limits how many are described.
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::{
     ClassicMemberState, ConsumerGroupDescription, ConsumerMemberDescription, GroupCoordinator,
     GroupDescription as ClassicGroupDescription, InstanceId, PartitionSet, ShareGroup, ShareGroupDescription,
-    TopicName, TopicPartition,
+    TopicName,
 };
 use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, assigned_partitions, subscribed_topics};
 use ouzel_protocol::{AssignedTopic, GroupDescription, MemberDescription, MemberEpoch};
 
-/// Looks up one group; `None` if it does not exist. The returned function describes the group, and can run on any
-/// thread. Its limit applies to the members' subscribed topics, to their assigned partitions and to their target
-/// partitions, each by itself. It also returns the number of entries that were left out.
+/// Looks up a group, and returns a function that can describe it on any thread, or `None` if it does not exist. That
+/// function's limit applies separately to the members' subscribed topics, assigned partitions and target partitions. It
+/// also returns the number of entries that were left out.
 pub(crate) fn described(
     groups: &GroupCoordinator,
     group_id: &str,
@@ -25,9 +26,9 @@ pub(crate) fn described(
     let classic = groups.describe_classic(group_id);
     Some(move |image: &MetadataImage, entry_count_max: usize| {
         let mut budget = DescriptionBudget::at_most(entry_count_max);
-        let consumer = consumer.map(|group| of_consumer(image, &group, &mut budget));
-        let share = share.map(|group| of_share(image, &group, &mut budget));
-        let response = consumer.or(share).or_else(|| classic.map(|group| of_classic(&group, &mut budget)));
+        let consumer = consumer.map(|group| describe_consumer_group(image, &group, &mut budget));
+        let share = share.map(|group| describe_share_group(image, &group, &mut budget));
+        let response = consumer.or(share).or_else(|| classic.map(|group| describe_classic_group(&group, &mut budget)));
         (response.expect("it is of one of the three kinds"), budget.left_out())
     })
 }
@@ -80,7 +81,7 @@ impl DescriptionBudget {
     }
 }
 
-fn of_consumer(
+fn describe_consumer_group(
     image: &MetadataImage,
     group: &ConsumerGroupDescription,
     budget: &mut DescriptionBudget,
@@ -101,23 +102,27 @@ fn consumer_member(
     member: &ConsumerMemberDescription,
     budget: &mut DescriptionBudget,
 ) -> MemberDescription {
-    let asks = &*member.subscription;
+    let subscription = &*member.subscription;
     MemberDescription {
         member_id: member.member_id.to_string(),
-        instance_id: asks.instance_id.as_ref().map(InstanceId::to_string),
-        client_id: asks.client_id.to_string(),
-        host: asks.client_host.to_string(),
+        instance_id: subscription.instance_id.as_ref().map(InstanceId::to_string),
+        client_id: subscription.client_id.to_string(),
+        host: subscription.client_host.to_string(),
         epoch: Some(MemberEpoch(member.current.epoch.0)),
-        topics: budget.topics.topics(asks.topics.iter().map(TopicName::as_str)),
-        pattern: asks.pattern.as_deref().map(str::to_owned),
-        assignment: fitting(&mut budget.assigned, named(image, &member.current.assigned)),
-        target: fitting(&mut budget.target, named(image, &member.target)),
+        topics: budget.topics.topics(subscription.topics.iter().map(TopicName::as_str)),
+        pattern: subscription.pattern.as_deref().map(str::to_owned),
+        assignment: within_budget(&mut budget.assigned, with_topic_names(image, &member.current.assigned)),
+        target: within_budget(&mut budget.target, with_topic_names(image, &member.target)),
     }
 }
 
-fn of_share(image: &MetadataImage, group: &ShareGroupDescription, budget: &mut DescriptionBudget) -> GroupDescription {
+fn describe_share_group(
+    image: &MetadataImage,
+    group: &ShareGroupDescription,
+    budget: &mut DescriptionBudget,
+) -> GroupDescription {
     let members = group.members.iter().map(|member| {
-        let assignment = fitting(&mut budget.assigned, named(image, &member.partitions));
+        let assignment = within_budget(&mut budget.assigned, with_topic_names(image, &member.partitions));
         MemberDescription {
             member_id: member.member_id.to_string(),
             instance_id: None,
@@ -142,9 +147,9 @@ fn of_share(image: &MetadataImage, group: &ShareGroupDescription, budget: &mut D
     }
 }
 
-fn of_classic(group: &ClassicGroupDescription, budget: &mut DescriptionBudget) -> GroupDescription {
+fn describe_classic_group(group: &ClassicGroupDescription, budget: &mut DescriptionBudget) -> GroupDescription {
     let epoch = Some(MemberEpoch(group.generation.0));
-    let is_of_consumers = &*group.protocol_type == PROTOCOL_TYPE;
+    let uses_consumer_protocol = &*group.protocol_type == PROTOCOL_TYPE;
     GroupDescription {
         kind: "Classic".to_owned(),
         state: group.state.to_owned(),
@@ -152,24 +157,28 @@ fn of_classic(group: &ClassicGroupDescription, budget: &mut DescriptionBudget) -
         assignor: group.protocol.to_string(),
         epoch,
         assignment_epoch: epoch,
-        members: group.members.iter().map(|member| classic_member(member, epoch, is_of_consumers, budget)).collect(),
+        members: group
+            .members
+            .iter()
+            .map(|member| classic_member(member, epoch, uses_consumer_protocol, budget))
+            .collect(),
     }
 }
 
 fn classic_member(
     member: &ClassicMemberState,
     epoch: Option<MemberEpoch>,
-    is_of_consumers: bool,
+    uses_consumer_protocol: bool,
     budget: &mut DescriptionBudget,
 ) -> MemberDescription {
     let mut topics = Vec::new();
     let mut assignment = Vec::new();
-    // If the bytes cannot be decoded, the group calls itself one of consumers but uses another protocol.
-    if is_of_consumers {
+    // If the bytes cannot be decoded, the group claims to use the consumer protocol but does not.
+    if uses_consumer_protocol {
         topics = budget.topics.topics(subscribed_topics(&member.subscription).unwrap_or_default().iter());
         let topics = assigned_partitions(&member.assignment).unwrap_or_default();
         let topics = topics.iter().map(|topic| AssignedTopic::new(topic.topic, &topic.partitions));
-        assignment = fitting(&mut budget.assigned, topics);
+        assignment = within_budget(&mut budget.assigned, topics);
     }
     MemberDescription {
         member_id: member.member_id.to_string(),
@@ -184,15 +193,14 @@ fn classic_member(
     }
 }
 
-fn fitting(budget: &mut EntryBudget, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
+fn within_budget(budget: &mut EntryBudget, topics: impl IntoIterator<Item = AssignedTopic>) -> Vec<AssignedTopic> {
     topics.into_iter().filter_map(|topic| budget.assigned(topic)).collect()
 }
 
 /// Returns the partitions with the names of their topics. Leaves out deleted topics.
-fn named(image: &MetadataImage, set: &PartitionSet) -> impl Iterator<Item = AssignedTopic> {
-    let number = |at: &TopicPartition| at.partition;
+fn with_topic_names(image: &MetadataImage, set: &PartitionSet) -> impl Iterator<Item = AssignedTopic> {
     set.topics().filter_map(move |(topic_id, partitions)| {
         let name = image.topic(topic_id)?.name.clone();
-        Some(AssignedTopic { name, partitions: partitions.iter().map(number).collect() })
+        Some(AssignedTopic { name, partitions: partitions.iter().map(|at| at.partition).collect() })
     })
 }

@@ -1,4 +1,4 @@
-//! The reasons why a request about a group fails, and Kafka's error codes for them. Runs on any shard.
+//! Maps the reasons why a group request fails to Kafka's error codes.
 
 use ouzel_groups::{GroupError, TicketError};
 use ouzel_protocol::ErrorCode;
@@ -37,9 +37,9 @@ pub(crate) fn of_group(error: &GroupError) -> KafkaError {
     }
 }
 
-/// Maps a refusal of an offset commit to Kafka's error code, as [`of_group`] does, with two exceptions. A limit is a
-/// matter of policy, because no group is full for a commit. A member with a generation gets ILLEGAL_GENERATION if its
-/// group does not exist.
+/// Maps the error of an offset commit like [`of_group`], with two exceptions. Reaching a limit is a policy violation,
+/// because "the group is full" makes no sense for a commit. And a member with a generation gets ILLEGAL_GENERATION if
+/// its group does not exist.
 pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
     match error {
         GroupError::UnknownGroup => KafkaError::ILLEGAL_GENERATION,
@@ -48,7 +48,7 @@ pub(crate) fn of_commit(error: &GroupError) -> KafkaError {
     }
 }
 
-/// Maps a refusal of a ConsumerGroupHeartbeat to Kafka's error code. A group of another type counts as missing.
+/// Maps the error of a ConsumerGroupHeartbeat. A group of another type counts as missing.
 pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
     match error {
         GroupError::InconsistentProtocol => KafkaError::GROUP_ID_NOT_FOUND,
@@ -56,7 +56,7 @@ pub(crate) fn of_consumer_group(error: &GroupError) -> KafkaError {
     }
 }
 
-/// Maps a refusal of AlterShareGroupOffsets or DeleteShareGroupOffsets. As for a commit, a limit is a matter of policy.
+/// Maps the error of AlterShareGroupOffsets or DeleteShareGroupOffsets. As for a commit, a limit is a policy violation.
 pub(crate) fn of_share_offsets(error: &GroupError) -> KafkaError {
     match error {
         GroupError::LimitReached { .. } | GroupError::MemoryFull { .. } => KafkaError::POLICY_VIOLATION,
@@ -64,7 +64,7 @@ pub(crate) fn of_share_offsets(error: &GroupError) -> KafkaError {
     }
 }
 
-/// Maps a refusal of a leader's call. The leader drops its state, and loads again (rule S3).
+/// Maps the error of a partition leader's call. The leader then drops its state and loads it again (rule S3).
 pub(crate) fn of_ticket(error: TicketError) -> ErrorCode {
     match error {
         TicketError::Fenced | TicketError::Unsound | TicketError::MemoryFull => ErrorCode::FencedStateEpoch,
@@ -120,7 +120,7 @@ mod tests {
         };
         for (error, waiting_helps) in refusals {
             for code in [of_group(&error), of_commit(&error), of_consumer_group(&error), of_share_offsets(&error)] {
-                assert_eq!(code.is_retriable(), waiting_helps, "{error:?} is told as {code:?}");
+                assert_eq!(code.is_retriable(), waiting_helps, "{error:?} is reported as {code:?}");
             }
         }
     }

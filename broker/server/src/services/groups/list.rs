@@ -1,5 +1,4 @@
-//! The list of groups: each shard is asked for the groups of its coordinators. Owns no state. Runs on the connection's
-//! shard.
+//! Lists the groups of this node, by asking one shard after another for the groups that it coordinates.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use crate::limits::RESPONSE_COPY_COUNT;
 use crate::services::coordinators::CoordinatorError;
 use crate::shard::work_memory::{Fitted, fitted};
 
-/// Work memory of one listed group without its names, in bytes.
+/// The work memory of one listed group, not counting its names.
 const LISTING_BYTES: usize = 288;
 
 impl Groups {

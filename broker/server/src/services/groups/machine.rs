@@ -1,4 +1,4 @@
-//! Connects the state machine of `ouzel_groups` to the shard that runs it. Decides nothing.
+//! Adapts the state machine of `ouzel_groups` to the coordinator runtime.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::memory::state_memory::{Charge, StateMemory};
 use crate::services::coordinators::{EffectsOf, StateMachine};
 
-/// The part that all groups of a shard have in common.
+/// The state that all group coordinators of a shard share.
 pub(crate) struct SharedByGroups {
     pub(super) pace: RefCell<HeartbeatPace>,
-    /// Limits the lookups of offsets for share groups.
+    /// Limits the offset lookups that are in flight for share groups.
     pub(super) lookups: Semaphore,
 }
 
@@ -48,7 +48,7 @@ impl StateMachine for GroupCoordinator {
     }
 
     fn encode(record: &GroupRecord, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Result<bool, EncodeError> {
-        let stored = records::stored(record);
+        let stored = records::to_stored(record);
         stored.encode_key(key)?;
         stored.encode_value(value)
     }
@@ -138,7 +138,7 @@ impl StateMachine for GroupCoordinator {
 }
 
 fn decode(key: &[u8], value: Option<&[u8]>) -> Option<GroupRecord> {
-    StoredGroupRecord::decode(key, value).inspect_err(|error| warn(error)).ok().flatten().and_then(records::meaning)
+    StoredGroupRecord::decode(key, value).inspect_err(|error| warn(error)).ok().flatten().and_then(records::from_stored)
 }
 
 fn warn(error: &dyn std::error::Error) {

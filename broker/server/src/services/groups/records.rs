@@ -1,5 +1,5 @@
-//! Conversion of a group's records to those of `__consumer_offsets` and back. Owns the step between the records of
-//! `ouzel_groups` and the fields that `protocol` writes; decides nothing. Any core.
+//! Converts between the records of `ouzel_groups` and the format in which `__consumer_offsets` stores them. The bytes
+//! themselves are encoded by `ouzel_protocol`.
 
 mod consumer;
 mod share;
@@ -17,8 +17,8 @@ use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId};
 
 pub(crate) use consumer::numbers;
 
-/// Returns the group record for a stored record, or `None` if the stored record has no meaning here.
-pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
+/// Returns the group record for a stored record, or `None` if this broker does not understand it.
+pub(super) fn from_stored(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
     Some(match stored {
         StoredGroupRecord::OffsetCommit(key, value) => {
             let group_id = GroupId::from(key.group);
@@ -36,11 +36,11 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
                 Some(value) => GroupRecord::ClassicGroup { group_id, state: Arc::new(classic_state(&value)) },
             }
         }
-        stored => return share::meaning(&stored).or_else(|| consumer::meaning(stored)),
+        stored => return share::from_stored(&stored).or_else(|| consumer::from_stored(stored)),
     })
 }
 
-pub(super) fn stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
+pub(super) fn to_stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
     match record {
         GroupRecord::OffsetCommit { group_id, topic, partition, commit } => {
             StoredGroupRecord::OffsetCommit(offset_key(group_id, topic, *partition), Some(offset_value(commit)))
@@ -54,8 +54,8 @@ pub(super) fn stored(record: &GroupRecord) -> StoredGroupRecord<'_> {
         GroupRecord::ClassicGroupTombstone { group_id } => {
             StoredGroupRecord::GroupMetadata(GroupMetadataKey { group: group_id.as_str() }, None)
         }
-        GroupRecord::Consumer { group_id, record } => consumer::stored(group_id, record),
-        GroupRecord::Share { group_id, record } => share::stored(group_id, record),
+        GroupRecord::Consumer { group_id, record } => consumer::to_stored(group_id, record),
+        GroupRecord::Share { group_id, record } => share::to_stored(group_id, record),
     }
 }
 

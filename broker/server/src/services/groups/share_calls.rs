@@ -1,5 +1,5 @@
 //! The calls between the coordinator of a share group and the leaders of its partitions. A leader loads and stores its
-//! state (rules S2 and S3), and a coordinator looks up offsets (rule S6). Owns no state. Runs on any shard.
+//! state at the coordinator (rules S2 and S3), and the coordinator looks up offsets at the leaders (rule S6).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,27 +16,27 @@ use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::partitions::owner;
 use crate::peers::call::CallResult;
 use crate::peers::calls::{FindOffset, LoadShare, StoreShare};
-use crate::requests::partition_requests::LogPoint;
+use crate::requests::partition_requests::{LogPoint, PartitionRef};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{catch_up, refresh};
 use crate::shard::rpc::Target;
 
-/// Longest wait of one request for its lookups.
+/// How long one request waits for its offset lookups.
 const LOOKUP_WAIT: Duration = Duration::from_secs(3);
-/// Longest wait of a heartbeat for the leader of the metadata.
+/// How long a heartbeat waits for the metadata leader.
 const METADATA_WAIT: Duration = Duration::from_secs(1);
 
 impl Groups {
     pub(super) async fn load_share(self: Rc<Self>, call: LoadShare, _: Caller) -> CallResult<Option<LoadedShare>> {
-        let drawn = self.state.shard.random() as u64;
-        Ok(self.decide(call.coordinator, |groups| groups.load_share(&call.request, drawn)).await?)
+        let random = self.state.shard.random() as u64;
+        Ok(self.decide(call.coordinator, |groups| groups.load_share(&call.request, random)).await?)
     }
 
     pub(super) async fn store_share(self: Rc<Self>, call: StoreShare, _: Caller) -> CallResult<bool> {
         Ok(self.decide(call.coordinator, |groups| groups.store_share(&call.request)).await?)
     }
 
-    /// Returns a version of the metadata that has every earlier change, if the cluster confirms one in time.
+    /// Returns a metadata version that includes every earlier change, if the cluster confirms one in time.
     pub(crate) async fn confirm_metadata(&self) -> Option<MetadataVersion> {
         let state = &self.state;
         let is_confirmed = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, catch_up(state)).await.ok()?;
@@ -44,8 +44,8 @@ impl Groups {
         is_confirmed.then(|| state.topics.version())
     }
 
-    /// Looks up offsets at their leaders, for a request that has begun its lookups at `begun`. Leaves out the partitions
-    /// whose leaders do not respond in time. Cancel-safe.
+    /// Looks up offsets at their leaders, for a request that has begun its lookups at `begun`. Leaves out the
+    /// partitions whose leaders do not respond in time. Cancel-safe.
     pub(crate) async fn look_up_offsets(
         &self,
         wanted: impl IntoIterator<Item = (TopicPartition, OffsetSpec)>,
@@ -71,26 +71,33 @@ impl Groups {
         found
     }
 
-    /// Handles a lookup at the leader of a partition. If no record is young enough, the result is the log's end.
+    /// Handles a lookup at the leader of a partition. If no record is recent enough, the result is the log's end.
     pub(super) async fn find_offset(self: Rc<Self>, call: FindOffset, _: Caller) -> CallResult<FoundOffset> {
-        let state = &*self.state;
         let FindOffset { partition, spec } = call;
-        let (at, _) = state.topics.locate(partition)?;
-        let leader_wait = LeaderWait::begin(state);
-        let find = async |spec| {
-            let request = [(at, LogPoint::Spec(spec))];
-            let outcome = owner::offsets(state, (leader_wait, IsolationLevel::ReadUncommitted), &request).await[0];
-            let found = outcome.offset.map(|offset| FoundOffset { offset, leader_epoch: outcome.current_epoch });
-            if outcome.error.is_none() { Ok(found) } else { Err(outcome.error) }
-        };
+        let (at, _) = self.state.topics.locate(partition)?;
+        let leader_wait = LeaderWait::begin(&self.state);
 
-        // The end is read first. A later one would skip the records that arrive during the search.
-        let end = find(OffsetSpec::Latest).await?;
-        let found = if spec == OffsetSpec::Latest { None } else { find(spec).await? };
+        // Read the end first, because a later end would skip the records that arrive during the search.
+        let end = self.find_here(at, OffsetSpec::Latest, leader_wait).await?;
+        let found = if spec == OffsetSpec::Latest { None } else { self.find_here(at, spec, leader_wait).await? };
         Ok(found.or(end).expect("a log has an end"))
     }
 
-    /// Handles the event of a leader's call, and returns its outcome when no other coordinator can contradict it.
+    async fn find_here(
+        &self,
+        at: PartitionRef,
+        spec: OffsetSpec,
+        leader_wait: LeaderWait,
+    ) -> Result<Option<FoundOffset>, ErrorCode> {
+        let request = [(at, LogPoint::Spec(spec))];
+        let outcome = owner::offsets(&self.state, (leader_wait, IsolationLevel::ReadUncommitted), &request).await[0];
+        if !outcome.error.is_none() {
+            return Err(outcome.error);
+        }
+        Ok(outcome.offset.map(|offset| FoundOffset { offset, leader_epoch: outcome.current_epoch }))
+    }
+
+    /// Applies a leader's call to the state machine, and returns the outcome once no other coordinator can overrule it.
     async fn decide<R>(
         self: &Rc<Self>,
         to: PartitionId,
@@ -104,7 +111,7 @@ impl Groups {
         });
         let (outcome, has_written) = decided.await?;
 
-        // Without a record, no majority has shown that this coordinator has no successor (rule G22).
+        // A committed record proves that no newer coordinator exists. Without one, ask a majority (rule G22).
         if !has_written {
             coordinator.confirm(leader_wait).await?;
         }

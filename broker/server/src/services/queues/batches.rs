@@ -1,5 +1,5 @@
-//! The batches of a read: describes them for the share partition, and thins them to the acquired records. Records are
-//! unpacked in jobs of the codecs. Runs on any shard.
+//! Works on the batches of a read. It describes them to the share partition, which chooses the records to lock, and
+//! thins them down to the acquired records before they are sent. All unpacking runs in codec jobs.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -19,23 +19,24 @@ use crate::requests::batch_walk::Walk;
 use crate::requests::paced::pace_at;
 use crate::shard::state::ShardState;
 
-/// Fewest and most batches and listed records that one read offers to a share partition, which takes them in one turn.
+/// The bounds on the items (batches and listed records) that one read offers to a share partition, which processes
+/// all of them without yielding.
 const ITEM_COUNT_MIN: usize = 256;
 const ITEM_COUNT_MAX: usize = 4_096;
-/// Items that a read offers for each wanted record. The others may be locked, or wait for their keys.
+/// The items that a read offers for each wanted record, since some may be locked or blocked by their keys.
 const ITEMS_PER_RECORD: usize = 8;
 
-/// The description of one read for its share partition.
+/// The state of describing one read to its share partition.
 #[derive(Clone, Copy)]
 pub(super) struct Listing {
     from: Offset,
     /// The first offset whose key the share partition needs.
     keys_from: Offset,
-    /// The offset from which the lock limit admits no further record.
+    /// The offset from which the lock limit allows no more records.
     room_end: Offset,
-    /// The seed of the hashes. Producers do not know it, so they cannot make one key wait for another.
+    /// The seed of the key hashes. Producers do not know it, so they cannot make one key wait for another.
     seed: u64,
-    /// The batches and listed records that may still follow.
+    /// The number of items that may still be added.
     item_count: usize,
 }
 
@@ -46,7 +47,7 @@ impl Listing {
         Self { from, keys_from, room_end: machine.room_end(), seed: machine.ticket().0, item_count }
     }
 
-    /// Describes the first batches of a read. Unpacks a batch only for new keys, or if compaction has left gaps in it.
+    /// Describes the first batches of a read. Unpacks a batch only to read new keys or to find compaction gaps.
     pub(super) async fn describe(
         mut self,
         state: &ShardState,
@@ -59,7 +60,9 @@ impl Listing {
         let mut batches = Vec::new();
         let mut walk = Walk::new(pieces);
 
-        while let Some(header) = walk.header().filter(|_| self.item_count > 0) {
+        while self.item_count > 0
+            && let Some(header) = walk.header()
+        {
             let mut offsets = header.base_offset..header.end_offset();
             let has_gaps = header.base_offset + u64::from(header.record_count) < offsets.end;
             let records = if !filter.admits(&header) || header.record_count == 0 {
@@ -69,7 +72,7 @@ impl Listing {
             } else if (batches.is_empty() || (offsets.start < self.room_end && state.shard.now() < deadline))
                 && let Some(batch) = walk.peek(header.total_bytes()).await
             {
-                Box::pin(self.list(state, (header, batch), &mut offsets)).await
+                Box::pin(self.list(state, header, batch, &mut offsets)).await
             } else {
                 break;
             };
@@ -82,11 +85,12 @@ impl Listing {
         batches
     }
 
-    /// Lists the records of a batch. If the listing is full, ends `offsets` behind the last of them.
+    /// Lists the records of a batch. If that fills the listing, cuts `offsets` off after the last listed record.
     async fn list(
         &mut self,
         state: &ShardState,
-        (header, batch): (BatchHeader, Bytes),
+        header: BatchHeader,
+        batch: Bytes,
         offsets: &mut Range<Offset>,
     ) -> BatchRecords {
         let listing = *self;
@@ -94,7 +98,9 @@ impl Listing {
         let Ok(records) = listed else { return BatchRecords::Unreadable };
 
         self.item_count -= records.len();
-        if let Some(last) = records.last().filter(|_| self.item_count == 0) {
+        if self.item_count == 0
+            && let Some(last) = records.last()
+        {
             offsets.end = offsets.end.min(last.offset.next());
         }
         BatchRecords::Listed(records)
@@ -106,14 +112,13 @@ impl Listing {
         header: BatchHeader,
         batch: Bytes,
     ) -> Result<Vec<ListedRecord>, BatchError> {
-        let hash = |key: &[u8]| BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, key));
         let unpacked = workspace.unpack(&header, &batch).await?;
         let mut listed = Vec::new();
         for record in unpacked.decode()?.records() {
             let record = record?;
             workspace.admit(&record).await?;
             if record.offset >= self.from {
-                listed.push(ListedRecord { offset: record.offset, key_hash: record.key.map(hash) });
+                listed.push(ListedRecord { offset: record.offset, key_hash: record.key.map(|key| self.hash(key)) });
             }
             if listed.len() == self.item_count {
                 break;
@@ -121,10 +126,14 @@ impl Listing {
         }
         Ok(listed)
     }
+
+    fn hash(&self, key: &[u8]) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, key))
+    }
 }
 
-/// Returns the batches that have acquired records. If less than half of a batch is acquired, returns only that part,
-/// unless it is larger than the compressed batch, or thinning has taken too long.
+/// Returns the batches that contain acquired records. If less than half of a batch is acquired, it is replaced by just
+/// those records, unless that would be larger than the compressed batch or the deadline has passed.
 pub(crate) async fn thin(
     state: &ShardState,
     pieces: &[Bytes],
@@ -141,8 +150,8 @@ pub(crate) async fn thin(
             let mut part = None;
             if 2 * acquired_count < u64::from(header.record_count) && state.shard.now() < deadline {
                 let job =
-                    |workspace| part_of(workspace, header, batch.clone(), within(ranges, offsets.clone()).collect());
-                // The client reports a batch that cannot be unpacked.
+                    |workspace| thin_batch(workspace, header, batch.clone(), within(ranges, offsets.clone()).collect());
+                // A batch that cannot be unpacked is sent whole, and the client reports the error.
                 part = Box::pin(state.codecs().run(&header, job)).await.unwrap_or_default();
             }
             batches.push(part.unwrap_or(batch));
@@ -154,7 +163,7 @@ pub(crate) async fn thin(
 }
 
 /// Returns an uncompressed batch with the records at `offsets`, unless it would be larger than the whole batch.
-async fn part_of(
+async fn thin_batch(
     mut workspace: Workspace,
     header: BatchHeader,
     batch: Bytes,
@@ -180,7 +189,7 @@ async fn part_of(
     Ok(rewriter.build().map(|(_, part)| Bytes::from(part)).filter(|part| part.len() <= batch.len()))
 }
 
-/// Returns the fewest bytes that the key, the value and the headers of a record take in a batch.
+/// Returns a lower bound on the bytes that a record's key, value and headers take up in a batch.
 pub(super) fn content_bytes(record: &Record<'_>) -> usize {
     let headers = record.headers.clone().flat_map(|header| [Some(header.key), header.value]);
     headers.chain([record.key, record.value]).map(|field| 1 + field.map_or(0, <[u8]>::len)).sum()
@@ -192,8 +201,8 @@ pub(super) fn cut_at(pieces: &mut Vec<Bytes>, end: Offset) {
     truncate(pieces, bytes);
 }
 
-/// Removes and returns the acquired offsets behind the last batch. A client would acknowledge them as gaps, and lose
-/// their records.
+/// Removes and returns the acquired offsets after the last batch. Otherwise a client would acknowledge them as gaps and
+/// lose their records.
 pub(crate) fn keep_covered(ranges: &mut Vec<AcquiredRange>, pieces: &[Bytes]) -> Vec<AcquiredRange> {
     let end = headers(pieces).last().map_or(Offset::ZERO, |header| header.end_offset());
     let mut rest = ranges.split_off(ranges.partition_point(|range| range.offsets.end <= end));
@@ -210,7 +219,8 @@ pub(super) fn count_within(ranges: &[AcquiredRange], offsets: Range<Offset>) -> 
 }
 
 /// Returns the acquired parts of `offsets`.
-fn within(ranges: &[AcquiredRange], Range { start, end }: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+fn within(ranges: &[AcquiredRange], offsets: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+    let Range { start, end } = offsets;
     let later = ranges[ranges.partition_point(|range| range.offsets.end <= start)..].iter();
     later
         .map(move |range| range.offsets.start.max(start)..range.offsets.end.min(end))
@@ -244,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_names_no_offset_whose_batch_it_lacks() {
+    fn a_response_only_lists_offsets_whose_batch_it_contains() {
         let batch = |start| BatchHeader::placeholder(Offset(start), Offset(start + 10), LeaderEpoch(0)).to_bytes();
         let mut pieces: Vec<_> = [0, 10, 20].map(batch).concat().chunks(50).map(Bytes::copy_from_slice).collect();
         let mut ranges = acquired(&[(2, 5), (8, 22), (25, 26)]);

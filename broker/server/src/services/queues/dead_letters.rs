@@ -1,5 +1,5 @@
-//! Writes the dead letters of a share partition, one batch at a time (KIP-1191, rule S11). The writer runs on the owner
-//! of the source partition, and calls the owner of the dead-letter partition.
+//! Writes the dead letters of a share partition, one batch at a time (KIP-1191, rule S11). The owner of the source
+//! partition builds each batch, and sends it to the leader of the dead-letter partition to be appended.
 
 mod letter;
 
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ouzel_groups::queue::SharePartition;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::peer::{Caller, DeadLetterBatch};
-use ouzel_protocol::{Codec, ErrorCode, IsolationLevel, PartitionId};
+use ouzel_protocol::{Codec, ErrorCode, IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::{pace, timeout_at};
 use ouzel_storage::CodecRunner;
 
@@ -31,15 +31,15 @@ use crate::shard::client_rack::ClientRack;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Largest number of letters in one batch.
+/// The most letters in one batch.
 const LETTER_COUNT_MAX: usize = 256;
-/// Shortest and longest pause after an attempt that has written no letter.
+/// The bounds of the back-off after an attempt that wrote no letters.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The reason why an attempt has written no letter.
+/// The reason why an attempt wrote no letters.
 #[derive(Debug, thiserror::Error)]
-enum Obstacle {
+enum WriteError {
     #[error("no dead-letter topic accepts them")]
     NoTopic,
     #[error("even their headers are too large; raise max.message.bytes on the dead-letter topic")]
@@ -58,7 +58,7 @@ impl Queues {
         let state = &self.state;
         let mut attempt_count = 0u32;
         while share.until(SharePartition::has_dead_letters).await {
-            let Err(obstacle) = Box::pin(self.write_dead_letter_batch(share)).await else {
+            let Err(error) = Box::pin(self.write_dead_letter_batch(share)).await else {
                 attempt_count = 0;
                 share.dead_letter_stall.end();
                 continue;
@@ -66,12 +66,12 @@ impl Queues {
 
             let pause = PAUSE_MIN.saturating_mul(2u32.saturating_pow(attempt_count)).min(PAUSE_MAX);
             attempt_count = attempt_count.saturating_add(1);
-            if matches!(obstacle, Obstacle::NoTopic) {
-                // The coordinator warns of this obstacle, even before a job dies.
+            if matches!(error, WriteError::NoTopic) {
+                // The coordinator already warns about this, even before any job fails.
                 share.dead_letter_stall.end();
             } else {
-                let obstacle = format!("its dead letters are blocked: {obstacle}");
-                self.shares.record_stall(share, &share.dead_letter_stall, &obstacle, state.shard.now());
+                let reason = format!("its dead letters are blocked: {error}");
+                self.shares.record_stall(share, &share.dead_letter_stall, &reason, state.shard.now());
             }
             state.shard.sleep(pause).await;
             // The group may have turned its dead letters off.
@@ -92,33 +92,33 @@ impl Queues {
         Ok(append_durably(state, &topic, at, call.batch.0.into()).await?)
     }
 
-    /// Writes the first letters, and finishes their records.
-    async fn write_dead_letter_batch(&self, share: &LedShare) -> Result<(), Obstacle> {
+    /// Writes one batch of the pending letters, and marks their records as finished.
+    async fn write_dead_letter_batch(&self, share: &LedShare) -> Result<(), WriteError> {
         let state = &self.state;
         let payer = self.quota_turn(share).await;
-        let _one_of_few = self.dead_letter_batches.acquire(1).await;
+        let _permit = self.dead_letter_batches.acquire(1).await;
         let dead = share.update(SharePartition::next_dead_letters).unwrap_or_default();
-        let mut letters: Vec<Letter> = dead.into_iter().flat_map(Letter::for_each_of).take(LETTER_COUNT_MAX).collect();
+        let mut letters: Vec<Letter> = dead.into_iter().flat_map(Letter::from_range).take(LETTER_COUNT_MAX).collect();
 
-        let destination = Destination::of(state, share).ok_or(Obstacle::NoTopic)?;
+        let destination = Destination::find(state, share).ok_or(WriteError::NoTopic)?;
         let mut codec = Codec::None;
         if destination.copies_record {
             (letters, codec) = with_records(state, share, &letters, destination.bytes_max).await?;
         }
         if letters.is_empty() {
-            return Err(Obstacle::NotLoaded);
+            return Err(WriteError::NotLoaded);
         }
 
-        let (_, source) = state.topics.owned_with_topic(share.at).map_err(Obstacle::Read)?;
+        let (_, source) = state.topics.owned_with_topic(share.at).map_err(WriteError::Read)?;
         let origin = Origin { group: share.group.as_str(), topic: &source.name, partition: share.at.partition };
         let packed = origin.pack(letters, destination.bytes_max, state.shard.wall_ms());
-        let (batch, offsets) = packed.ok_or(Obstacle::NoRoom)?;
+        let (batch, offsets) = packed.ok_or(WriteError::NoRoom)?;
         let batch = compressed(state, batch, codec).await;
 
         let bytes = batch.0.len();
         let partition = destination.partition;
         let appended = state.rpc().call(Target::LeaderOf(partition), AppendDeadLetters { partition, batch }).await;
-        appended.map_err(|error| Obstacle::Append(error.code()))?;
+        appended.map_err(|error| WriteError::Append(error.code()))?;
         if let Some(payer) = payer {
             payer.add_debt(bytes);
         }
@@ -127,14 +127,14 @@ impl Queues {
         Ok(())
     }
 
-    /// Waits for a turn at the produce quota, if the worker has one. A later request may bring another quota.
+    /// Waits for a turn at the produce quota, if the worker has one. A later request may switch to another quota.
     async fn quota_turn(&self, share: &LedShare) -> Option<BucketUser> {
         let state = &self.state;
         let mut payer = BucketUser::new(share.produce_quota.borrow().clone()?);
         while !payer.try_pay(0, state.shard.now()) {
             let now = state.shard.now();
-            let obstacle = "its dead letters are throttled by its workers' produce quota";
-            self.shares.record_stall(share, &share.dead_letter_stall, obstacle, now);
+            let reason = "its dead letters are throttled by its workers' produce quota";
+            self.shares.record_stall(share, &share.dead_letter_stall, reason, now);
             let (due, woken) = payer.join(0, now);
             let next_check = now + QUOTA_CHECK_PAUSE;
             let _ = timeout_at(&state.shard, due.unwrap_or(next_check).min(next_check), woken).await;
@@ -148,7 +148,7 @@ impl Queues {
     }
 }
 
-/// Returns the letters in the codec of their records, or as they are if that fails.
+/// Compresses the letters with the codec of their records, or returns them unchanged if that fails.
 async fn compressed(state: &ShardState, batch: DeadLetterBatch, codec: Codec) -> DeadLetterBatch {
     if codec == Codec::None {
         return batch;
@@ -166,40 +166,42 @@ async fn compressed(state: &ShardState, batch: DeadLetterBatch, codec: Codec) ->
     DeadLetterBatch(made.await.unwrap_or(plain).into())
 }
 
-/// Returns the first letters with copies of their records, as far as one read reaches. A letter has no copy if its
-/// record is deleted, cannot be unpacked, or exceeds `bytes_max`.
-/// The codec is that of the first compressed record.
+/// Copies records into as many of the letters as one read covers, and returns those letters together with the codec of
+/// the first compressed record. A letter gets no copy if its record has been deleted, cannot be unpacked, or exceeds
+/// `bytes_max`.
 async fn with_records(
     state: &Rc<ShardState>,
     share: &LedShare,
     letters: &[Letter],
     bytes_max: usize,
-) -> Result<(Vec<Letter>, Codec), Obstacle> {
+) -> Result<(Vec<Letter>, Codec), WriteError> {
     let mut codec = Codec::None;
     let Some(first) = letters.first() else { return Ok((Vec::new(), codec)) };
-    let count_below = |end| letters.partition_point(|letter| letter.offset < end);
 
-    // For the limit on loads from the bucket, all dead letters of a shard are one client.
+    // For the limit on loads from the bucket, all dead letters of a shard count as one client.
     let client = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let viewer = Viewer { client, rack: ClientRack::default(), isolation: IsolationLevel::ReadUncommitted };
     let request = ReadRequest { at: share.at, offset: first.offset, bytes_max: COPIED_BYTES, leader_epoch: None };
     let limit = ReadLimit { bytes_max: COPIED_BYTES, at_least_one: true };
     let log = PartitionLog::new(state, share.partition.partition_id);
-    let read = log.read(state, viewer, &request, limit).await.map_err(Obstacle::Read)?;
+    let read = log.read(state, viewer, &request, limit).await.map_err(WriteError::Read)?;
     match read.error {
         ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange => return Ok((letters[..count_below(read.log_start)].to_vec(), codec)),
-        error => return Err(Obstacle::Read(error)),
+        ErrorCode::OffsetOutOfRange => return Ok((letters[..count_below(letters, read.log_start)].to_vec(), codec)),
+        error => return Err(WriteError::Read(error)),
     }
 
     let mut filled = Vec::new();
     let mut copied_bytes = 0;
     let mut walk = Walk::new(&read.records);
-    while let Some(header) = walk.header().filter(|_| copied_bytes < COPIED_BYTES && filled.len() < letters.len()) {
-        let own = letters.get(filled.len()..count_below(header.end_offset())).unwrap_or_default();
+    while copied_bytes < COPIED_BYTES
+        && filled.len() < letters.len()
+        && let Some(header) = walk.header()
+    {
+        let own = letters.get(filled.len()..count_below(letters, header.end_offset())).unwrap_or_default();
         if !own.is_empty() {
             let Some(batch) = walk.peek(header.total_bytes()).await else { break };
-            let job = |workspace| letter::fill(workspace, (header, batch.clone()), own.to_vec(), bytes_max);
+            let job = |workspace| letter::fill(workspace, header, batch.clone(), own.to_vec(), bytes_max);
             let copies = state.codecs().run(&header, job).await.unwrap_or_else(|_| own.to_vec());
             copied_bytes += copies.iter().map(Letter::record_bytes).sum::<usize>();
             filled.extend(copies);
@@ -213,16 +215,20 @@ async fn with_records(
     Ok((filled, codec))
 }
 
-/// The partition that takes the dead letters of a share partition, and its terms.
+fn count_below(letters: &[Letter], end: Offset) -> usize {
+    letters.partition_point(|letter| letter.offset < end)
+}
+
+/// The partition that receives the dead letters of a share partition, and the settings for writing to it.
 struct Destination {
     partition: PartitionId,
-    /// The largest batch. The shard builds it in one turn.
+    /// The size limit of a batch, which also keeps it small enough to build without yielding.
     bytes_max: usize,
     copies_record: bool,
 }
 
 impl Destination {
-    fn of(state: &ShardState, share: &LedShare) -> Option<Self> {
+    fn find(state: &ShardState, share: &LedShare) -> Option<Self> {
         let image = state.topics.image();
         let rules = image.group_rules(share.group.as_str()).dead_letters.as_ref()?;
         let topic = image.dead_letter_topic(&rules.topic)?;

@@ -1,5 +1,5 @@
-//! Reads for a small delivery. Without an excerpt, each one would read and unpack its whole batch again. Lives on the
-//! partition's owner.
+//! Serves small deliveries from excerpts of large batches, on the partition's owner. Without an excerpt, every such
+//! delivery would have to read and unpack the whole batch again.
 
 use bytes::Bytes;
 use ouzel_protocol::batch::check_batch;
@@ -15,9 +15,9 @@ use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::requests::partition_requests::ReadOutcome;
 
-/// Size up to which a batch of few records costs no more than its excerpt, in bytes.
+/// The size up to which a batch with few records is as cheap to read as an excerpt would be.
 const SMALL_BATCH_BYTES_MAX: usize = 16 * 1024;
-/// Deliveries for which an excerpt must have records.
+/// An excerpt is only worth keeping if it has enough records for this many deliveries.
 const DELIVERY_COUNT_MIN: u32 = 2;
 
 /// Returns whether an excerpt can serve deliveries of this many records, in a response with this much room.
@@ -49,11 +49,11 @@ impl Queues {
         }
 
         let read = read_log.await?;
-        let Some((header, whole)) = begun_large_batch(&read, from).await else { return Ok(read) };
-        // The client reports a batch that cannot be unpacked.
+        let Some((header, whole)) = partly_delivered_large_batch(&read, from).await else { return Ok(read) };
+        // A batch that cannot be unpacked is sent whole, and the client reports the error.
         let made = state
             .codecs()
-            .run(&header, |workspace| excerpt_of(workspace, whole.clone(), from))
+            .run(&header, |workspace| build_excerpt(workspace, whole.clone(), from))
             .await
             .unwrap_or_default();
         let (made_header, batch) =
@@ -66,18 +66,19 @@ impl Queues {
 }
 
 /// Returns the first batch of a read, if it is large, begins before the offset `from`, and is not aborted.
-async fn begun_large_batch(read: &ReadOutcome, from: Offset) -> Option<(BatchHeader, Bytes)> {
+async fn partly_delivered_large_batch(read: &ReadOutcome, from: Offset) -> Option<(BatchHeader, Bytes)> {
     let walk = Walk::new(&read.records);
-    let header = walk.header().filter(|header| {
-        let is_large = header.total_bytes() > SMALL_BATCH_BYTES_MAX || header.record_count > Excerpt::RECORD_COUNT_MAX;
-        is_large && header.base_offset < from && BatchFilter::new(read.aborted.clone()).admits(header)
-    })?;
+    let header = walk.header()?;
+    let is_large = header.total_bytes() > SMALL_BATCH_BYTES_MAX || header.record_count > Excerpt::RECORD_COUNT_MAX;
+    if !is_large || header.base_offset >= from || !BatchFilter::new(read.aborted.clone()).admits(&header) {
+        return None;
+    }
     Some((header, walk.peek(header.total_bytes()).await?))
 }
 
-/// Returns a batch with the first records from an offset on. It ends with its last record, because a later offset of it
-/// would count as removed.
-async fn excerpt_of(
+/// Builds a batch with the first records from the offset `from` on. Its offset range ends with its last record, because
+/// any offsets after that would look as if compaction had removed them.
+async fn build_excerpt(
     mut workspace: Workspace,
     batch: Bytes,
     from: Offset,

@@ -1,5 +1,5 @@
-//! The newest excerpts of this shard. An *excerpt* has the next few records of a large batch, as a small batch without
-//! compression. Workers that take few records read it instead of the log. Lives on every shard.
+//! A cache of a shard's newest excerpts. An *excerpt* is a small, uncompressed batch that holds the next few records of
+//! a large batch. Workers that only take a few records at a time read it instead of the log.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use ouzel_protocol::share::ShareTicket;
 use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 
-/// Most excerpts of a shard. A search visits all of them.
+/// The most excerpts that a shard keeps. The limit is low because each lookup scans all of them.
 const EXCERPT_COUNT_MAX: usize = 256;
 
-/// See the module.
+/// The cached excerpts of one shard.
 pub(super) struct Excerpts {
     newest_first: RefCell<VecDeque<Excerpt>>,
     count_max: usize,
@@ -27,20 +27,20 @@ pub(super) struct Excerpt {
     pub(super) batch: Option<Bytes>,
 }
 
-/// A log as one share partition reads it. While these facts stay the same, an offset has the same record.
+/// One share partition's view of a log. As long as these fields stay the same, so does the record at each offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct ExcerptSource {
     pub(super) id: PartitionId,
-    /// A ticket ends with its leader epoch.
+    /// A ticket is only valid for one leader epoch.
     pub(super) ticket: ShareTicket,
     pub(super) rewrite_count: u64,
     pub(super) isolation: IsolationLevel,
 }
 
 impl Excerpt {
-    /// Most bytes of keys, values and headers.
+    /// The limit on the total size of keys, values and headers.
     pub(super) const BYTES_MAX: usize = 64 * 1024;
-    /// Most records. Each fetch walks to its own.
+    /// The limit on records, which is low because each fetch scans the excerpt for its first record.
     pub(super) const RECORD_COUNT_MAX: u32 = 512;
 }
 
@@ -54,7 +54,8 @@ impl Excerpts {
         self.newest_first.borrow().iter().find(|one| one.source == source && one.offsets.contains(&offset)).cloned()
     }
 
-    /// Adds an excerpt. Drops those of its source that end by the first unfinished offset, or else the oldest.
+    /// Adds an excerpt, and evicts those of the same source whose records are all finished. If the cache is still too
+    /// large, evicts the oldest.
     pub(super) fn insert(&self, excerpt: Excerpt, start_offset: Offset) {
         let mut all = self.newest_first.borrow_mut();
         all.retain(|one| one.source != excerpt.source || one.offsets.end > start_offset);

@@ -1,5 +1,5 @@
-//! The long poll of a share session. It waits for the quota and for memory before it acquires, and ends with its first
-//! records, so no lock runs while it waits. Runs on the connection's shard.
+//! The long poll of a share session, on the connection's shard. It waits for the quota and for memory before it
+//! acquires anything, and returns as soon as it has records, so it never holds locks while it waits.
 
 use std::pin::pin;
 
@@ -30,7 +30,7 @@ pub(crate) struct Fetched {
     pub(crate) results: Vec<(PartitionRef, Result<Delivery, ErrorCode>)>,
     /// The memory of the records.
     pub(crate) permits: Option<(Permit, FairPermit)>,
-    /// The turn at the quota. Keep it until the records are paid for.
+    /// The client's turn at its fetch quota. Keep it until the records have been charged.
     pub(crate) turn: Option<FetchTurn>,
 }
 
@@ -73,7 +73,7 @@ impl Queues {
         }
     }
 
-    /// Makes one pass over the partitions, and begins with the owner of the first.
+    /// Makes one pass over the partitions, starting with the owner of the first one.
     async fn acquire(
         &self,
         connection: &Connection,
@@ -83,7 +83,7 @@ impl Queues {
     ) -> Result<(Fetched, Waits), ConnectionError> {
         let state = &self.state;
         let mut routes = routes(state, partitions.iter().copied()).await;
-        let _among_few = disk_turn(connection).await?;
+        let _disk_turn = disk_turn(connection).await?;
         let permits = reserve_records(connection, demand.bytes.max(first_batch_bytes(state, &routes))).await?;
 
         let mut results = Vec::new();
@@ -126,7 +126,7 @@ impl Queues {
         Ok((Fetched { results, permits: Some(trim(permits, pass.used_bytes)), turn: None }, waits))
     }
 
-    /// Waits at all owners for the first event, or for the end of the connection or of the broker. Cancel-safe.
+    /// Waits at all owners for the first event, or until the connection closes or the broker stops. Cancel-safe.
     async fn park(&self, connection: &Connection, worker: &Worker, waits: Waits) {
         let state = &self.state;
         let at_owners = waits.into_iter().map(|(shard, events)| {

@@ -1,5 +1,5 @@
-//! The share partitions that this shard leads, with one entry for each group and partition that a session uses. Holds
-//! the state; `share_partitions/` acts on it. Lives on every shard.
+//! The table of the share partitions that this shard leads, with one entry for each group and partition that a session
+//! uses. An entry wraps the state machine of `ouzel_groups::queue`, and adds what tasks need to wait for it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,58 +18,58 @@ use crate::memory::state_memory::EntryCharge;
 use crate::requests::partition_requests::PartitionRef;
 use crate::security::bucket::Bucket;
 
-/// Memory of one session in a share partition, in bytes.
+/// The memory that one session uses in a share partition.
 const SESSION_BYTES: usize = 40;
-/// Step in which the charge of a share partition changes, in bytes. Each change takes a lock of the node.
+/// A share partition's memory is charged in steps of this size, because each change takes a node-wide lock.
 const CHARGE_STEP_BYTES: usize = 4 * 1024;
-/// The size that a read assumes for a record until the first delivery, in bytes.
+/// The record size that reads assume until the first delivery.
 const FIRST_RECORD_BYTES: usize = 1024;
-/// Time after which a stall causes a warning. It outlasts an election.
+/// The time after which a stall causes a warning. It is longer than an election takes.
 const STALL_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// See the module.
+/// The share partitions that this shard leads, by group and partition.
 #[derive(Default)]
 pub(super) struct SharePartitions {
     by_group: RefCell<BTreeMap<GroupId, BTreeMap<PartitionRef, Rc<LedShare>>>>,
     stall_lines: LogLimit,
 }
 
-/// The attempts at one task of a share partition, since its last success.
+/// Tracks how long one of a share partition's activities has been failing.
 #[derive(Default)]
 pub(super) struct Stall {
     since: Cell<Option<Instant>>,
-    /// The last obstacle, once the stall has lasted too long.
+    /// The last error, once the stall has lasted too long.
     warning: RefCell<Option<String>>,
 }
 
-/// One group in one partition, under one ticket and during one leader epoch. It loads, serves, and ends for good.
+/// The state of one group in one partition, for one ticket and one leader epoch. Once it has ended, it is never reused.
 pub(crate) struct LedShare {
     pub(crate) group: GroupId,
     pub(crate) at: PartitionRef,
     pub(super) partition: Partition,
-    /// Signals each change, and the end.
+    /// Notified on each change, and when the share partition ends.
     pub(super) changed: Notify,
-    /// One permit. The fetch that reads holds it, so that no two fetches read the same records.
+    /// Held by the fetch that is reading, so that no two fetches read the same records.
     pub(super) reading: Semaphore,
-    /// One permit. The first of the parked fetches holds it, and only that fetch looks for records.
+    /// Held by the first of the parked fetches, which is the only one that watches for records.
     pub(super) parked: Semaphore,
     /// The time until which a woken fetch is expected to read. No other fetch is woken meanwhile.
     pub(super) expects_fetch_until: Cell<Option<Instant>>,
-    /// The bytes of the log that the last delivery needed for each record.
+    /// The bytes of log that the last delivery read for each of its records.
     pub(super) record_bytes: Cell<usize>,
-    /// The records of the last delivery.
+    /// The number of records in the last delivery.
     pub(super) delivered_count: Cell<u32>,
-    /// Whether the coordinator lacks the memory for a larger state (rule S13).
+    /// Whether the coordinator is too short of memory for a larger state (rule S13).
     pub(super) is_tight: Cell<bool>,
-    /// The quota of the last request's worker, which pays for the dead letters.
+    /// The produce quota of the worker that sent the last request. Dead letters are charged to it.
     pub(super) produce_quota: RefCell<Option<Arc<Bucket>>>,
     pub(super) state_stall: Stall,
     pub(super) dead_letter_stall: Stall,
     /// `None` during the load.
     machine: RefCell<Option<SharePartition>>,
-    /// The sessions, each with the check of the ticket that precedes its first delivery (rule S7).
+    /// The sessions, each with the ticket check that must pass before its first delivery (rule S7).
     sessions: RefCell<BTreeMap<LockOwner, Receipt>>,
-    /// Signals the load, each store, and the end.
+    /// Notified after the load and after each store, and when the share partition ends.
     stored: Notify,
     has_ended: Cell<bool>,
     charge: EntryCharge,
@@ -88,31 +88,31 @@ impl SharePartitions {
         self.by_group.borrow().values().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Returns the first groups with a lasting stall, each with one obstacle.
+    /// Returns up to `count_max` groups that have been stalled for too long, each with one reason.
     pub(super) fn stalled(&self, count_max: usize) -> Vec<(GroupId, String)> {
         let by_group = self.by_group.borrow();
         let stalled = by_group.iter().filter_map(|(group, shares)| {
             let mut stalls = shares.values().flat_map(|share| [&share.state_stall, &share.dead_letter_stall]);
-            stalls.find_map(|stall| stall.warning.borrow().clone()).map(|obstacle| (group.clone(), obstacle))
+            stalls.find_map(|stall| stall.warning.borrow().clone()).map(|reason| (group.clone(), reason))
         });
         stalled.take(count_max).collect()
     }
 
-    /// Notes an attempt without success. Logs a stall that lasts, once.
-    pub(super) fn record_stall(&self, share: &LedShare, stall: &Stall, obstacle: &str, now: Instant) {
+    /// Records a failed attempt, and logs a warning once if the stall has lasted too long.
+    pub(super) fn record_stall(&self, share: &LedShare, stall: &Stall, reason: &str, now: Instant) {
         let since = stall.since.get().unwrap_or(now);
         stall.since.set(Some(since));
         if now >= since + STALL_TIME_MAX
-            && stall.warning.replace(Some(obstacle.to_owned())).is_none()
+            && stall.warning.replace(Some(reason.to_owned())).is_none()
             && self.stall_lines.admits(now)
         {
             let partition = share.partition.partition_id.0;
             let group = share.group.as_str();
-            tracing::warn!(group, partition, reason = obstacle, "a queue is stalled");
+            tracing::warn!(group, partition, reason, "a queue is stalled");
         }
     }
 
-    /// Adds a share partition, and ends that of an earlier leader epoch.
+    /// Adds a share partition, and ends its predecessor from an earlier leader epoch.
     pub(super) fn insert(&self, share: &Rc<LedShare>) {
         if let Some(earlier) = self.find(share.group.as_str(), share.at) {
             self.end(&earlier);
@@ -128,9 +128,9 @@ impl SharePartitions {
         share.wake_all();
 
         let mut by_group = self.by_group.borrow_mut();
-        let of_group = by_group.get_mut(&share.group).expect("a share partition is listed until it ends");
-        of_group.remove(&share.at);
-        if of_group.is_empty() {
+        let shares = by_group.get_mut(&share.group).expect("a share partition is listed until it ends");
+        shares.remove(&share.at);
+        if shares.is_empty() {
             by_group.remove(&share.group);
         }
     }
@@ -144,7 +144,7 @@ impl Stall {
 }
 
 impl LedShare {
-    /// Memory of an entry and its task, without sessions and records, in bytes.
+    /// The memory of an entry and its task, not counting sessions and records.
     pub(super) const BYTES: usize = 6 * 1024;
 
     pub(super) fn new(group: &GroupId, at: PartitionRef, partition: Partition, charge: EntryCharge) -> Self {
@@ -177,12 +177,15 @@ impl LedShare {
 
     /// Reads the state machine. Returns `None` during the load, and after the end.
     pub(crate) fn view<R>(&self, read: impl FnOnce(&SharePartition) -> R) -> Option<R> {
-        self.machine.borrow().as_ref().filter(|_| !self.has_ended.get()).map(read)
+        if self.has_ended.get() {
+            return None;
+        }
+        self.machine.borrow().as_ref().map(read)
     }
 
     /// Changes the state machine. Returns `None` during the load, and after the end.
     pub(super) fn update<R>(&self, change: impl FnOnce(&mut SharePartition) -> R) -> Option<R> {
-        let result = self.machine.borrow_mut().as_mut().filter(|_| !self.has_ended.get()).map(change);
+        let result = if self.has_ended.get() { None } else { self.machine.borrow_mut().as_mut().map(change) };
         self.on_change();
         result
     }
@@ -195,7 +198,7 @@ impl LedShare {
         !self.has_ended.get()
     }
 
-    /// Waits for the load, and for the store of a receipt. Returns false if the end comes first. Cancel-safe.
+    /// Waits until [`Self::is_confirmed`] holds. Returns false if the share partition ends first. Cancel-safe.
     pub(super) async fn confirms(&self, receipt: Receipt) -> bool {
         while !self.is_confirmed(receipt) && !self.has_ended.get() {
             self.stored.notified().await;
@@ -218,22 +221,22 @@ impl LedShare {
         self.stored.notify_all();
     }
 
-    /// Adds a session if it is new, and returns its check of the ticket. Returns `None` if there is no memory.
+    /// Adds a session if it is new, and returns its ticket check. Returns `None` if there is not enough memory.
     pub(super) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
         if self.ticket_check(owner).is_none() && self.may_grow() {
-            // A load is a check too.
+            // While the state is still loading, the load itself serves as the check.
             let check = self.update(SharePartition::check_ticket).unwrap_or_default();
             self.sessions.borrow_mut().insert(owner, check);
         }
         self.ticket_check(owner)
     }
 
-    /// Returns the check of the ticket that a session waits for, if the share partition has that session.
+    /// Returns the ticket check that a session waits for, if the share partition has that session.
     pub(super) fn ticket_check(&self, owner: LockOwner) -> Option<Receipt> {
         self.sessions.borrow().get(&owner).copied()
     }
 
-    /// Returns whether the share partition had the session. The caller releases its locks.
+    /// Removes a session, and returns whether it was there. The caller must release its locks.
     pub(super) fn remove_session(&self, owner: LockOwner) -> bool {
         self.sessions.borrow_mut().remove(&owner).is_some()
     }

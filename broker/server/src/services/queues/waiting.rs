@@ -1,5 +1,5 @@
-//! The wait of a fetch that has acquired nothing. The parked fetches of a share partition are woken one at a time, in
-//! the order of their arrival, for as long as records are available. Lives on the partition's owner.
+//! Parks a fetch that has found no records, on the shards that own its partitions. The parked fetches of a share
+//! partition are woken one at a time and in arrival order, for as long as records are available.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
 use ouzel_groups::queue::SharePartition;
 use ouzel_protocol::peer::Caller;
-use ouzel_protocol::{IsolationLevel, Offset};
+use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{pace, timeout_at};
 
@@ -23,19 +23,19 @@ use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
-/// Time after which the next fetch is woken, if a woken one has not come. It may have found records elsewhere.
+/// How long to wait for a woken fetch before waking the next one. The first may have found records elsewhere.
 const WOKEN_FETCH_TIME_MAX: Duration = Duration::from_millis(5);
-/// Time after which a fetch tries again, if no event tells it to.
+/// The pause after which a fetch tries again when there is no event to wait for.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The event for which a parked fetch waits in one partition.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Wait {
-    /// Its turn for available records.
+    /// Records are available, and it is the turn of this fetch.
     Records,
-    /// The end of the load that a read at this offset has started.
+    /// The records at this offset have been loaded from the bucket.
     Load(Offset),
-    /// The end of a pause, because memory was short or a compaction has overtaken the read.
+    /// A short pause has passed. This is used when memory is short, or when compaction has overtaken the read.
     Pause,
 }
 
@@ -94,20 +94,25 @@ async fn until_available(state: &ShardState, share: &LedShare) {
     let id = share.partition.partition_id;
     while let Some(next_read) = share.view(SharePartition::next_read) {
         let isolation = isolation_level(state, share);
-        let is_visible = |offset| PartitionLog::new(state, id).offsets().is_ok_and(|log| offset < log.end(isolation));
         let changed = share.changed.notified();
 
         match (next_read, share.expects_fetch_until.get().filter(|until| *until > state.shard.now())) {
             (None, _) => changed.await,
             (Some(_), Some(until)) => timeout_at(&state.shard, until, changed).await.unwrap_or_default(),
-            (Some(offset), None) if is_visible(offset) => return,
+            (Some(offset), None) if is_visible(state, id, offset, isolation) => return,
             (Some(offset), None) => {
                 let appended = pin!(state.store.wait_visible(id, offset, isolation));
-                // A log that is poisoned or closing ends each wait at once.
-                if matches!(select(appended, changed).await, Either::Left(_)) && !is_visible(offset) {
+                // A poisoned or closing log ends every wait immediately, so pause rather than spin.
+                if matches!(select(appended, changed).await, Either::Left(_))
+                    && !is_visible(state, id, offset, isolation)
+                {
                     state.shard.sleep(RETRY_PAUSE).await;
                 }
             }
         }
     }
+}
+
+fn is_visible(state: &ShardState, id: PartitionId, offset: Offset, isolation: IsolationLevel) -> bool {
+    PartitionLog::new(state, id).offsets().is_ok_and(|log| offset < log.end(isolation))
 }

@@ -1,5 +1,5 @@
-//! The calls that a transaction coordinator handles for other shards and nodes. Partition leaders ask which transaction a
-//! batch belongs to, operators abort transactions, and backups pause commits.
+//! The calls that a transaction coordinator handles for other shards and nodes. Partition leaders ask which transaction
+//! a batch belongs to, operators abort transactions, and backups pause commits.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::peers::calls::{
 use crate::services::coordinators::CoordinatorRef;
 use crate::shard::leader_wait::LeaderWait;
 
-/// Time between two looks of a hold at the markers.
+/// How often a hold checks whether all markers have been written.
 const HOLD_PAUSE: Duration = Duration::from_millis(1);
 
 impl Transactions {
@@ -36,7 +36,7 @@ impl Transactions {
         let durable = called.coordinator.read(|_| ()).await.map_err(ErrorCode::from);
         called.confirm_rejection(durable).await?;
 
-        // Without a transaction, the caller aborts the batches.
+        // If there is no transaction, the caller aborts the batches, so this must not be stale.
         if verification.is_none() {
             called.confirm().await?;
         }
@@ -66,7 +66,7 @@ impl Transactions {
     pub(super) async fn release_commits(self: Rc<Self>, call: ReleaseCommits, _: Caller) -> CallResult<()> {
         let called = self.open_for_call(call.coordinator).await?;
         let has_held = called.coordinator.direct(|ids, now| ids.release(now, call.cut))?;
-        // A successor knows nothing of the hold.
+        // A newer coordinator would not have known about the hold.
         called.coordinator.confirm(called.leader_wait).await?;
         if has_held { Ok(()) } else { Err(ErrorCode::RequestTimedOut.into()) }
     }
@@ -86,7 +86,7 @@ struct CalledCoordinator {
 }
 
 impl CalledCoordinator {
-    /// Passes a result on. An error that the caller will not retry ends a transaction, so it is confirmed first.
+    /// Passes a result on. An error that the caller will not retry ends a transaction, so it is confirmed beforehand.
     async fn confirm_rejection<T>(&self, result: Result<T, ErrorCode>) -> CallResult<T> {
         if result.as_ref().is_err_and(|error| !error.is_retriable()) {
             self.confirm().await?;
@@ -94,7 +94,7 @@ impl CalledCoordinator {
         Ok(result?)
     }
 
-    /// Makes sure that this coordinator's state is durable, and that it has no successor that knows better (rule G22).
+    /// Makes sure that this coordinator's state is durable, and that no newer coordinator has taken over (rule G22).
     async fn confirm(&self) -> Result<(), ErrorCode> {
         self.coordinator.confirm(self.leader_wait).await?;
         Ok(self.coordinator.read(|_| ()).await?)
@@ -113,11 +113,11 @@ async fn verify(
     Ok(Verified { verification, is_durable: waits || coordinator.is_settled() })
 }
 
-/// Begins a hold, and waits until every committed transaction has its markers (rule K1).
+/// Pauses commits, and waits until every committed transaction has its markers (rule K1).
 async fn hold(coordinator: &CoordinatorRef<TransactionCoordinator>, cut: CutId) -> Result<(), ErrorCode> {
     let shard = &coordinator.state().shard;
     let hold_ms = coordinator.direct(|ids, now| ids.hold(now, cut))?;
-    // The cut needs the other half.
+    // Leave the other half of the time for the backup to cut the partitions.
     let deadline = shard.now() + Duration::from_millis(hold_ms.into()) / 2;
     while coordinator.look(TransactionCoordinator::is_committing)? {
         if shard.now() >= deadline {

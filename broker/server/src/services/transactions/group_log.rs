@@ -1,5 +1,5 @@
-//! The coordinator of groups as a participant. Its markers and pending offsets pass through its queue of effects, so
-//! its state follows the order of its log. Lives on the shard that owns the partition of `__consumer_offsets`.
+//! Lets a group coordinator take part in a transaction that commits offsets. Markers and pending offsets go through the
+//! coordinator's write queue, so that its state changes in the same order as its log.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use crate::services::coordinators::Framing;
 use crate::services::groups::CoordinatorRef;
 use crate::shard::participants::Participant;
 
-/// The log of a participant that has the offsets of groups.
+/// A partition of `__consumer_offsets` as a participant in a transaction.
 pub(crate) struct GroupLog {
     pub(crate) coordinator: CoordinatorRef,
     participant: Rc<Participant>,
@@ -31,8 +31,7 @@ impl GroupLog {
 
 impl MarkerLog for GroupLog {
     async fn append_marker(&self, marker: Marker, coordinator_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-        let end =
-            |groups: &mut ouzel_groups::GroupCoordinator| groups.end_transaction(marker.producer.id, marker.outcome);
-        Ok(self.coordinator.mark(Framing::Marker(marker, coordinator_epoch), end).await?)
+        let framing = Framing::Marker(marker, coordinator_epoch);
+        Ok(self.coordinator.mark(framing, |groups| groups.end_transaction(marker.producer.id, marker.outcome)).await?)
     }
 }

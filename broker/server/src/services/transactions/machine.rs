@@ -1,4 +1,4 @@
-//! Connects the coordinator of `ouzel_transactions` to the shard that runs it. Decides nothing.
+//! Adapts the state machine of `ouzel_transactions` to the coordinator runtime.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::services::groups::Groups;
 use crate::services::transactions::producer_ids::ProducerIds;
 use crate::shard::state::ShardState;
 
-/// The part that all coordinators of transactions on a shard have in common.
+/// The state that all transaction coordinators of a shard share.
 pub(crate) struct SharedByTransactions {
     epoch_max: ProducerEpoch,
     pub(super) counts: Rc<TransactionCounts>,
@@ -84,7 +84,7 @@ impl StateMachine for TransactionCoordinator {
         TransactionCoordinator::start(self, now)
     }
 
-    /// The slices of the coordinator are smaller than any that a snapshot asks for.
+    /// Ignores the limit, because the coordinator's own slices are always smaller.
     fn next_slice(&self, cursor: &mut IdCursor, _: usize) -> Option<Vec<TransactionRecord>> {
         Some(self.slice(cursor)?.into_iter().map(|(id, state)| TransactionRecord { id, state: Some(state) }).collect())
     }
@@ -109,7 +109,7 @@ impl StateMachine for TransactionCoordinator {
         self.set_config(cluster_values::transaction_config(&image, shared.epoch_max));
     }
 
-    /// A deleted participant only needs no marker.
+    /// There is nothing to forget, because deleted partitions are simply skipped when markers are written.
     fn refers_to_topics(&self) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! Sends the markers of a decided transaction until all are durable (rule X3). Lives on the coordinator's shard.
+//! Sends the markers of a committed or aborted transaction to its partitions, and retries until all of them are durable
+//! (rule X3).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +15,14 @@ use crate::services::coordinators::CoordinatorRef;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Participants in one call. Such a call is small enough for the control lane.
+/// The most partitions in one call, which keeps the call small enough for the control lane.
 const PARTITION_COUNT_MAX: usize = 2048;
-/// Bounds of the pause between two attempts. News of a leader ends it.
+/// The bounds of the back-off between attempts. A change of leaders cuts it short.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Writes the markers, and tells the coordinator. Ends early with the coordinator: its successor begins anew.
+/// Writes the markers and then tells the coordinator. Gives up if the coordinator is unloaded, because its successor
+/// starts over.
 pub(super) async fn write(coordinator: CoordinatorRef<TransactionCoordinator>, id: TransactionalId, ending: Ending) {
     let state = coordinator.state();
     let Ending { transaction, epoch, marker } = ending;
@@ -31,7 +33,7 @@ pub(super) async fn write(coordinator: CoordinatorRef<TransactionCoordinator>, i
         let calls =
             by_owner(state, &unmarked).map(|partitions| send(state, MarkersRequest { partitions, ..request.clone() }));
         unmarked = join_all(calls).await.concat();
-        // A coordinator takes no event while its disk is full.
+        // The coordinator rejects events while its disk is full, so this may need a retry too.
         if unmarked.is_empty() && coordinator.submit(|ids, now| ((), ids.markers_written(now, &id, marker))).is_ok() {
             return;
         }
@@ -45,7 +47,7 @@ pub(super) async fn write(coordinator: CoordinatorRef<TransactionCoordinator>, i
 
 /// Groups partitions by the shard that leads them. Leaves out the deleted ones.
 fn by_owner(state: &ShardState, partitions: &[PartitionId]) -> impl Iterator<Item = Vec<PartitionId>> {
-    // Only metadata that has seen a partition can say that it was deleted (rule G13).
+    // A partition that is newer than this shard's metadata is unknown here, but not deleted (rule G13).
     let unseen_from = state.topics.image().next_partition_id();
     let mut groups: BTreeMap<_, Vec<PartitionId>> = BTreeMap::new();
     for id in partitions {
@@ -57,7 +59,7 @@ fn by_owner(state: &ShardState, partitions: &[PartitionId]) -> impl Iterator<Ite
     groups.into_values().flat_map(|ids| ids.chunks(PARTITION_COUNT_MAX).map(<[_]>::to_vec).collect::<Vec<_>>())
 }
 
-/// Sends the markers for one owner. Returns the partitions that may lack theirs.
+/// Sends the markers for one owner. Returns the partitions whose marker may be missing.
 async fn send(state: &ShardState, request: MarkersRequest) -> Vec<PartitionId> {
     let partitions = request.partitions.clone();
     state.rpc().call(Target::LeaderOf(partitions[0]), WriteMarkers { request }).await.unwrap_or(partitions)

@@ -24,7 +24,7 @@ use crate::api::kafka::refusal::{ApiError, check_count};
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
-use crate::services::groups::{CoordinatorRef, errors, is_any_group_kept};
+use crate::services::groups::{CoordinatorRef, errors, offsets_topic_exists};
 use ouzel_protocol::kafka::TopicRef;
 
 /// A topic of a request as it was before the wait for the coordinator (rule Q3), or the error of its rows.
@@ -126,7 +126,7 @@ pub(in crate::api::kafka) async fn delete(
     request: &KafkaRequest,
     permit: ResponsePermit,
 ) -> HandlerResult {
-    if !is_any_group_kept(&connection.state).await {
+    if !offsets_topic_exists(&connection.state).await {
         let error_code = KafkaError::GROUP_ID_NOT_FOUND;
         return permit.respond(connection, &DeleteShareGroupOffsetsResponse { error_code, ..Default::default() });
     }

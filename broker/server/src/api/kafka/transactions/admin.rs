@@ -30,7 +30,7 @@ use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::{CoordinatorError, CoordinatorRef};
 use crate::services::transactions;
-use crate::services::transactions::{Transactions, is_any_id_kept};
+use crate::services::transactions::Transactions;
 use crate::shard::work_memory::OverBudget;
 
 /// Work memory of a described participant, in bytes. It may be the only one of its topic.
@@ -99,7 +99,7 @@ async fn state_of(
     if id.is_empty() {
         return Err(KafkaError::INVALID_REQUEST);
     }
-    if !is_any_id_kept(&connection.state).await {
+    if !transactions::topic_exists(&connection.state).await {
         return Err(KafkaError::TRANSACTIONAL_ID_NOT_FOUND);
     }
     let leader_wait = permit.leader_wait();

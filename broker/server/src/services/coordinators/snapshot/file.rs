@@ -1,6 +1,5 @@
-//! The file of a coordinator's snapshot. It is written block by block under a temporary name until it is complete and
-//! durable, and is read batch by batch. Owns the names and the order of writes; never knows the content of a batch.
-//! Lives on the shard that owns the partition.
+//! Writes and reads snapshot files, without looking inside their batches. A file is written block by block under a
+//! temporary name, and is renamed once it is complete and durable.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -149,7 +148,7 @@ impl SnapshotWriter {
     }
 }
 
-/// Removes a file. A missing file is no error.
+/// Removes a file. A missing file is not an error.
 pub(super) async fn remove(fs: &Fs, path: &Path) -> Result<(), SnapshotError> {
     match fs.remove_file(path).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(SnapshotError::io("remove")(error)),
@@ -157,8 +156,8 @@ pub(super) async fn remove(fs: &Fs, path: &Path) -> Result<(), SnapshotError> {
     }
 }
 
-/// A snapshot that is being read. Its content counts only after the end was reached, because the checksum of the body
-/// is checked there.
+/// A snapshot that is being read. Its content cannot be trusted until the end is reached, because that is where the
+/// body's checksum is verified.
 pub(in crate::services::coordinators) struct SnapshotReader {
     file: File,
     header: SnapshotHeader,
@@ -207,13 +206,13 @@ impl SnapshotReader {
         }
         let wanted = limits::COORDINATOR_SNAPSHOT_BUFFER_BYTES;
         let (count, read) = self.file.read_new(wanted, self.at).await.map_err(SnapshotError::io("read"))?;
-        let of_body = usize::try_from(left).unwrap_or(usize::MAX).min(wanted);
-        let (body, padding) = read.get(..count).and_then(|read| read.split_at_checked(of_body)).unwrap_or_default();
-        equal("bytes of a snapshot that were read", of_body as u64, body.len() as u64)?;
+        let body_bytes = usize::try_from(left).unwrap_or(usize::MAX).min(wanted);
+        let (body, padding) = read.get(..count).and_then(|read| read.split_at_checked(body_bytes)).unwrap_or_default();
+        equal("bytes of a snapshot that were read", body_bytes as u64, body.len() as u64)?;
         equal("padding of a snapshot", 0, padding.iter().copied().max().unwrap_or(0).into())?;
         self.crc = crc::crc32c_append(self.crc, body);
         self.bytes.extend_from_slice(body);
-        self.at += of_body as u64;
+        self.at += body_bytes as u64;
         Ok(Some(&self.bytes))
     }
 

@@ -1,7 +1,6 @@
-//! The file format of a coordinator's snapshot: its header, and the rule for its length. Owns the layout; never
-//! touches a file. Any core.
+//! The file format of a coordinator's snapshot: a header block, followed by a body of batches.
 //!
-//! Little-endian:
+//! All numbers are little-endian:
 //!
 //! | Bytes | Field |
 //! |---|---|
@@ -16,7 +15,7 @@
 //! | 4096.. | body: batches (magic 2) one after the other, then zeros to a multiple of 4096 |
 //!
 //! The header has a block of its own because it is written last. By then the body is written, and all of its content is
-//! durable in the log. The header has the checksum of the body, so that the body of another file is not accepted.
+//! durable in the log. It contains the body's checksum, so that the body of another file is not accepted.
 
 use ouzel_protocol::crc;
 use ouzel_protocol::{Offset, PartitionId};

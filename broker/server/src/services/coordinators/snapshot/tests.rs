@@ -22,7 +22,7 @@ fn on_a_shard<F: Future<Output = ()>>(test: impl FnOnce(Shard, tempfile::TempDir
 }
 
 /// Returns two batches with a few records, as groups write them.
-fn a_few() -> Vec<Vec<u8>> {
+fn sample_batches() -> Vec<Vec<u8>> {
     let commit = |partition: u32, metadata: &str| GroupRecord::OffsetCommit {
         group_id: "readers".into(),
         topic: "orders".into(),
@@ -39,7 +39,7 @@ fn a_few() -> Vec<Vec<u8>> {
     let slice = |partitions: std::ops::Range<u32>| {
         let slice: Vec<_> = partitions.map(|partition| commit(partition, "note")).collect();
         let records = slice.iter().map(|record| (record, Holder::UNKNOWN));
-        let batches = encode::<GroupCoordinator>(records, (WallMs(1_700_000_000_001), None), usize::MAX);
+        let batches = encode::<GroupCoordinator>(records, WallMs(1_700_000_000_001), None, usize::MAX);
         batches.collect::<Result<Vec<_>, _>>().expect("they fit")
     };
     [slice(0..2), slice(2..5)].concat()
@@ -74,9 +74,9 @@ async fn read(shard: &Shard, data_dir: &Path) -> Result<Option<(Vec<Vec<u8>>, Of
 fn a_snapshot_round_trips_and_its_bytes_never_change() {
     on_a_shard(|shard, dir| async move {
         assert!(read(&shard, dir.path()).await.expect("nothing is damaged").is_none());
-        write(&shard, dir.path(), &a_few(), Offset(77)).await;
-        let (found, offset) = read(&shard, dir.path()).await.expect("it is sound").expect("it is there");
-        assert_eq!((found, offset), (a_few(), Offset(77)));
+        write(&shard, dir.path(), &sample_batches(), Offset(77)).await;
+        let (found, offset) = read(&shard, dir.path()).await.expect("it is intact").expect("it is there");
+        assert_eq!((found, offset), (sample_batches(), Offset(77)));
         let written = fs::read(path(dir.path(), PARTITION)).expect("it can be read");
         assert!(written == GOLDEN, "the bytes of version 1 changed");
         assert!(!unfinished_path(dir.path(), PARTITION).exists());
@@ -86,72 +86,72 @@ fn a_snapshot_round_trips_and_its_bytes_never_change() {
 #[test]
 fn a_snapshot_can_be_empty_and_its_batches_can_cross_blocks_and_reads() {
     on_a_shard(|shard, dir| async move {
-        let batch = &a_few()[0];
+        let batch = &sample_batches()[0];
         for count in [0, 1, 3, 2_000, 20_000] {
             write(&shard, dir.path(), &vec![batch.clone(); count], Offset(count as u64)).await;
-            let (found, offset) = read(&shard, dir.path()).await.expect("it is sound").expect("it is there");
+            let (found, offset) = read(&shard, dir.path()).await.expect("it is intact").expect("it is there");
             assert!(found.iter().all(|found| found == batch));
             assert_eq!((found.len(), offset), (count, Offset(count as u64)));
         }
-        let large = vec![records_of(700_000), batch.clone(), records_of(300_000)];
+        let large = vec![batch_with_size(700_000), batch.clone(), batch_with_size(300_000)];
         write(&shard, dir.path(), &large, Offset(1)).await;
-        let (found, _) = read(&shard, dir.path()).await.expect("it is sound").expect("it is there");
+        let (found, _) = read(&shard, dir.path()).await.expect("it is intact").expect("it is there");
         assert!(found == large);
     });
 }
 
 /// Returns a batch of about `bytes` bytes.
-fn records_of(bytes: usize) -> Vec<u8> {
+fn batch_with_size(bytes: usize) -> Vec<u8> {
     let mut builder =
         ouzel_protocol::BatchBuilder::new(ouzel_protocol::Dialect::Kafka2, ouzel_protocol::Codec::None, None);
     builder.push(0, Some(&vec![7; bytes]), None, &[]);
-    builder.build().expect("it is no large one")
+    builder.build().expect("the batch is small enough")
 }
 
 #[test]
 fn a_snapshot_that_is_damaged_cut_or_of_another_partition_is_refused() {
     on_a_shard(|shard, dir| async move {
-        write(&shard, dir.path(), &a_few(), Offset(77)).await;
+        write(&shard, dir.path(), &sample_batches(), Offset(77)).await;
         let path = path(dir.path(), PARTITION);
-        let sound = fs::read(&path).expect("it can be read");
-        let body = 4096..4096 + a_few().concat().len();
+        let intact = fs::read(&path).expect("it can be read");
+        let body = 4096..4096 + sample_batches().concat().len();
         // Only some bits of the header: the tests of `format.rs` flip all of them.
-        let bits = (0..8 * sound.len()).filter(|bit| body.contains(&(bit / 8)) || bit % 61 == 0 || *bit < 400);
+        let bits = (0..8 * intact.len()).filter(|bit| body.contains(&(bit / 8)) || bit % 61 == 0 || *bit < 400);
         for bit in bits {
-            let mut damaged = sound.clone();
+            let mut damaged = intact.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, &damaged).expect("it can be written");
             assert!(read(&shard, dir.path()).await.is_err(), "bit {bit}");
         }
-        for bytes in (0..sound.len()).step_by(509).chain([4095, 4096, sound.len() - 1]) {
-            fs::write(&path, &sound[..bytes]).expect("it can be written");
+        for bytes in (0..intact.len()).step_by(509).chain([4095, 4096, intact.len() - 1]) {
+            fs::write(&path, &intact[..bytes]).expect("it can be written");
             assert!(read(&shard, dir.path()).await.is_err(), "{bytes} bytes");
         }
-        fs::write(&path, [&sound[..], &[0; 4096]].concat()).expect("it can be written");
+        fs::write(&path, [&intact[..], &[0; 4096]].concat()).expect("it can be written");
         assert!(read(&shard, dir.path()).await.is_err(), "a block too many");
-        fs::write(super::file::path(dir.path(), PartitionId(0x20)), &sound).expect("it can be written");
+        fs::write(super::file::path(dir.path(), PartitionId(0x20)), &intact).expect("it can be written");
         let other = SnapshotReader::open(&shard.fs(), dir.path(), PartitionId(0x20)).await;
         assert!(matches!(other, Err(SnapshotError::Format(_))), "that of another partition");
-        fs::write(&path, &sound).expect("it can be written");
-        assert!(read(&shard, dir.path()).await.expect("it is sound").is_some(), "and the sound one still is");
+        fs::write(&path, &intact).expect("it can be written");
+        assert!(read(&shard, dir.path()).await.expect("it is intact").is_some(), "and the intact one still is");
     });
 }
 
 #[test]
 fn an_unfinished_snapshot_does_not_replace_the_earlier_one() {
     on_a_shard(|shard, dir| async move {
-        write(&shard, dir.path(), &a_few(), Offset(1)).await;
+        write(&shard, dir.path(), &sample_batches(), Offset(1)).await;
         for _ in 0..2 {
             let mut writer = SnapshotWriter::create(&shard.fs(), dir.path(), PARTITION).await.expect("it is begun");
             writer.write(&vec![0; 1_000_000]).await.expect("there is space");
-            let (_, offset) = read(&shard, dir.path()).await.expect("it is sound").expect("it is there");
+            let (_, offset) = read(&shard, dir.path()).await.expect("it is intact").expect("it is there");
             assert_eq!(offset, Offset(1), "the earlier one counts");
         }
         let writer = SnapshotWriter::create(&shard.fs(), dir.path(), PARTITION).await.expect("it is begun");
         writer.discard().await;
         assert!(!unfinished_path(dir.path(), PARTITION).exists());
-        write(&shard, dir.path(), &a_few(), Offset(2)).await;
-        let (_, offset) = read(&shard, dir.path()).await.expect("it is sound").expect("it is there");
+        write(&shard, dir.path(), &sample_batches(), Offset(2)).await;
+        let (_, offset) = read(&shard, dir.path()).await.expect("it is intact").expect("it is there");
         assert_eq!(offset, Offset(2));
     });
 }

@@ -1,5 +1,5 @@
-//! Records of groups whose broker assigns partitions (KIP-848): the step between the records of `ouzel_groups` and the
-//! fields that `protocol` writes. Decides nothing. Any core.
+//! Converts the records of consumer groups, whose partitions the broker assigns (KIP-848), to and from their stored
+//! form.
 
 use std::sync::Arc;
 
@@ -17,15 +17,14 @@ use ouzel_protocol::kafka::{
 use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 
 /// Returns the stored form of a record.
-pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ConsumerRecord) -> StoredGroupRecord<'a> {
+pub(super) fn to_stored<'a>(group_id: &'a GroupId, record: &'a ConsumerRecord) -> StoredGroupRecord<'a> {
     let key = ConsumerGroupKey { group_id: group_id.as_str() };
-    let of =
-        |member_id: &'a MemberId| ConsumerGroupMemberKey { group_id: group_id.as_str(), member_id: member_id.as_str() };
     match record {
         ConsumerRecord::Group(group) => StoredGroupRecord::ConsumerGroupMetadata(key, group.map(group_value)),
-        ConsumerRecord::Member(member_id, subscription) => {
-            StoredGroupRecord::MemberMetadata(of(member_id), subscription.as_deref().map(member_value))
-        }
+        ConsumerRecord::Member(member_id, subscription) => StoredGroupRecord::MemberMetadata(
+            member_key(group_id, member_id),
+            subscription.as_deref().map(member_value),
+        ),
         ConsumerRecord::TargetEpoch(epoch) => {
             let value = |epoch: Generation| TargetAssignmentMetadataValue {
                 assignment_epoch: epoch.0,
@@ -35,11 +34,12 @@ pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ConsumerRecord) -> S
         }
         ConsumerRecord::Target(member_id, target) => {
             let value = |target: &PartitionSet| TargetAssignmentMemberValue { topic_partitions: target_topics(target) };
-            StoredGroupRecord::TargetAssignmentMember(of(member_id), target.as_ref().map(value))
+            StoredGroupRecord::TargetAssignmentMember(member_key(group_id, member_id), target.as_ref().map(value))
         }
-        ConsumerRecord::Current(member_id, current) => {
-            StoredGroupRecord::CurrentMemberAssignment(of(member_id), current.as_ref().map(current_value))
-        }
+        ConsumerRecord::Current(member_id, current) => StoredGroupRecord::CurrentMemberAssignment(
+            member_key(group_id, member_id),
+            current.as_ref().map(current_value),
+        ),
         ConsumerRecord::Pattern(pattern, resolved) => {
             let key = RegularExpressionKey { group_id: group_id.as_str(), regular_expression: pattern };
             StoredGroupRecord::RegularExpression(key, resolved.as_ref().map(pattern_value))
@@ -48,7 +48,7 @@ pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ConsumerRecord) -> S
 }
 
 /// Returns the group record for a stored record, or `None` if it is of another kind or has an unknown member state.
-pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
+pub(super) fn from_stored(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
     let (group_id, record) = match stored {
         StoredGroupRecord::ConsumerGroupMetadata(key, value) => {
             (key.group_id, ConsumerRecord::Group(value.as_ref().map(group)))
@@ -78,6 +78,10 @@ pub(super) fn meaning(stored: StoredGroupRecord<'_>) -> Option<GroupRecord> {
         _ => return None,
     };
     Some(GroupRecord::Consumer { group_id: group_id.into(), record })
+}
+
+fn member_key<'a>(group_id: &'a GroupId, member_id: &'a MemberId) -> ConsumerGroupMemberKey<'a> {
+    ConsumerGroupMemberKey { group_id: group_id.as_str(), member_id: member_id.as_str() }
 }
 
 fn group_value(group: StoredConsumerGroup) -> ConsumerGroupMetadataValue {
@@ -152,22 +156,23 @@ fn current_value(current: &CurrentAssignment) -> CurrentMemberAssignmentValue<'s
 }
 
 fn current(value: &CurrentMemberAssignmentValue<'_>) -> Option<CurrentAssignment> {
-    let set = |topics: &Array<'_, CurrentTopicPartitions<'_>>| {
-        topics.iter().flat_map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
-    };
     let topics = value.assigned_partitions.iter().chain(value.partitions_pending_revocation.iter());
     let epochs = topics.flat_map(|topic| assignment_epochs(&topic));
     Some(CurrentAssignment {
         epoch: Generation(value.member_epoch),
         previous_epoch: Generation(value.previous_member_epoch),
         state: MemberState::from_repr(value.state)?,
-        assigned: set(&value.assigned_partitions),
-        revoking: set(&value.partitions_pending_revocation),
+        assigned: partition_set(&value.assigned_partitions),
+        revoking: partition_set(&value.partitions_pending_revocation),
         since: AssignmentEpochs::before(Generation(value.member_epoch), epochs),
     })
 }
 
-/// Returns the epoch in which a member got each partition of a topic, as far as the record has these epochs.
+fn partition_set(topics: &Array<'_, CurrentTopicPartitions<'_>>) -> PartitionSet {
+    topics.iter().flat_map(|topic| partitions(topic.topic_id, &topic.partitions)).collect()
+}
+
+/// Returns the epoch in which a member got each partition of a topic, if the record stores these epochs.
 fn assignment_epochs(topic: &CurrentTopicPartitions<'_>) -> Vec<(TopicPartition, Generation)> {
     let epochs = topic.assignment_epochs.iter().flatten().map(Generation);
     partitions(topic.topic_id, &topic.partitions).into_iter().zip(epochs).collect()
@@ -200,7 +205,7 @@ fn current_topics(current: &CurrentAssignment, set: &PartitionSet) -> Array<'sta
     let to_topic = |(topic_id, partitions): (TopicId, &[TopicPartition])| CurrentTopicPartitions {
         topic_id,
         partitions: numbers(partitions),
-        // Without epochs, all partitions are of the member's epoch.
+        // Without epochs, all partitions date from the member's epoch.
         assignment_epochs: (!current.since.is_empty()).then(|| epochs(partitions)),
     };
     set.topics().map(to_topic).collect()
@@ -212,7 +217,6 @@ pub(crate) fn numbers(partitions: &[TopicPartition]) -> Array<'static, i32> {
 }
 
 fn partitions(topic_id: TopicId, numbers: &Array<'_, i32>) -> Vec<TopicPartition> {
-    let partition =
-        |number: i32| Some(TopicPartition { topic_id, partition: PartitionIndex(u32::try_from(number).ok()?) });
-    numbers.iter().filter_map(partition).collect()
+    let indexes = numbers.iter().filter_map(|number| u32::try_from(number).ok());
+    indexes.map(|index| TopicPartition { topic_id, partition: PartitionIndex(index) }).collect()
 }

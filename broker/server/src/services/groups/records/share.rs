@@ -1,5 +1,4 @@
-//! Records of share groups: the step between the records of `ouzel_groups` and the fields that `protocol` writes.
-//! Decides nothing. Any core.
+//! Converts the records of share groups to and from their stored form.
 
 use std::sync::Arc;
 
@@ -11,7 +10,7 @@ use ouzel_protocol::kafka::{
 };
 
 /// Returns the stored form of a record.
-pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> StoredGroupRecord<'a> {
+pub(super) fn to_stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> StoredGroupRecord<'a> {
     let group_id = group_id.as_str();
     match record {
         ShareRecord::Group(epoch) => StoredGroupRecord::ShareGroupMetadata(
@@ -34,7 +33,7 @@ pub(super) fn stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> Stor
 }
 
 /// Returns the record of a share group; `None` for another kind of record, or for one that contradicts itself.
-pub(super) fn meaning(stored: &StoredGroupRecord<'_>) -> Option<GroupRecord> {
+pub(super) fn from_stored(stored: &StoredGroupRecord<'_>) -> Option<GroupRecord> {
     let (group_id, record) = match stored {
         StoredGroupRecord::ShareGroupMetadata(key, value) => {
             (key.group_id, ShareRecord::Group(value.as_ref().map(|value| Generation(value.epoch))))

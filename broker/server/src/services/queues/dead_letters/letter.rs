@@ -1,4 +1,4 @@
-//! The content of a dead letter: Kafka's headers, and on request a copy of its record. Any thread.
+//! Builds dead letters, which consist of Kafka's error headers and, if the group asks for it, a copy of the record.
 
 use bytes::Bytes;
 use ouzel_groups::queue::DeadRange;
@@ -8,13 +8,13 @@ use ouzel_protocol::share::DeadCause;
 use ouzel_protocol::{BatchBuilder, BatchError, BatchHeader, Codec, Dialect, Header, Offset, PartitionIndex, Record};
 use ouzel_storage::Workspace;
 
-/// Bytes of copies after which no further record is copied for a batch.
+/// Once this many bytes have been copied for a batch, no more records are added to it.
 pub(super) const COPIED_BYTES: usize = 256 * 1024;
-/// Most bytes of a letter's lengths, deltas and attributes.
+/// An upper bound on the size of a letter's lengths, deltas and attributes.
 const FRAMING_BYTES_MAX: usize = 40;
-/// Most bytes of the two lengths of a copied header.
+/// An upper bound on the size of the two length fields of a copied header.
 const HEADER_FRAMING_BYTES_MAX: usize = 8;
-/// Most headers of a record that is copied. The shard packs them in one turn.
+/// A record with more headers is not copied, because the shard packs all of them without yielding.
 const HEADER_COUNT_MAX: usize = 4096;
 
 /// The dead letter of one record.
@@ -26,13 +26,13 @@ pub(super) struct Letter {
     copy: RecordCopy,
 }
 
-/// The content of a record. A letter has all of it, or nothing.
+/// The content of a record. A letter contains either all of it or none of it.
 #[derive(Clone, Debug, Default)]
 struct RecordCopy {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// Most bytes that the copy adds to a letter.
+    /// An upper bound on the bytes that the copy adds to a letter.
     bytes: usize,
 }
 
@@ -45,9 +45,10 @@ pub(super) struct Origin<'a> {
 
 impl Letter {
     /// Returns the letters of a range, without copies.
-    pub(super) fn for_each_of(DeadRange { offsets, delivery_count, cause }: DeadRange) -> impl Iterator<Item = Self> {
-        let letter = move |offset| Self { offset: Offset(offset), delivery_count, cause, copy: RecordCopy::default() };
-        (offsets.start.0..offsets.end.0).map(letter)
+    pub(super) fn from_range(range: DeadRange) -> impl Iterator<Item = Self> {
+        let DeadRange { offsets, delivery_count, cause } = range;
+        let offsets = (offsets.start.0..offsets.end.0).map(Offset);
+        offsets.map(move |offset| Self { offset, delivery_count, cause, copy: RecordCopy::default() })
     }
 
     pub(super) fn record_bytes(&self) -> usize {
@@ -57,7 +58,7 @@ impl Letter {
 
 impl RecordCopy {
     /// Copies a record, without the headers of an earlier dead letter. Returns `None` if the record is too large.
-    fn of(record: &Record<'_>, bytes_max: usize) -> Option<Self> {
+    fn new(record: &Record<'_>, bytes_max: usize) -> Option<Self> {
         let length = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
         let headers = record.headers.clone().filter(|header| !header.key.starts_with(b"__dlq.errors."));
         let sizes = headers.clone().map(|header| HEADER_FRAMING_BYTES_MAX + header.key.len() + length(header.value));
@@ -73,8 +74,8 @@ impl RecordCopy {
 }
 
 impl Origin<'_> {
-    /// Returns a batch of the first letters, and the offsets of their records. A copy that fits into no batch is left
-    /// out. Returns `None` if no letter fits.
+    /// Returns a batch of the first letters, and the offsets of their records. If a copy is too large for any
+    /// batch, the letter goes without it. Returns `None` if no letter fits.
     pub(super) fn pack(
         &self,
         letters: Vec<Letter>,
@@ -86,11 +87,11 @@ impl Origin<'_> {
         for mut letter in letters {
             let headers = self.headers(&letter);
             let header_bytes: usize = headers.iter().map(|(name, text)| name.len() + text.len()).sum();
-            let bytes = |letter: &Letter| FRAMING_BYTES_MAX + header_bytes + letter.record_bytes();
-            if BATCH_HEADER_BYTES + bytes(&letter) > bytes_max {
+            let fixed_bytes = FRAMING_BYTES_MAX + header_bytes;
+            if BATCH_HEADER_BYTES + fixed_bytes + letter.record_bytes() > bytes_max {
                 letter.copy = RecordCopy::default();
             }
-            if builder.bytes_estimate() + bytes(&letter) > bytes_max {
+            if builder.bytes_estimate() + fixed_bytes + letter.record_bytes() > bytes_max {
                 break;
             }
 
@@ -125,10 +126,12 @@ impl Origin<'_> {
     }
 }
 
-/// Copies the records of up to `bytes_max` from a batch into their letters. Drops the letters behind [`COPIED_BYTES`].
+/// Copies records from a batch into their letters, except for records larger than `bytes_max`. Drops the remaining
+/// letters once it has copied [`COPIED_BYTES`].
 pub(super) async fn fill(
     mut workspace: Workspace,
-    (header, batch): (BatchHeader, Bytes),
+    header: BatchHeader,
+    batch: Bytes,
     mut letters: Vec<Letter>,
     bytes_max: usize,
 ) -> Result<Vec<Letter>, BatchError> {
@@ -139,7 +142,7 @@ pub(super) async fn fill(
         workspace.admit(&record).await?;
         let Ok(index) = letters.binary_search_by_key(&record.offset, |letter| letter.offset) else { continue };
 
-        letters[index].copy = RecordCopy::of(&record, bytes_max).unwrap_or_default();
+        letters[index].copy = RecordCopy::new(&record, bytes_max).unwrap_or_default();
         copied_bytes += letters[index].record_bytes();
         if copied_bytes >= COPIED_BYTES || index + 1 == letters.len() {
             letters.truncate(index + 1);
@@ -158,7 +161,7 @@ mod tests {
     /// Packs letters with values of 3,000, 500 and 500 bytes. Returns the lengths of the values in the batch.
     fn packed_values(bytes_max: usize) -> Vec<Option<usize>> {
         let dead = DeadRange { offsets: Offset(7)..Offset(10), delivery_count: 1, cause: DeadCause::Rejected };
-        let sized = Letter::for_each_of(dead).zip([3_000, 500, 500]);
+        let sized = Letter::from_range(dead).zip([3_000, 500, 500]);
         let copy = |bytes| RecordCopy { value: Some(vec![0; bytes]), bytes, ..RecordCopy::default() };
         let letters = sized.map(|(letter, bytes)| Letter { copy: copy(bytes), ..letter }).collect();
         let origin = Origin { group: "workers", topic: "jobs", partition: PartitionIndex(2) };
