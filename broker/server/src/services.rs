@@ -16,12 +16,22 @@ pub(crate) mod tiers;
 pub(crate) mod transactions;
 
 use std::rc::Rc;
+use std::sync::Arc;
+
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_protocol::{Offset, PartitionIndex};
 
 use self::backups::Backups;
+use self::coordinators::Mailboxes;
+use self::groups::Groups;
+use self::queues::Queues;
 use self::reports::Reporter;
 use self::tiers::Tiers;
-use self::transactions::ShardCoordinators;
+use self::transactions::Transactions;
 use crate::cluster::member::ShardPeers;
+use crate::config::setup::ShardSetup;
+use crate::partitions::InternalTopics;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
 
@@ -29,7 +39,9 @@ use crate::shard::tasks::Tasks;
 pub(crate) struct Services {
     pub(crate) tiers: Rc<Tiers>,
     pub(crate) backups: Rc<Backups>,
-    pub(crate) coordinators: Rc<ShardCoordinators>,
+    pub(crate) queues: Rc<Queues>,
+    pub(crate) groups: Rc<Groups>,
+    pub(crate) transactions: Rc<Transactions>,
     pub(crate) reporter: Rc<Reporter>,
 }
 
@@ -37,8 +49,10 @@ impl Services {
     /// Starts all services, each after those that it uses. `member` is `None` on a node without a peer port.
     pub(crate) fn start(
         state: &Rc<ShardState>,
+        setup: &ShardSetup,
         member: Option<&Rc<ShardPeers>>,
-        coordinators: Rc<ShardCoordinators>,
+        group_mailboxes: Mailboxes<Groups>,
+        transaction_mailboxes: Mailboxes<Transactions>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
         comparisons::replica::add_routes(state);
@@ -52,14 +66,36 @@ impl Services {
         let tiers = Tiers::start(state, tasks);
         let backups = Backups::start(state, &tiers, tasks);
 
-        // Coordinators.
-        coordinators.add_routes();
-        groups::share_calls::add_routes(&coordinators.groups);
-        state.routes.add(state, queues::dead_letters::append);
-        let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
-        tasks.spawn_vital("watch of ongoing transactions", watch);
+        let queues = Queues::start(state);
+        let groups = Groups::start(state, setup, group_mailboxes, member.is_some(), tasks);
+        let transactions = Transactions::start(state, setup, &groups, transaction_mailboxes, member.is_some(), tasks);
+        if state.index == ShardIndex(0) {
+            state.shard.spawn(coordinators::remove_stray_snapshots(Rc::clone(state)));
+        }
 
-        let reporter = Reporter::start(state, &tiers, &backups);
-        Rc::new(Self { tiers, backups, coordinators, reporter })
+        let reporter = Reporter::start(state, &tiers, &backups, &queues);
+        Rc::new(Self { tiers, backups, queues, groups, transactions, reporter })
+    }
+
+    /// Tells the services that the shard has applied new metadata, in which the topics in `deleted` no longer exist.
+    pub(crate) fn metadata_changed(&self, deleted: &[&Arc<Topic>]) {
+        self.groups.metadata_changed(deleted);
+        self.transactions.metadata_changed(deleted);
+    }
+
+    /// Fails the requests that are waiting for other clients, so that they do not delay the shutdown.
+    pub(crate) fn stop(&self) {
+        self.groups.stop();
+        self.transactions.stop();
+    }
+}
+
+impl InternalTopics for Services {
+    fn tombstones_end(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
+        if topic == OFFSETS_TOPIC {
+            self.groups.tombstones_end(partition)
+        } else {
+            self.transactions.tombstones_end(partition)
+        }
     }
 }

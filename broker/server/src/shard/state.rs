@@ -41,7 +41,6 @@ use crate::shard::partition_state::PartitionState;
 use crate::shard::probes::Probes;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::requests_in_flight::RequestsInFlight;
-use crate::shard::share_partitions::SharePartitions;
 use crate::shard::topic_table::TopicTable;
 
 /// The state that the tasks of a serving shard share.
@@ -80,8 +79,6 @@ pub(crate) struct ShardState {
     pub(crate) security: Arc<Security>,
     /// What this shard remembers about partitions besides their logs.
     pub(crate) partitions: PartitionState,
-    /// The partitions of this shard that share sessions use.
-    pub(crate) share_partitions: SharePartitions,
     /// The handler of queries for the admin server, which needs the coordinators too.
     pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
@@ -131,7 +128,6 @@ impl ShardState {
             security: Arc::clone(&setup.security),
             declared_topics: DeclaredTopics::new(setup),
             partitions: PartitionState::new(setup.store.producers_max),
-            share_partitions: SharePartitions::new(budget.part_bytes / 2),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use crate::services::backups::Backups;
+use crate::services::queues::Queues;
 use crate::services::tiers::Tiers;
 use crate::shard::state::ShardState;
 
@@ -11,4 +12,5 @@ pub(crate) struct Reporter {
     pub(super) state: Rc<ShardState>,
     pub(super) tiers: Rc<Tiers>,
     pub(super) backups: Rc<Backups>,
+    pub(super) queues: Rc<Queues>,
 }

@@ -50,6 +50,7 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
         has_synced: has_synced(&state),
     };
 
+    reporter.queues.report(&mut report);
     reporter.backups.report(&mut report);
     reporter.tiers.report(&mut report);
     report.warnings.extend(queried);

@@ -1,4 +1,4 @@
-//! Connects the coordinator of `ouzel_transactions` to the shard that runs it. Decides nothing.
+//! Adapts the state machine of `ouzel_transactions` to the coordinator runtime.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,21 +15,24 @@ use ouzel_transactions::{IdCursor, Response, TransactionCoordinator, Transaction
 use crate::config::cluster_values;
 use crate::memory::state_memory::{Charge, StateMemory};
 use crate::services::coordinators::{EffectsOf, StateMachine};
+use crate::services::groups::Groups;
 use crate::services::transactions::producer_ids::ProducerIds;
 use crate::shard::state::ShardState;
 
-/// The part that all coordinators of transactions on a shard have in common.
+/// The state that all transaction coordinators of a shard share.
 pub(crate) struct SharedByTransactions {
     epoch_max: ProducerEpoch,
     pub(super) counts: Rc<TransactionCounts>,
     /// The source of ids for idempotent and transactional producers.
-    pub(crate) producer_ids: ProducerIds,
+    pub(super) producer_ids: ProducerIds,
+    /// The group coordinators, which take part in the transactions that commit offsets.
+    pub(super) groups: Rc<Groups>,
 }
 
 impl SharedByTransactions {
-    pub(crate) fn new(state: &ShardState, epoch_max: ProducerEpoch) -> Self {
+    pub(super) fn new(state: &ShardState, groups: &Rc<Groups>, epoch_max: ProducerEpoch) -> Self {
         let producer_ids = ProducerIds::new(&state.shard, state.node, state.index);
-        Self { epoch_max, counts: Rc::default(), producer_ids }
+        Self { epoch_max, counts: Rc::default(), producer_ids, groups: Rc::clone(groups) }
     }
 }
 
@@ -81,7 +84,7 @@ impl StateMachine for TransactionCoordinator {
         TransactionCoordinator::start(self, now)
     }
 
-    /// The slices of the coordinator are smaller than any that a snapshot asks for.
+    /// Ignores the limit, because the coordinator's own slices are always smaller.
     fn next_slice(&self, cursor: &mut IdCursor, _: usize) -> Option<Vec<TransactionRecord>> {
         Some(self.slice(cursor)?.into_iter().map(|(id, state)| TransactionRecord { id, state: Some(state) }).collect())
     }
@@ -106,7 +109,7 @@ impl StateMachine for TransactionCoordinator {
         self.set_config(cluster_values::transaction_config(&image, shared.epoch_max));
     }
 
-    /// A deleted participant only needs no marker.
+    /// There is nothing to forget, because deleted partitions are simply skipped when markers are written.
     fn refers_to_topics(&self) -> bool {
         false
     }
