@@ -36,9 +36,10 @@ use crate::peers::links::Peer;
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
-use crate::services::{comparisons, moves};
+use crate::services::moves;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ControllerMessage;
+use crate::shard::differing;
 
 use copy::pull::Puller;
 use member::ShardPeers;
@@ -122,7 +123,7 @@ async fn tick(member: Rc<ShardPeers>) {
         }
 
         let is_informed = state.topics.leaders().is_informed;
-        let differing = comparisons::marks::differing_sets(state);
+        let differing = differing::differing_sets(state);
         state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));
         let used_bytes = state.memory.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
@@ -153,7 +154,7 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state, &member.throttled_until_ns);
-    comparisons::marks::load(state).await;
+    differing::load(state).await;
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {

@@ -41,11 +41,11 @@ impl Services {
         coordinators: Rc<ShardCoordinators>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
-        comparisons::replica::add_routes(state);
+        comparisons::handlers::add_routes(state);
         if member.is_some() {
             tasks.spawn_vital("comparison", comparisons::background::comparer(Rc::clone(state)));
         }
-        moves::calls::add_routes(state);
+        moves::cutover::add_routes(state);
         state.shard.spawn(repair::run(Rc::clone(state), member.cloned()));
 
         // Tiered storage and backups.

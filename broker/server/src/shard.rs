@@ -11,6 +11,7 @@ pub(crate) mod connection_memory;
 pub(crate) mod controller;
 pub(crate) mod controller_messages;
 mod declared_topics;
+pub(crate) mod differing;
 pub(crate) mod excerpts;
 pub(crate) mod forming;
 pub(crate) mod large_reads;

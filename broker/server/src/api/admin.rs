@@ -6,7 +6,6 @@ pub(crate) mod reading;
 pub(crate) mod shard_handle;
 mod share_progress;
 pub(crate) mod snapshots;
-pub(crate) mod verifications;
 pub(crate) mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +25,6 @@ pub use snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
-pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
 pub use view::{SetSummary, View};
 
 pub use crate::limits::{
@@ -41,6 +39,7 @@ pub use crate::security::keys::Keys;
 pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::MissingSecurity;
+pub use crate::services::comparisons::verifications::{NodeDifference, VerificationOptions, VerificationReport};
 pub use crate::services::coordinators::{CoordinatorError, partition_of};
 pub use crate::services::reports::bucket::BucketSnapshot;
 pub use crate::services::reports::security::SecurityReports;

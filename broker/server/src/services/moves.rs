@@ -1,12 +1,12 @@
 //! Moves partitions to other nodes (rules V in `docs/rules.md`).
 //!
 //! `driver.rs` takes the steps on the metadata leader. Meanwhile `copier.rs` copies the records on each new node,
-//! `leaving.rs` verifies the remaining replicas on each node that gives its own up, and `calls.rs` responds to the
+//! `leaving.rs` verifies the remaining replicas on each node that gives its own up, and `cutover.rs` responds to the
 //! driver. `unclean_election.rs` takes partitions out of assignments that cannot take these steps any more, and
 //! `measuring.rs` measures the traffic.
 
-pub(crate) mod calls;
 pub(crate) mod copier;
+pub(crate) mod cutover;
 pub(crate) mod driver;
 pub(crate) mod leaving;
 pub(crate) mod measuring;

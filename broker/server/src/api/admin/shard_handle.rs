@@ -21,12 +21,12 @@ use crate::api::admin::reading::{self, ReadPart, ReadStart};
 use crate::api::admin::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
-use crate::api::admin::verifications::{VerificationOptions, VerificationReport};
 use crate::api::admin::view::View;
 use crate::limits;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
+use crate::services::comparisons::verifications::{VerificationOptions, VerificationReport};
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
@@ -186,13 +186,13 @@ impl ShardHandle {
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.
     pub fn move_progress(&self) -> PendingResponse<(CopyProgress, Option<MoveEstimate>)> {
         self.send(Call::<ShardParts>::in_task(async |here| {
-            join(moves::calls::progress(&here.state), estimate(&here.state)).await
+            join(moves::cutover::progress(&here.state), estimate(&here.state)).await
         }))
     }
 
     /// Requests the sizes and the traffic at each node. Only shard 0 has links to all nodes.
     pub fn usage_of_nodes(&self) -> PendingResponse<Usage> {
-        self.send(Call::<ShardParts>::in_task(async |here| moves::calls::usage(&here.state).await))
+        self.send(Call::<ShardParts>::in_task(async |here| moves::cutover::usage(&here.state).await))
     }
 
     /// Plans the unclean election from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester

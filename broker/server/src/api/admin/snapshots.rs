@@ -28,12 +28,12 @@ use ouzel_runtime::{Shard, Stalls, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 
 use crate::api::admin::share_progress::ShareProgress;
-use crate::api::admin::verifications::Verifications;
 use crate::connection::connections::Connections;
 use crate::limits;
 use crate::memory::state_memory::StateUsage;
 use crate::partitions::log::PartitionLog;
 use crate::requests::query_service::QueryService;
+use crate::services::comparisons::verifications::Verifications;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::reports::bucket::{self, BucketSnapshot};

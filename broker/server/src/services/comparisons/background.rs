@@ -10,7 +10,7 @@ use std::time::Duration;
 use ouzel_broker_core::{ClusterKey, Partition};
 use ouzel_protocol::Offset;
 
-use super::Replicas;
+use super::replicas::Replicas;
 use crate::limits;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;

@@ -10,7 +10,7 @@ use ouzel_broker_core::verification::{ReplicaVerification, VerificationError};
 use ouzel_protocol::peer::DigestResponse;
 use ouzel_protocol::{NodeId, Offset, PartitionId, SetId};
 
-use super::{PATIENCE, RETRY, Replicas, StopReason};
+use super::replicas::{self, PATIENCE, RETRY, Replicas, StopReason};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
@@ -22,7 +22,8 @@ const SLICE: Duration = Duration::from_millis(500);
 /// Begins to verify the replicas of a partition on `nodes`, which must have the records below `end`.
 pub(crate) fn begin(image: &MetadataImage, id: PartitionId, nodes: Vec<NodeId>, end: Offset) -> ReplicaVerification {
     // A partition with chunks is not compacted yet, regardless of its settings (rule B9).
-    let is_compacted = !image.has_chunks(id) && image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
+    let is_compacted =
+        !image.has_chunks(id) && image.locate(id).is_some_and(|(topic, ..)| replicas::is_compacted(topic));
     ReplicaVerification::new(id, nodes, is_compacted, end)
 }
 

@@ -18,7 +18,7 @@ use ouzel_protocol::peer::{ArriveRequest, FrozenEnd, MoveEstimate, MoveRequest};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::{calls, measuring};
+use super::{cutover, measuring};
 use crate::cluster::member::ShardPeers;
 use crate::peers::call::RpcError;
 use crate::peers::calls::{AwaitRecords, FREEZE_TIME_MAX, GetFinalOffsets};
@@ -184,7 +184,7 @@ impl Driver {
 
     /// Returns the commands that even out the disks or the traffic. Plans on a worker thread.
     async fn plan_by_usage(&self, state: &ShardState) -> Vec<Command> {
-        let mut usage = calls::usage(state).await;
+        let mut usage = cutover::usage(state).await;
         // A node that has left took its history along. The others must have measured its partitions for a whole period.
         if state.shard.now() < self.nodes_changed_at + 2 * measuring::period(state) {
             usage.traffic.clear();
@@ -222,7 +222,7 @@ impl Driver {
             carry_out(state, command).await;
         }
         if ClusterView::of(member, self.lifted).situation().frozen().is_empty() {
-            let progress = calls::progress(state).await;
+            let progress = cutover::progress(state).await;
             let known = ClusterView::of(member, self.lifted);
             self.observe(state, &known, &progress);
             let failures = |id| match self.backoffs.get(&id) {
@@ -257,8 +257,8 @@ impl Driver {
         }
 
         // In this order, bytes that arrive meanwhile do not count twice.
-        let reports = calls::reports(state).await;
-        let copies = calls::progress(state).await;
+        let reports = cutover::reports(state).await;
+        let copies = cutover::progress(state).await;
         for command in space::redirect(&image, &copies, &reports) {
             if let Command::CancelMoves { partitions, .. } = &command {
                 tracing::info!(

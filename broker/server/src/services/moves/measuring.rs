@@ -7,7 +7,7 @@ use ouzel_broker_core::ClusterKey;
 use ouzel_broker_core::traffic::{BUSIEST_COUNT_MAX, PERIOD_COUNT, TrafficMeter};
 use ouzel_runtime::timeout_at;
 
-use super::calls::of_all_shards;
+use super::cutover::of_all_shards;
 use crate::cluster::member::ShardPeers;
 use crate::requests::paced::offload_if;
 use crate::shard::state::ShardState;

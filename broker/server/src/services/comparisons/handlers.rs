@@ -9,11 +9,12 @@ use ouzel_protocol::peer::{Difference, DigestRequest, DigestResponse, Verdict};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId};
 use ouzel_storage::{DigestScope, StorageError};
 
-use super::marks;
+use super::replicas;
 use crate::limits;
 use crate::peers::call::{CallError, CallResult};
 use crate::peers::calls::{ApplyVerdict, GetDigests};
 use crate::requests::partition_requests::PartitionRef;
+use crate::shard::differing;
 use crate::shard::state::ShardState;
 
 /// Shortest pause after a response in the background.
@@ -62,7 +63,7 @@ async fn digests(state: Rc<ShardState>, id: PartitionId, request: DigestRequest)
 
     // Each replica of a compacted partition has its own placeholders, which say nothing about lost records.
     let image = state.topics.image();
-    let is_compacted = image.locate(id).is_some_and(|(topic, ..)| super::is_compacted(topic));
+    let is_compacted = image.locate(id).is_some_and(|(topic, ..)| replicas::is_compacted(topic));
     let has_placeholders = !is_compacted || image.has_chunks(id);
     let scope = DigestScope { is_by_record, has_placeholders };
     let read = state.store.digests(id, from..end, scope).await;
@@ -110,7 +111,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
         if marked.borrow_mut().remove(&id).is_some() {
             tracing::info!(%topic, partition, "this node's replica agrees with the others again");
         }
-        marks::remove(&state, id).await;
+        differing::remove(&state, id).await;
         return Ok(());
     };
     if marked.borrow_mut().insert(id, PartitionRef { topic_id, partition: index }).is_none() {
@@ -123,7 +124,7 @@ async fn take_verdict(state: Rc<ShardState>, id: PartitionId, verdict: Verdict) 
             "this node's replica differs from the others, so it is giving up leadership: run `ouzel cluster verify`"
         );
     }
-    marks::store(&state, id).await;
+    differing::store(&state, id).await;
     if repairs {
         tracing::warn!(%topic, partition, from = from.0, end = end.0, "replacing records that differ, as requested");
         // A repair replaces whole batches.

@@ -16,9 +16,9 @@ use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
+use super::replicas::{Outcome, Replicas, StopReason};
 use crate::partitions::log::PartitionLog;
 use crate::requests::partition_requests::PartitionRef;
-use crate::services::comparisons::{Outcome, Replicas, StopReason};
 use crate::shard::state::ShardState;
 
 /// Verifications that run at once.
@@ -129,7 +129,7 @@ impl Default for Verifications {
 
 impl Verifications {
     /// Begins to compare the partitions of one topic, or of all.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         self: &Rc<Self>,
         state: &Rc<ShardState>,
         topic: Option<&str>,
@@ -173,7 +173,7 @@ impl Verifications {
     }
 
     /// Returns the report of a verification, and keeps that running.
-    pub(super) fn report(&self, id: u64) -> Option<VerificationReport> {
+    pub(crate) fn report(&self, id: u64) -> Option<VerificationReport> {
         let all = self.all.borrow();
         let verification = all.iter().find(|verification| verification.report.borrow().id == id)?;
         verification.asked_at.set(verification.state.shard.now());

@@ -35,7 +35,7 @@ pub(crate) async fn load(state: &ShardState) {
 }
 
 /// Stores a mark durably. After a failure, the next verdict tries again.
-pub(super) async fn store(state: &ShardState, id: PartitionId) {
+pub(crate) async fn store(state: &ShardState, id: PartitionId) {
     let fs = state.shard.fs();
     let directory = differing_dir(state.store.data_dir());
     let stored = async {
@@ -47,7 +47,7 @@ pub(super) async fn store(state: &ShardState, id: PartitionId) {
     warn_unless(ErrorKind::AlreadyExists, state, id, stored.await);
 }
 
-pub(super) async fn remove(state: &ShardState, id: PartitionId) {
+pub(crate) async fn remove(state: &ShardState, id: PartitionId) {
     warn_unless(ErrorKind::NotFound, state, id, state.shard.fs().remove_file(&path(state, id)).await);
 }
 
