@@ -36,10 +36,8 @@ use crate::peers::links::Peer;
 use crate::replication::local::LocalReplica;
 use crate::replication::machine::Machine;
 use crate::replication::tasks;
-use crate::services::moves;
 use crate::shard::controller::Controller;
 use crate::shard::controller_messages::ControllerMessage;
-use crate::shard::differing;
 
 use copy::pull::Puller;
 use member::ShardPeers;
@@ -66,9 +64,6 @@ pub(crate) fn start(
         member.spawn(gossip::watch_metadata(Rc::clone(member)));
         member.spawn(batch_limits::report(Rc::clone(member)));
         member.spawn_in_background(plain_links::close(Rc::clone(member)));
-        member.spawn(moves::report_disk(Rc::clone(member)));
-        member.spawn_in_background(moves::measuring::measure(Rc::clone(member)));
-        member.spawn(moves::driver::drive(Rc::clone(member)));
         member
             .spawn(relay::keep_relay_routes(Rc::clone(member), |member| Message::Gossip(gossip::news(&member.state))));
         metadata_set::machine(&member.state, controller)
@@ -80,8 +75,6 @@ pub(crate) fn start(
     member.spawn(connect::accept(Rc::clone(member), listener));
     member.spawn(gossip::spread(Rc::clone(member)));
     member.spawn(log_starts::follow(Rc::clone(member)));
-    member.spawn_in_background(moves::copier::follow(Rc::clone(member)));
-    member.spawn_in_background(moves::leaving::verify(Rc::clone(&member.state)));
     member.spawn(tick(Rc::clone(member)));
 }
 
@@ -123,7 +116,7 @@ async fn tick(member: Rc<ShardPeers>) {
         }
 
         let is_informed = state.topics.leaders().is_informed;
-        let differing = differing::differing_sets(state);
+        let differing = state.partitions.differing.sets(&state.store, &state.topics.image());
         state.replicas.borrow().iter().for_each(|(set, replica)| replica.tick(is_informed, differing.contains(set)));
         let used_bytes = state.memory.replica_pools.used_bytes();
         if std::mem::replace(&mut counted_bytes, used_bytes) != used_bytes {
@@ -154,7 +147,7 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
     let state = &member.state;
     let mut stored = state.store.stored_sets();
     let puller = Puller::new(state, &member.throttled_until_ns);
-    differing::load(state).await;
+    state.partitions.differing.load(&state.shard.fs(), &state.store, &state.topics, state.node).await;
     loop {
         let image = state.topics.image();
         if let Some(reason) = member.displaced_by(&image) {

@@ -20,6 +20,9 @@ use std::rc::Rc;
 use ouzel_protocol::ShardIndex;
 
 use self::backups::{schedule, upkeep};
+use self::comparisons::Comparisons;
+use self::moves::Moves;
+use self::repair::Repair;
 use self::reports::Reporter;
 use self::tiers::{audit, reporter, uploader};
 use self::transactions::ShardCoordinators;
@@ -29,6 +32,8 @@ use crate::shard::tasks::Tasks;
 
 /// The services of one shard. They handle calls for as long as this value exists.
 pub(crate) struct Services {
+    pub(crate) comparisons: Rc<Comparisons>,
+    pub(crate) moves: Rc<Moves>,
     pub(crate) coordinators: Rc<ShardCoordinators>,
     pub(crate) reporter: Rc<Reporter>,
 }
@@ -41,12 +46,9 @@ impl Services {
         coordinators: Rc<ShardCoordinators>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
-        comparisons::handlers::add_routes(state);
-        if member.is_some() {
-            tasks.spawn_vital("comparison", comparisons::background::comparer(Rc::clone(state)));
-        }
-        moves::cutover::add_routes(state);
-        state.shard.spawn(repair::run(Rc::clone(state), member.cloned()));
+        let comparisons = Comparisons::start(state, member, tasks);
+        let moves = Moves::start(state, member);
+        let repair = Repair::start(state, member);
 
         // Tiered storage and backups.
         backups::add_routes(state);
@@ -71,7 +73,7 @@ impl Services {
         let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
         tasks.spawn_vital("watch of ongoing transactions", watch);
 
-        let reporter = Reporter::start(state);
-        Rc::new(Self { coordinators, reporter })
+        let reporter = Reporter::start(state, Rc::clone(&comparisons), repair);
+        Rc::new(Self { comparisons, moves, coordinators, reporter })
     }
 }

@@ -39,7 +39,7 @@ pub use crate::security::keys::Keys;
 pub use crate::security::logins::{AuthenticationOrigin, TOO_MANY_FAILURES};
 pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode};
 pub use crate::security::violations::MissingSecurity;
-pub use crate::services::comparisons::verifications::{NodeDifference, VerificationOptions, VerificationReport};
+pub use crate::services::comparisons::{NodeDifference, VerificationOptions, VerificationReport};
 pub use crate::services::coordinators::{CoordinatorError, partition_of};
 pub use crate::services::reports::bucket::BucketSnapshot;
 pub use crate::services::reports::security::SecurityReports;

@@ -391,7 +391,6 @@ impl Lifecycle {
             groups: Rc::clone(groups),
             transactions: Rc::clone(transactions),
             connections: Rc::clone(&connections),
-            verifications: Rc::default(),
             _queries: Queries::start(groups, &connections),
         };
         tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));

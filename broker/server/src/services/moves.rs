@@ -1,37 +1,65 @@
-//! Moves partitions to other nodes (rules V in `docs/rules.md`).
+//! Moves partitions to other nodes (see `docs/rules/moves.md`).
 //!
-//! `driver.rs` takes the steps on the metadata leader. Meanwhile `copier.rs` copies the records on each new node,
-//! `leaving.rs` verifies the remaining replicas on each node that gives its own up, and `cutover.rs` responds to the
-//! driver. `unclean_election.rs` takes partitions out of assignments that cannot take these steps any more, and
-//! `measuring.rs` measures the traffic.
+//! `driver.rs` runs on the metadata leader and takes each move through its steps. While `copier.rs` copies the records
+//! to each new node, `leaving.rs` verifies the remaining replicas on each node that gives up its own, and `progress.rs`
+//! tells the driver how far they are. The driver then freezes the partitions briefly, and `cutover.rs` makes sure that
+//! the new nodes have every record.
+//!
+//! `measuring.rs` collects the disk usage and traffic that balancing is based on. `unclean_election.rs` rescues the
+//! partitions that cannot be moved this way because too many of their nodes are lost.
 
 pub(crate) mod copier;
-pub(crate) mod cutover;
-pub(crate) mod driver;
-pub(crate) mod leaving;
-pub(crate) mod measuring;
+mod cutover;
+mod driver;
+mod leaving;
+mod measuring;
+mod progress;
+mod service;
 pub(crate) mod unclean_election;
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use ouzel_broker_core::Command;
+use ouzel_protocol::ShardIndex;
 
+pub(crate) use self::service::Moves;
 use crate::cluster::member::ShardPeers;
-use crate::shard::metadata_changes::propose;
+use crate::shard::state::ShardState;
 
-const RETRY: Duration = Duration::from_millis(100);
+impl Moves {
+    /// Registers the handlers and, on a member of a cluster, starts the tasks. They stop together with the replicas.
+    pub(crate) fn start(state: &Rc<ShardState>, member: Option<&Rc<ShardPeers>>) -> Rc<Self> {
+        let moves = Rc::new(Self::new(state));
+        moves.add_routes();
+        let Some(member) = member else { return moves };
 
-/// Tells the cluster the size of this node's disk, which limits its share. Runs on shard 0.
-pub(crate) async fn report_disk(member: Rc<ShardPeers>) {
-    let state = &member.state;
-    let node = state.node;
-    state.topics.until(|| state.topics.leaders().is_started).await;
-    // Without the size, only the cores count.
-    let Ok(bytes) = state.shard.fs().total_bytes(state.store.data_dir()).await else { return };
-    while state.topics.image().traits(node).disk_bytes != Some(bytes)
-        && propose(state, Command::SetDiskSize { node, bytes }).await.is_err()
-    {
-        state.shard.sleep(RETRY).await;
+        if state.index == ShardIndex(0) {
+            member.spawn(measuring::report_disk_size(Rc::clone(state)));
+            member.spawn_in_background(Rc::clone(&moves).measure_traffic());
+            member.spawn(driver::run(Rc::clone(&moves), Rc::clone(member)));
+        }
+        member.spawn_in_background(copier::run(Rc::clone(&moves), Rc::clone(member)));
+        member.spawn_in_background(leaving::verify(Rc::clone(state)));
+        moves
+    }
+
+    fn add_routes(self: &Rc<Self>) {
+        let routes = &self.state.routes;
+        routes.add(self, Self::get_extents);
+
+        routes.add(self, Self::get_move_progress);
+        routes.add(self, Self::get_shard_progress);
+        routes.add(self, Self::get_move_estimate);
+
+        routes.add(self, Self::get_final_offsets);
+        routes.add(self, Self::fence_partitions);
+        routes.add(self, Self::await_records);
+        routes.add(self, Self::finish_arrival);
+
+        routes.add(self, Self::get_disk_use);
+        routes.add(self, Self::get_partition_sizes);
+        routes.add(self, Self::begin_traffic_period);
+
+        routes.add(self, Self::get_surviving_offsets);
+        routes.add(self, Self::get_shard_survivors);
     }
 }

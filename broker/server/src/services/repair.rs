@@ -1,12 +1,12 @@
-//! Repairs the damaged segments of this shard from other replicas, one at a time. `storage/src/repair.rs` rewrites
-//! them. Does nothing while no damage is known. Lives on every shard, also of a single node.
+//! Repairs the damaged segments of a shard, one at a time, with records from other replicas. This file finds the
+//! records, and `storage/src/repair.rs` rewrites the segment. The service also runs on a single node.
 //!
-//! Records are given up only if every other replica lacks them too, and if the operator has accepted their loss
-//! (rule G20). Otherwise the repair is tried again for ever, and the status names its obstacle.
+//! Records are only given up if no other replica has them either and the operator has accepted their loss (rule G20).
+//! Otherwise the repair is retried forever, and the status explains what it is waiting for.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::mem::discriminant;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{Discriminant, discriminant};
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
@@ -23,185 +23,257 @@ use ouzel_protocol::{NodeId, Offset, PartitionId, PartitionIndex};
 use ouzel_storage::{DamagedRange, ProvenRange, RepairOutcome, StorageError};
 
 use crate::cluster::member::ShardPeers;
+use crate::partitions::replica_reads::{self, Found};
 use crate::peers::call::PeerCall;
 use crate::peers::calls::GetIntactBatches;
 use crate::services::moves::copier;
 use crate::shard::loss_batch::loss_batch;
 use crate::shard::remains::remove_group_snapshots;
+use crate::shard::report::{ShardReport, WARNING_COUNT_MAX};
 use crate::shard::state::ShardState;
 
-use crate::partitions::replica_reads::{self, Found};
-
-/// The pause after a round that has left damage. It doubles while no round repairs anything.
+/// The pause between two rounds. It doubles for as long as no round repairs anything.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Time after which the log repeats that a repair cannot end.
-const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// How often the log repeats that a repair is stuck.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The most bytes that one request asks another replica for.
 const COPY_BYTES: usize = 1024 * 1024;
 
-/// A partition with damage.
+/// The service that repairs damaged segments.
+pub(crate) struct Repair {
+    state: Rc<ShardState>,
+    /// `None` on a single node, which has nobody to copy from.
+    member: Option<Rc<ShardPeers>>,
+    /// A warning for each partition that the last round could not repair.
+    warnings: RefCell<BTreeMap<PartitionId, Finding>>,
+}
+
 #[derive(Clone, Copy)]
 struct DamagedPartition<'a> {
+    id: PartitionId,
     topic: &'a Topic,
     index: PartitionIndex,
 }
 
-/// The reason why a repair has not ended.
+/// The reason why a repair is stuck.
 enum StopReason {
     NoResponse(Range<Offset>),
     NoCopy(Range<Offset>),
-    /// No other node has a replica to ask for, so nothing was tried.
+    /// There is no other replica to ask, so nothing was tried.
     OnlyReplica(Range<Offset>),
     DiskFull,
     Disk(StorageError),
 }
 
-/// Repairs segments until the broker stops. A single node is no `member` of a cluster.
-pub(crate) async fn run(state: Rc<ShardState>, member: Option<Rc<ShardPeers>>) {
-    let mut pause = PAUSE_MIN;
-    let mut logged = BTreeMap::new();
-    let mut logged_since = state.shard.now();
-    while !state.stopping.is_set() {
-        let damaged = state.store.damaged_ranges();
-        if damaged.is_empty() {
-            state.repair_waits.take();
-            select(pin!(state.store.damage_changed()), pin!(state.stopping.wait())).await;
-            pause = PAUSE_MIN;
-            continue;
-        }
-        if state.shard.now() > logged_since + REPORT_EVERY {
-            (logged, logged_since) = (BTreeMap::new(), state.shard.now());
-        }
+/// The kind of reason that was last logged for each partition.
+type LoggedReasons = BTreeMap<PartitionId, Discriminant<StopReason>>;
+/// The ranges that no replica has, as a map from the first offset to the end.
+type LostRanges = BTreeMap<Offset, Offset>;
 
-        let mut waits = BTreeMap::new();
-        for damage in &damaged {
+impl Repair {
+    /// Starts the task that repairs segments. It is never cancelled, but ends by itself when the broker stops.
+    pub(crate) fn start(state: &Rc<ShardState>, member: Option<&Rc<ShardPeers>>) -> Rc<Self> {
+        let repair = Rc::new(Self { state: Rc::clone(state), member: member.cloned(), warnings: RefCell::default() });
+        state.shard.spawn(Rc::clone(&repair).run());
+        repair
+    }
+
+    /// Adds warnings about the partitions that are still damaged because their repair is stuck.
+    pub(crate) fn report(&self, report: &mut ShardReport) {
+        let damaged: BTreeSet<_> = self.state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
+        let warnings = self.warnings.borrow();
+        report.warnings.extend(damaged.iter().filter_map(|id| warnings.get(id)).take(WARNING_COUNT_MAX).cloned());
+    }
+
+    async fn run(self: Rc<Self>) {
+        let state = &self.state;
+        let mut pause = PAUSE_MIN;
+        let mut logged = LoggedReasons::new();
+        let mut logged_since = state.shard.now();
+        while !state.stopping.is_set() {
+            let damaged = state.store.damaged_ranges();
+            if damaged.is_empty() {
+                self.warnings.take();
+                select(pin!(state.store.damage_changed()), pin!(state.stopping.wait())).await;
+                pause = PAUSE_MIN;
+                continue;
+            }
+
+            if state.shard.now() > logged_since + LOG_INTERVAL {
+                logged.clear();
+                logged_since = state.shard.now();
+            }
+            if self.run_round(&damaged, &mut logged).await {
+                pause = PAUSE_MIN;
+            }
+
+            state.stops_within(pause).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    /// Tries to repair each damaged segment once. Returns whether any of them was repaired.
+    async fn run_round(&self, damaged: &[DamagedRange], logged: &mut LoggedReasons) -> bool {
+        let state = &self.state;
+        let mut has_repaired = false;
+        let mut warnings = BTreeMap::new();
+        for damage in damaged {
             let id = damage.partition;
             let image = state.topics.image();
             let Some((topic, index, _)) = image.locate(id) else { continue };
-            let partition = DamagedPartition { topic, index };
-            match repair(&state, member.as_ref(), partition, damage).await {
-                Ok(true) => pause = PAUSE_MIN,
-                Err(obstacle) if !waits.contains_key(&id) => {
-                    if logged.insert(id, discriminant(&obstacle)) != Some(discriminant(&obstacle)) {
-                        obstacle.log(&state, partition);
+            let partition = DamagedPartition { id, topic, index };
+
+            match self.repair_segment(partition, damage).await {
+                Ok(is_repaired) => has_repaired |= is_repaired,
+                Err(reason) if !warnings.contains_key(&id) => {
+                    if logged.insert(id, discriminant(&reason)) != Some(discriminant(&reason)) {
+                        reason.log(state, partition);
                     }
-                    waits.insert(id, obstacle.finding(state.node, partition));
+                    warnings.insert(id, reason.finding(state.node, partition));
                 }
-                Ok(false) | Err(_) => {}
+                Err(_) => {}
             }
         }
-        state.repair_waits.replace(waits);
-        state.stops_within(pause).await;
-        pause = (2 * pause).min(PAUSE_MAX);
-    }
-}
 
-/// Tries to repair one segment. Returns `false` if the log has changed meanwhile.
-async fn repair(
-    state: &ShardState,
-    member: Option<&Rc<ShardPeers>>,
-    DamagedPartition { topic, index }: DamagedPartition<'_>,
-    damage: &DamagedRange,
-) -> Result<bool, StopReason> {
-    let id = damage.partition;
-    let accepts_loss = topic.config.rules().accepts_loss;
-    if !accepts_loss && has_one_replica(state, id) {
-        return Err(StopReason::OnlyReplica(damage.offsets.clone()));
-    }
-    // A repair needs space before it frees any. Consumers get the records of other replicas meanwhile.
-    if state.store.refuses_appends() {
-        return Err(StopReason::DiskFull);
+        self.warnings.replace(warnings);
+        has_repaired
     }
 
-    // The ends of the ranges that all replicas lack, by their first offsets.
-    let lost = RefCell::new(BTreeMap::new());
-    let copy = async |Range { start: from, end }: Range<Offset>| {
-        let found = match member {
-            Some(member) => ask(member, Extent { partition: id, from, end }).await,
-            None => Found::Nowhere { end },
-        };
-        match found {
+    /// Tries to repair one segment. Returns `false` if the log has changed in the meantime.
+    async fn repair_segment(&self, damaged: DamagedPartition<'_>, damage: &DamagedRange) -> Result<bool, StopReason> {
+        let state = &self.state;
+        if !damaged.accepts_loss() && self.has_one_replica(damaged.id) {
+            return Err(StopReason::OnlyReplica(damage.offsets.clone()));
+        }
+        // A repair needs space before it frees any. Until then, consumers get the records from other replicas.
+        if state.store.refuses_appends() {
+            return Err(StopReason::DiskFull);
+        }
+
+        let lost = RefCell::new(LostRanges::new());
+        let outcome = state.store.repair(damage, async |offsets| self.replacement(damaged, offsets, &lost).await).await;
+        let lost = lost.take();
+
+        match outcome {
+            Ok(RepairOutcome::Repaired { copied_bytes }) => {
+                let shard = state.index.0;
+                let topic = &damaged.topic.name;
+                let partition = damaged.index.0;
+                for (Offset(from), Offset(end)) in lost {
+                    tracing::error!(
+                        shard, %topic, partition, from, end,
+                        "giving up on records: no intact replica exists"
+                    );
+                }
+
+                let from = damage.offsets.start.0;
+                let end = damage.offsets.end.0;
+                tracing::info!(shard, %topic, partition, from, end, copied_bytes, "a damaged segment was repaired");
+                Ok(true)
+            }
+            Ok(RepairOutcome::Lacking(offsets)) => Err(match lost.get(&offsets.start) {
+                Some(end) => StopReason::NoCopy(offsets.start..*end),
+                None => StopReason::NoResponse(offsets),
+            }),
+            Ok(RepairOutcome::Overtaken) | Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => {
+                Ok(false)
+            }
+            Err(error) => Err(StopReason::Disk(error)),
+        }
+    }
+
+    /// Returns the batches that replace damaged offsets, or `None` if the repair has to wait. Offsets that no replica
+    /// has are added to `lost`.
+    async fn replacement(
+        &self,
+        damaged: DamagedPartition<'_>,
+        offsets: Range<Offset>,
+        lost: &RefCell<LostRanges>,
+    ) -> Option<ProvenRange> {
+        let state = &self.state;
+        let Range { start: from, end } = offsets;
+
+        match self.ask_other_nodes(Extent { partition: damaged.id, from, end }).await {
             Found::Proven(proven) => {
-                // The other replica may have removed tombstones that a snapshot of this node needs.
+                // The other replica may have removed tombstones that a snapshot on this node relies on.
                 let image = state.topics.image();
-                let removed =
-                    remove_group_snapshots(&state.shard.fs(), &state.store, &image, std::iter::once(id)).await;
-                removed.inspect_err(|error| tracing::warn!(%error, "could not remove a snapshot")).ok().map(|()| proven)
+                let ids = std::iter::once(damaged.id);
+                if let Err(error) = remove_group_snapshots(&state.shard.fs(), &state.store, &image, ids).await {
+                    tracing::warn!(%error, "could not remove a snapshot");
+                    return None;
+                }
+                Some(proven)
             }
             Found::Nowhere { end } => {
                 lost.borrow_mut().insert(from, end);
-                if !accepts_loss {
+                if !damaged.accepts_loss() {
                     return None;
                 }
-                Some(ProvenRange { batches: in_place_of_lost(state, topic, id, from).await, end })
+                Some(ProvenRange { batches: self.loss_marker(damaged, from).await, end })
             }
             Found::NotYet => {
                 Mutation::RepairWithoutCopy.is_active().then(|| ProvenRange { batches: Bytes::new(), end })
             }
         }
-    };
-    let outcome = state.store.repair(damage, copy).await;
+    }
 
-    let lost = lost.take();
-    match outcome {
-        Ok(RepairOutcome::Repaired { copied_bytes }) => {
-            let shard = state.index.0;
-            let topic = &topic.name;
-            let partition = index.0;
-            for (Offset(from), Offset(end)) in lost {
-                tracing::error!(shard, %topic, partition, from, end, "giving up on records: no intact replica exists");
-            }
-            let from = damage.offsets.start.0;
-            let end = damage.offsets.end.0;
-            tracing::info!(shard, %topic, partition, from, end, copied_bytes, "a damaged segment was repaired");
-            Ok(true)
+    /// Returns the batch that stands in for records which are given up. It is empty except in the transaction log, whose
+    /// coordinator has to know about the loss (rule X13).
+    async fn loss_marker(&self, damaged: DamagedPartition<'_>, from: Offset) -> Bytes {
+        if damaged.topic.name != TRANSACTIONS_TOPIC || from == Offset::ZERO {
+            return Bytes::new();
         }
-        Ok(RepairOutcome::Lacking(offsets)) => Err(match lost.get(&offsets.start) {
-            Some(end) => StopReason::NoCopy(offsets.start..*end),
-            None => StopReason::NoResponse(offsets),
-        }),
-        Ok(RepairOutcome::Overtaken) | Err(StorageError::UnknownPartition { .. } | StorageError::Closing) => Ok(false),
-        Err(error) => Err(StopReason::Disk(error)),
+
+        let epoch = self.state.store.epoch_at(damaged.id, Offset(from.0 - 1)).await.ok().flatten();
+        let (_, batch) = loss_batch(from, epoch.unwrap_or_default());
+        batch.into()
+    }
+
+    fn has_one_replica(&self, id: PartitionId) -> bool {
+        let image = self.state.topics.image();
+        image.begun_move(id).is_none() && image.locate(id).is_some_and(|(.., partition)| partition.set.is_none())
+    }
+
+    /// Asks the other replicas for records, and then the targets of a running move, which may have copied the records
+    /// before they were damaged.
+    async fn ask_other_nodes(&self, extent: Extent) -> Found {
+        let state = &self.state;
+        let Some(member) = &self.member else { return Found::Nowhere { end: extent.end } };
+        let image = state.topics.image();
+        let Some((.., partition)) = image.locate(extent.partition) else { return Found::NotYet };
+        let request = RepairRequest { bytes_max: COPY_BYTES, extent };
+        let wait = GetIntactBatches::TIME_LIMIT;
+
+        // If this node is itself the target of a move, it asks its sources and never gives records up.
+        if !image.replicas(partition).contains(&state.node) {
+            let sources = copier::sources(member, &image, partition);
+            let copied = replica_reads::ask_in_turn(state, &sources, request, wait).await;
+            return copied.map_or(Found::NotYet, Found::Proven);
+        }
+
+        let found = match partition.set {
+            Some(set) => replica_reads::ask(state, set, request, wait).await,
+            None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
+            // Newer metadata may list more replicas.
+            None => Found::NotYet,
+        };
+        let Found::Nowhere { end } = found else { return found };
+
+        let mut targets = Vec::new();
+        for node in image.assigned(partition).filter(|node| image.is_arriving(partition, *node)) {
+            let Some(peer) = copier::connect_to_holder(member, &image, partition, node) else { return Found::NotYet };
+            targets.push(peer);
+        }
+        let request = RepairRequest { bytes_max: COPY_BYTES, extent: Extent { end, ..extent } };
+        replica_reads::ask_all(state, &targets, request, wait).await
     }
 }
 
-/// Returns the batches that replace records which are given up. Only transactional ids need one (rule X13).
-async fn in_place_of_lost(state: &ShardState, topic: &Topic, id: PartitionId, from: Offset) -> Bytes {
-    let Some(before) = from.0.checked_sub(1).filter(|_| topic.name == TRANSACTIONS_TOPIC) else { return Bytes::new() };
-    let epoch = state.store.epoch_at(id, Offset(before)).await.ok().flatten();
-    loss_batch(from, epoch.unwrap_or_default()).1.into()
-}
-
-fn has_one_replica(state: &ShardState, id: PartitionId) -> bool {
-    let image = state.topics.image();
-    image.begun_move(id).is_none() && image.locate(id).is_some_and(|(.., partition)| partition.set.is_none())
-}
-
-/// Asks the other replicas, and then the new nodes of a move, which may have copied the records before their damage.
-/// A new node itself asks its sources, and gives no records up.
-async fn ask(member: &Rc<ShardPeers>, extent: Extent) -> Found {
-    let state = &member.state;
-    let image = state.topics.image();
-    let request = |end| RepairRequest { bytes_max: COPY_BYTES, extent: Extent { end, ..extent } };
-    let Some((.., partition)) = image.locate(extent.partition) else { return Found::NotYet };
-    if !image.replicas(partition).contains(&state.node) {
-        let sources = copier::sources(member, &image, partition);
-        let copied =
-            replica_reads::ask_in_turn(state, &sources, request(extent.end), GetIntactBatches::TIME_LIMIT).await;
-        return copied.map_or(Found::NotYet, Found::Proven);
+impl DamagedPartition<'_> {
+    fn accepts_loss(self) -> bool {
+        self.topic.config.rules().accepts_loss
     }
-
-    let found = match partition.set {
-        Some(set) => replica_reads::ask(state, set, request(extent.end), GetIntactBatches::TIME_LIMIT).await,
-        None if state.topics.leaders().is_started => Found::Nowhere { end: extent.end },
-        // Newer metadata may have further replicas.
-        None => Found::NotYet,
-    };
-    let Found::Nowhere { end } = found else { return found };
-    let arriving = image.assigned(partition).filter(|node| image.is_arriving(partition, *node));
-    let peers: Option<Vec<_>> = arriving.map(|node| copier::holder(member, &image, partition, node)).collect();
-    let Some(peers) = peers else { return Found::NotYet };
-    replica_reads::ask_all(state, &peers, request(end), GetIntactBatches::TIME_LIMIT).await
 }
 
 impl StopReason {
@@ -221,13 +293,14 @@ impl StopReason {
             Self::Disk(error) => {
                 tracing::error!(shard, %topic, partition, %error, "repair failed; will retry");
             }
-            // The store has logged these.
+            // The store has already logged these.
             Self::OnlyReplica(_) | Self::DiskFull => {}
         }
     }
 
     /// Returns the warning for the status.
-    fn finding(&self, node: NodeId, DamagedPartition { topic, index }: DamagedPartition<'_>) -> Finding {
+    fn finding(&self, node: NodeId, damaged: DamagedPartition<'_>) -> Finding {
+        let DamagedPartition { topic, index, .. } = damaged;
         let (reason, advice) = match self {
             Self::NoResponse(offsets) => (
                 format!("a node that may have offset {} is not sending it", offsets.start),

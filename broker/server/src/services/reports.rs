@@ -16,12 +16,14 @@ pub(crate) mod waits;
 use std::rc::Rc;
 
 pub(crate) use self::reporter::Reporter;
+use crate::services::comparisons::Comparisons;
+use crate::services::repair::Repair;
 use crate::shard::state::ShardState;
 
 impl Reporter {
     /// Registers the handlers of all reports.
-    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
-        let reporter = Rc::new(Self { state: Rc::clone(state) });
+    pub(crate) fn start(state: &Rc<ShardState>, comparisons: Rc<Comparisons>, repair: Rc<Repair>) -> Rc<Self> {
+        let reporter = Rc::new(Self { state: Rc::clone(state), comparisons, repair });
         state.routes.add(&reporter, shard::report);
         state.routes.add(state, node::handle);
         state.routes.add(state, security::handle);

@@ -50,7 +50,7 @@ impl ClientRack {
         let partition = *state.topics.image().partition(at.topic_id, at.partition)?;
         if let Some(set) = partition.set {
             let replica = state.replica(set).filter(|replica| replica.role() != Role::Damaged)?;
-            let differs = state.comparisons.marked.borrow().contains_key(&partition.partition_id);
+            let differs = state.partitions.differing.contains(partition.partition_id);
             if differs || replica.state().is_recovering() || replica.state().offer().is_some() {
                 return None;
             }

@@ -1,6 +1,6 @@
-//! What a shard remembers about partitions besides their logs, which are in the store, and their metadata. None of it
-//! survives a restart. The code in `partitions/` acts on this state, and the services above it use it to exchange facts
-//! with that code, so that `partitions/` does not need to know them.
+//! What a shard remembers about partitions besides their logs, which are in the store, and their metadata. Only the
+//! marks of differing replicas survive a restart. The code in `partitions/` and `cluster/` acts on this state, and the
+//! services use it to exchange facts with that code, so that the lower layers do not need to know them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,6 +10,7 @@ use ouzel_protocol::PartitionId;
 
 use crate::limits::DISK_READER_COUNT_MAX;
 use crate::memory::fair_semaphore::FairSemaphore;
+use crate::shard::differing::DifferingReplicas;
 use crate::shard::participants::Participants;
 use crate::shard::pins::Pins;
 use crate::shard::refusals::Refusals;
@@ -23,6 +24,8 @@ pub(crate) struct PartitionState {
     pub(crate) participants: Participants,
     /// The bytes that each partition has received and sent in the current period.
     pub(crate) traffic: TrafficCounters,
+    /// The partitions whose replica on this shard differs from the others.
+    pub(crate) differing: DifferingReplicas,
     /// The partitions whose records a backup still has to read.
     pub(crate) pins: Pins,
     /// The new tier starts that retention has asked for since they were last reported to the metadata (rule B8).
@@ -39,6 +42,7 @@ impl PartitionState {
             refusals: RefCell::new(Refusals::new(producers_max / 2)),
             participants: Participants::default(),
             traffic: TrafficCounters::default(),
+            differing: DifferingReplicas::default(),
             pins: Pins::default(),
             tier_deletions: RefCell::default(),
             disk_readers: FairSemaphore::new(DISK_READER_COUNT_MAX, DISK_READER_COUNT_MAX / 2),

@@ -6,6 +6,9 @@ use ouzel_broker_core::tables::TableUsage;
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Fault, SetStatus};
 
+/// The most warnings of each kind from one shard. The others appear when these are gone.
+pub(crate) const WARNING_COUNT_MAX: usize = 3;
+
 /// The health of one shard.
 pub(crate) struct ShardReport {
     /// The replica sets that this shard leads.

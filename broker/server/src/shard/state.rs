@@ -10,11 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select;
-use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::{MetadataImage, Partition};
-use ouzel_protocol::native::Finding;
-use ouzel_protocol::peer::{MoveEstimate, MoveProgress};
-use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
+use ouzel_protocol::{ClusterId, ErrorCode, Incarnation, MetadataVersion, NodeId, SetId, ShardIndex};
 use ouzel_runtime::sync::{Event, oneshot};
 use ouzel_runtime::{Instant, Shard};
 use ouzel_storage::{CodecRunner, Store};
@@ -32,7 +29,6 @@ use crate::security::node_security::Security;
 use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
-use crate::shard::comparisons::Comparisons;
 use crate::shard::connection_limits::ConnectionLimits;
 use crate::shard::declared_topics::DeclaredTopics;
 use crate::shard::memory::ShardMemory;
@@ -61,14 +57,6 @@ pub(crate) struct ShardState {
     pub(crate) topics: TopicTable,
     /// The replicas on this shard. A single node has none.
     pub(crate) replicas: RefCell<BTreeMap<SetId, Rc<LocalReplica>>>,
-    /// The partitions that move to this shard.
-    pub(crate) arrivals: RefCell<BTreeMap<PartitionId, MoveProgress>>,
-    /// The obstacles of the last round of repairs.
-    pub(crate) repair_waits: RefCell<BTreeMap<PartitionId, Finding>>,
-    /// The progress of all moves. Only shard 0 of the leader of the metadata keeps it.
-    pub(crate) estimate: RefCell<MoveEstimate>,
-    /// The traffic of the whole node, once it has measured a window. Only shard 0 keeps it.
-    pub(crate) traffic_report: RefCell<Option<TrafficReport>>,
     /// The links to all shards of this node, by index.
     pub(crate) links: Rc<[ShardLink]>,
     /// The links to shards of other nodes. Features use them through [`Self::rpc`].
@@ -92,7 +80,6 @@ pub(crate) struct ShardState {
     pub(crate) declared_topics: DeclaredTopics,
     /// The memory of requests, responses and replicas, and its limits.
     pub(crate) memory: ShardMemory,
-    pub(crate) comparisons: Comparisons,
     pub(crate) backups: Backups,
     pub(crate) uploads: Uploads,
     /// Set when the broker stops. No further records are appended then, and long polls end.
@@ -121,10 +108,6 @@ impl ShardState {
             store,
             bucket: ShardBucket::connect(shard, &setup.remote, &budget, bucket_ledger, &image),
             replicas: RefCell::default(),
-            arrivals: RefCell::default(),
-            repair_waits: RefCell::default(),
-            estimate: RefCell::default(),
-            traffic_report: RefCell::default(),
             topics: TopicTable::new(setup, incarnation, image),
             links: shard_addresses.into_iter().map(ShardLink::new).collect(),
             peer_links: PeerLinks::default(),
@@ -137,7 +120,6 @@ impl ShardState {
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
             query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
-            comparisons: Comparisons::default(),
             backups: Backups::new(),
             uploads: Uploads::default(),
             stopping: Event::new(),

@@ -26,7 +26,7 @@ use crate::limits;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
-use crate::services::comparisons::verifications::{VerificationOptions, VerificationReport};
+use crate::services::comparisons::{VerificationOptions, VerificationReport};
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
@@ -186,13 +186,13 @@ impl ShardHandle {
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.
     pub fn move_progress(&self) -> PendingResponse<(CopyProgress, Option<MoveEstimate>)> {
         self.send(Call::<ShardParts>::in_task(async |here| {
-            join(moves::cutover::progress(&here.state), estimate(&here.state)).await
+            join(here.services.moves.progress(), estimate(&here.state)).await
         }))
     }
 
     /// Requests the sizes and the traffic at each node. Only shard 0 has links to all nodes.
     pub fn usage_of_nodes(&self) -> PendingResponse<Usage> {
-        self.send(Call::<ShardParts>::in_task(async |here| moves::cutover::usage(&here.state).await))
+        self.send(Call::<ShardParts>::in_task(async |here| here.services.moves.usage().await))
     }
 
     /// Plans the unclean election from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester
@@ -214,13 +214,13 @@ impl ShardHandle {
         options: VerificationOptions,
     ) -> PendingResponse<Result<VerificationReport, ErrorCode>> {
         self.send(Call::<ShardParts>::in_turn(async move |here| {
-            here.verifications.begin(&here.state, topic.as_deref(), options)
+            here.services.comparisons.begin_verification(topic.as_deref(), options)
         }))
     }
 
     /// Requests the report of a verification that this shard has begun.
     pub fn verification(&self, id: u64) -> PendingResponse<Option<VerificationReport>> {
-        self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
+        self.send(Call::<ShardParts>::in_turn(async move |here| here.services.comparisons.verification(id)))
     }
 
     /// Makes a backup. The result is its time and the number of its overtaken partitions. Call it on shard 0.

@@ -33,7 +33,6 @@ use crate::limits;
 use crate::memory::state_memory::StateUsage;
 use crate::partitions::log::PartitionLog;
 use crate::requests::query_service::QueryService;
-use crate::services::comparisons::verifications::Verifications;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::reports::bucket::{self, BucketSnapshot};
@@ -58,7 +57,6 @@ pub(crate) struct ShardParts {
     pub(crate) groups: Rc<Groups>,
     pub(crate) transactions: Rc<Transactions>,
     pub(crate) connections: Rc<Connections>,
-    pub(crate) verifications: Rc<Verifications>,
     /// Keeps the handler of queries alive.
     pub(crate) _queries: Rc<dyn QueryService>,
 }
@@ -284,8 +282,8 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         stalls: state.shard.stalls(),
         requests_in_flight: state.requests_in_flight.count() as u64,
         set_aside_bytes: state.topics.set_aside.bytes(),
-        compared_bytes: state.comparisons.read_bytes.get(),
-        differing_partitions: state.comparisons.differing(&state.store).len(),
+        compared_bytes: here.services.comparisons.read_bytes(),
+        differing_partitions: here.services.comparisons.differing_count(),
         connection_bytes: state.memory.connection_bytes() as u64,
         transactions: here.transactions.stats(),
         bucket: bucket::snapshot(state),

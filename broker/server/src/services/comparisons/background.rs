@@ -19,7 +19,7 @@ use crate::shard::state::ShardState;
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
 /// Compares the partitions of this shard periodically until the broker stops.
-pub(crate) async fn comparer(state: Rc<ShardState>) {
+pub(super) async fn run(state: Rc<ShardState>) {
     let first_pause =
         Duration::from_millis(state.topics.setting(ClusterKey::RetentionCheckMs)).min(limits::SCRUB_DELAY_MAX);
     let mut pause = first_pause;
@@ -31,7 +31,7 @@ pub(crate) async fn comparer(state: Rc<ShardState>) {
             next_round = Some(state.shard.now() + limits::SCRUB_PAUSE);
             pause = first_pause;
         }
-        let marked = state.comparisons.differing(&state.store).into_values();
+        let marked = state.partitions.differing.all(&state.store).into_values();
         let again: Vec<_> = marked.filter(|at| !due.contains(at)).collect();
         for at in again.into_iter().chain(std::mem::take(&mut due)) {
             if !is_compared(&state, at).await {

@@ -1,5 +1,6 @@
-//! Verifications: comparisons of many partitions that an operator has asked for. Each is a task on shard 0, which ends
-//! when nobody asks for its report any more.
+//! Runs `ouzel cluster verify`, which compares the replicas of many partitions at the operator's request.
+//!
+//! Each verification is a task on shard 0. The operator polls its report, and the task ends early if the polling stops.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,28 +18,28 @@ use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
 use super::replicas::{Outcome, Replicas, StopReason};
+use super::verification_report::{Finding, NodeDifference, VerificationReport};
 use crate::partitions::log::PartitionLog;
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
-/// Verifications that run at once.
+/// The most verifications that run concurrently.
 const RUNNING_COUNT_MAX: usize = 4;
-/// Verifications whose reports are kept.
+/// The most verifications whose reports are kept.
 const KEPT_COUNT_MAX: usize = 16;
-/// Partitions that all verifications compare at once.
+/// The most partitions that are compared concurrently, by all verifications together.
 const PARTITION_COUNT_MAX: usize = 8;
 /// A compacted partition counts as this many, because its keys take memory.
 const COMPACTED_WEIGHT: usize = 4;
-/// Time without a request for the report after which a verification ends.
+/// A verification ends if nobody asks for its report for this long.
 const ABANDONED_AFTER: Duration = Duration::from_secs(10);
-/// Partitions in a row that a node or the bucket may hold up. Its further partitions are not tried.
-const OBSTACLE_COUNT_MAX: u32 = 16;
-/// Partitions that a report names.
-const FINDING_COUNT_MAX: usize = 1_000;
-/// Comparisons after the order for a repair, and the pause before each.
-const REPAIR_WAIT: (u32, Duration) = (20, Duration::from_millis(500));
+/// Once a node or the bucket has failed this many times in a row, its remaining partitions are skipped.
+const FAILURE_COUNT_MAX: u32 = 16;
+/// How often the replicas are compared again while their repair runs, and the pause before each time.
+const REPAIR_CHECK_COUNT: u32 = 20;
+const REPAIR_CHECK_PAUSE: Duration = Duration::from_millis(500);
 
-/// The work of a verification beyond the comparison.
+/// The work that a verification does besides comparing.
 #[derive(Clone, Copy, Debug)]
 pub struct VerificationOptions {
     /// Whether replicas that differ are rewritten.
@@ -47,64 +48,8 @@ pub struct VerificationOptions {
     pub reads_chunks: bool,
 }
 
-/// The progress of a verification, and its result.
-#[derive(Clone, Debug, Default)]
-#[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct VerificationReport {
-    pub id: u64,
-    pub is_done: bool,
-    /// Set if the verification is done, and has compared all replicas and found no difference.
-    pub is_agreed: bool,
-    pub partitions: u64,
-    pub agreeing: u64,
-    /// The part of `agreeing` that has differed before a repair.
-    pub repaired: u64,
-    pub differing: u64,
-    pub not_compared: u64,
-    /// Partitions without a second replica, or that were deleted meanwhile.
-    pub single_copy: u64,
-    pub read_bytes: u64,
-    pub findings: Vec<Finding>,
-    pub left_out: u64,
-    pub intact_chunks: u64,
-    /// Chunks that are missing or damaged, and partitions whose chunks were not read.
-    pub chunk_failures: u64,
-    /// The first of those failures, each as a sentence.
-    pub chunk_findings: Vec<String>,
-}
-
-/// A partition that differs, has differed, or was not compared.
-#[derive(Clone, Debug)]
-pub struct Finding {
-    pub topic: String,
-    pub partition: u32,
-    pub differences: Vec<NodeDifference>,
-    /// The oldest records that a replica has dropped, although another one has them and the bucket does not.
-    pub late_starts: Vec<NodeDifference>,
-    /// The reason why the comparison has not reached its end.
-    pub not_compared: Option<String>,
-    pub can_repair: bool,
-    pub is_repaired: bool,
-}
-
-/// The offsets in which the replica of one node differs.
-#[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct NodeDifference {
-    pub node: u32,
-    pub first_offset: u64,
-    pub last_offset: u64,
-    pub records: u64,
-}
-
-impl From<&Difference> for NodeDifference {
-    fn from(Difference { node, from, end, record_count }: &Difference) -> Self {
-        Self { node: node.0, first_offset: from.0, last_offset: end.0 - 1, records: *record_count }
-    }
-}
-
-/// The verifications of a node, the oldest first.
-pub(crate) struct Verifications {
+/// The verifications of a node, oldest first.
+pub(super) struct Verifications {
     all: RefCell<Vec<Rc<Verification>>>,
     partitions: Semaphore,
 }
@@ -112,13 +57,18 @@ pub(crate) struct Verifications {
 struct Verification {
     state: Rc<ShardState>,
     options: VerificationOptions,
-    /// Partitions in a row for which the bucket has failed.
-    bucket_failure_count: Cell<u32>,
     report: RefCell<VerificationReport>,
     read_bytes: Cell<u64>,
     asked_at: Cell<Instant>,
-    /// The last obstacle of each node, and the number of partitions in a row that had one.
-    obstacles: RefCell<BTreeMap<NodeId, (StopReason, u32)>>,
+    /// The number of reads from the bucket that have failed in a row.
+    bucket_failure_count: Cell<u32>,
+    failing_nodes: RefCell<BTreeMap<NodeId, FailureStreak>>,
+}
+
+/// The comparisons that one node has stopped in a row.
+struct FailureStreak {
+    first_reason: StopReason,
+    count: u32,
 }
 
 impl Default for Verifications {
@@ -128,8 +78,8 @@ impl Default for Verifications {
 }
 
 impl Verifications {
-    /// Begins to compare the partitions of one topic, or of all.
-    pub(crate) fn begin(
+    /// Starts to compare the partitions of one topic, or of all topics.
+    pub(super) fn begin(
         self: &Rc<Self>,
         state: &Rc<ShardState>,
         topic: Option<&str>,
@@ -140,77 +90,102 @@ impl Verifications {
             Some(name) => vec![Arc::clone(image.topic_named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?)],
             None => image.topics().cloned().collect(),
         };
-        let mut all = self.all.borrow_mut();
-        if all.iter().filter(|other| !other.report.borrow().is_done).count() >= RUNNING_COUNT_MAX {
-            return Err(ErrorCode::Overloaded);
-        }
-        if let Some(oldest) = all.iter().position(|other| other.report.borrow().is_done && all.len() >= KEPT_COUNT_MAX)
-        {
-            all.remove(oldest);
-        }
+        self.make_room()?;
+
         let partitions = topics.iter().map(|topic| topic.partitions.len() as u64).sum();
         let report =
             VerificationReport { id: u64::from(state.shard.random() as u32), partitions, ..Default::default() };
         let verification = Rc::new(Verification {
             state: Rc::clone(state),
             options,
-            bucket_failure_count: Cell::new(0),
             report: RefCell::new(report.clone()),
             read_bytes: Cell::new(0),
             asked_at: Cell::new(state.shard.now()),
-            obstacles: RefCell::default(),
+            bucket_failure_count: Cell::new(0),
+            failing_nodes: RefCell::default(),
         });
-        all.push(Rc::clone(&verification));
-        let verifications = Rc::clone(self);
-        state.shard.spawn(async move {
-            select(pin!(verification.run(&topics, &verifications.partitions)), pin!(verification.abandoned())).await;
-            verifications
-                .all
-                .borrow_mut()
-                .retain(|other| !Rc::ptr_eq(other, &verification) || other.report.borrow().is_done);
-        });
+
+        self.all.borrow_mut().push(Rc::clone(&verification));
+        state.shard.spawn(Rc::clone(self).run(verification, topics));
         Ok(report)
     }
 
-    /// Returns the report of a verification, and keeps that running.
-    pub(crate) fn report(&self, id: u64) -> Option<VerificationReport> {
+    /// Returns the report of a verification, and keeps the verification running.
+    pub(super) fn report(&self, id: u64) -> Option<VerificationReport> {
         let all = self.all.borrow();
         let verification = all.iter().find(|verification| verification.report.borrow().id == id)?;
         verification.asked_at.set(verification.state.shard.now());
         Some(VerificationReport { read_bytes: verification.read_bytes.get(), ..verification.report.borrow().clone() })
     }
+
+    /// Checks that another verification may start, and drops the oldest finished one if too many are kept.
+    fn make_room(&self) -> Result<(), ErrorCode> {
+        let mut all = self.all.borrow_mut();
+        if all.iter().filter(|other| !other.is_done()).count() >= RUNNING_COUNT_MAX {
+            return Err(ErrorCode::Overloaded);
+        }
+
+        if all.len() >= KEPT_COUNT_MAX
+            && let Some(oldest) = all.iter().position(|other| other.is_done())
+        {
+            all.remove(oldest);
+        }
+        Ok(())
+    }
+
+    /// Runs a verification, and forgets it if it is abandoned before it is done.
+    async fn run(self: Rc<Self>, verification: Rc<Verification>, topics: Vec<Arc<Topic>>) {
+        select(pin!(verification.run(&topics, &self.partitions)), pin!(verification.until_abandoned())).await;
+        if !verification.is_done() {
+            self.all.borrow_mut().retain(|other| !Rc::ptr_eq(other, &verification));
+        }
+    }
 }
 
 impl Verification {
-    async fn abandoned(&self) {
-        let state = &self.state;
-        while state.shard.now() < self.asked_at.get() + ABANDONED_AFTER && !state.stops_within(ABANDONED_AFTER).await {}
+    fn is_done(&self) -> bool {
+        self.report.borrow().is_done
+    }
+
+    async fn until_abandoned(&self) {
+        while self.state.shard.now() < self.asked_at.get() + ABANDONED_AFTER {
+            if self.state.stops_within(ABANDONED_AFTER).await {
+                return;
+            }
+        }
     }
 
     async fn run(&self, topics: &[Arc<Topic>], permits: &Semaphore) {
-        let all = topics.iter().flat_map(|topic| topic.indexed().map(move |(index, _)| (topic, index)));
-        let all = RefCell::new(all);
-        let next = || all.borrow_mut().next();
-        let work = async || {
-            while let Some((topic, partition)) = next() {
-                if self.options.reads_chunks {
-                    let _permit = permits.acquire(1).await;
-                    Box::pin(self.verify_chunks(topic, partition)).await;
-                }
-                self.verify(topic, PartitionRef { topic_id: topic.topic_id, partition }, permits).await;
-                self.state.shard.yield_now().await;
-            }
-        };
-        join_all((0..PARTITION_COUNT_MAX).map(|_| work())).await;
-        let mut report = self.report.borrow_mut();
-        report.findings.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
-        report.is_done = true;
-        report.is_agreed = report.agreeing + report.single_copy == report.partitions;
+        let partitions = topics.iter().flat_map(|topic| topic.indexed().map(move |(index, _)| (&**topic, index)));
+        let queue = RefCell::new(partitions);
+        join_all((0..PARTITION_COUNT_MAX).map(|_| self.work_through(&queue, permits))).await;
+        self.report.borrow_mut().finish();
     }
 
-    async fn verify(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
-        let Some(replicas) = Replicas::of_any_count(&self.state, at) else { return self.note_single_replica() };
+    /// Verifies partitions from a queue that several workers share, until it is empty.
+    async fn work_through<'a>(
+        &self,
+        queue: &RefCell<impl Iterator<Item = (&'a Topic, PartitionIndex)>>,
+        permits: &Semaphore,
+    ) {
+        loop {
+            let Some((topic, partition)) = queue.borrow_mut().next() else { return };
+            if self.options.reads_chunks {
+                let _permit = permits.acquire(1).await;
+                Box::pin(self.verify_chunks(topic, partition)).await;
+            }
+            self.verify_replicas(topic, PartitionRef { topic_id: topic.topic_id, partition }, permits).await;
+            self.state.shard.yield_now().await;
+        }
+    }
+
+    async fn verify_replicas(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
+        let Some(replicas) = Replicas::of_any_count(&self.state, at) else {
+            self.report.borrow_mut().single_copy += 1;
+            return;
+        };
         let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
+
         let mut outcome = self.compare(&replicas).await;
         let mut late_starts = Vec::new();
         if outcome.obstacle.is_none() && replicas.nodes.len() > 1 {
@@ -219,43 +194,38 @@ impl Verification {
                 Err(reason) => outcome.obstacle = Some(reason),
             }
         }
+
         let is_deleted = outcome.obstacle.is_some() && Replicas::of_any_count(&self.state, at).is_none();
         if is_deleted || (replicas.nodes.len() == 1 && outcome.is_agreed()) {
-            return self.note_single_replica();
+            self.report.borrow_mut().single_copy += 1;
+            return;
         }
+
         let can_repair = replicas.can_repair(&outcome);
         let is_repaired = self.options.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
-        self.note(Finding {
+        self.report.borrow_mut().add_partition(Finding {
             topic: topic.name.clone(),
             partition: at.partition.0,
             differences: outcome.differences.iter().map(NodeDifference::from).collect(),
             late_starts: late_starts.iter().map(NodeDifference::from).collect(),
-            not_compared: outcome.obstacle.map(|obstacle| obstacle.to_string()),
+            not_compared: outcome.obstacle.map(|reason| reason.to_string()),
             can_repair,
             is_repaired,
         });
     }
 
-    /// Reads and checks the chunks of a partition.
+    /// Reads and checks a partition's chunks in the bucket.
     async fn verify_chunks(&self, topic: &Topic, index: PartitionIndex) {
         let id = topic.partition(index).expect("the caller walks the topic").partition_id;
         let log = PartitionLog::new(&self.state, id);
-        let note = |reason: &dyn Display| {
-            let mut report = self.report.borrow_mut();
-            report.chunk_failures += 1;
-            if report.chunk_findings.len() < FINDING_COUNT_MAX {
-                report.chunk_findings.push(format!("topic {}, partition {index}: {reason}", topic.name));
-            }
-        };
-
         if !log.has_chunks() {
             return;
         }
         if self.state.bucket.is_none() {
-            return note(&"not read, because this node has no remote.storage.url");
+            return self.record_chunk_failure(topic, index, "not read, because this node has no remote.storage.url");
         }
-        if self.bucket_failure_count.get() >= OBSTACLE_COUNT_MAX {
-            return note(&"not read, because requests to the bucket are failing");
+        if self.bucket_failure_count.get() >= FAILURE_COUNT_MAX {
+            return self.record_chunk_failure(topic, index, "not read, because requests to the bucket are failing");
         }
 
         let verified = log.verify_chunks(|result| match result {
@@ -264,71 +234,56 @@ impl Verification {
                 self.read_bytes.update(|read| read + u64::from(bytes));
                 self.bucket_failure_count.set(0);
             }
-            Err(error) if !error.is_damage() => {
-                self.bucket_failure_count.update(|count| count + 1);
-                note(&error);
+            Err(error) => {
+                if !error.is_damage() {
+                    self.bucket_failure_count.update(|count| count + 1);
+                }
+                self.record_chunk_failure(topic, index, error);
             }
-            Err(error) => note(&error),
         });
         verified.await;
     }
 
-    /// Compares a partition, unless one of its nodes has held up too many others.
+    fn record_chunk_failure(&self, topic: &Topic, index: PartitionIndex, reason: impl Display) {
+        self.report.borrow_mut().add_chunk_failure(format!("topic {}, partition {index}: {reason}", topic.name));
+    }
+
+    /// Compares a partition, unless one of its nodes has failed for too many others.
     async fn compare(&self, replicas: &Replicas) -> Outcome {
-        let hopeless = replicas.nodes.iter().find_map(|node| {
-            let (obstacle, count) = self.obstacles.borrow().get(node).cloned()?;
-            (count >= OBSTACLE_COUNT_MAX).then_some(obstacle)
-        });
-        if hopeless.is_some() {
-            return Outcome { differences: Vec::new(), obstacle: hopeless };
+        if let Some(reason) = self.reason_to_skip(replicas) {
+            return Outcome { differences: Vec::new(), obstacle: Some(reason) };
         }
+
         let outcome = replicas.compare(&self.read_bytes).await;
-        let mut obstacles = self.obstacles.borrow_mut();
-        match outcome.obstacle.as_ref().and_then(|obstacle| Some((obstacle.node()?, obstacle))) {
-            Some((node, obstacle)) => obstacles.entry(node).or_insert((obstacle.clone(), 0)).1 += 1,
-            None => obstacles.retain(|node, _| !replicas.nodes.contains(node)),
+        let mut failing_nodes = self.failing_nodes.borrow_mut();
+        if let Some(reason) = &outcome.obstacle
+            && let Some(node) = reason.node()
+        {
+            failing_nodes.entry(node).or_insert(FailureStreak { first_reason: reason.clone(), count: 0 }).count += 1;
+        } else {
+            failing_nodes.retain(|node, _| !replicas.nodes.contains(node));
         }
         outcome
     }
 
-    /// Orders a repair. Returns whether the replicas agree soon afterwards.
+    fn reason_to_skip(&self, replicas: &Replicas) -> Option<StopReason> {
+        let failing_nodes = self.failing_nodes.borrow();
+        let mut streaks = replicas.nodes.iter().filter_map(|node| failing_nodes.get(node));
+        streaks.find(|streak| streak.count >= FAILURE_COUNT_MAX).map(|streak| streak.first_reason.clone())
+    }
+
+    /// Starts a repair. Returns whether the replicas agree soon afterwards.
     async fn repair(&self, replicas: &Replicas, differences: &[Difference]) -> bool {
         if replicas.repair(differences).await.is_err() {
             return false;
         }
-        let (count, pause) = REPAIR_WAIT;
-        for _ in 0..count {
-            self.state.shard.sleep(pause).await;
+
+        for _ in 0..REPAIR_CHECK_COUNT {
+            self.state.shard.sleep(REPAIR_CHECK_PAUSE).await;
             if replicas.compare(&self.read_bytes).await.is_agreed() {
                 return true;
             }
         }
         false
-    }
-
-    /// Notes a partition with nothing to compare.
-    fn note_single_replica(&self) {
-        self.report.borrow_mut().single_copy += 1;
-    }
-
-    fn note(&self, finding: Finding) {
-        let report = &mut *self.report.borrow_mut();
-        let differs = !finding.differences.is_empty() || !finding.late_starts.is_empty();
-        match (differs, &finding.not_compared) {
-            (false, None) => return report.agreeing += 1,
-            (false, Some(_)) => report.not_compared += 1,
-            (true, _) if finding.is_repaired && finding.late_starts.is_empty() => {
-                report.agreeing += 1;
-                report.repaired += 1;
-            }
-            (true, _) => report.differing += 1,
-        }
-
-        // The partitions of a node that is down must not crowd out the differences.
-        let count_max = if differs { FINDING_COUNT_MAX } else { FINDING_COUNT_MAX / 2 };
-        if report.findings.len() >= count_max {
-            return report.left_out += 1;
-        }
-        report.findings.push(finding);
     }
 }

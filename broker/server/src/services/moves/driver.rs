@@ -1,5 +1,7 @@
-//! The driver: plans moves and takes their steps while this node leads the metadata. `ouzel_broker_core` decides each
-//! step. The driver keeps no state that its successor needs. Lives on shard 0.
+//! Plans moves and takes them through their steps. The driver runs on shard 0 of the metadata leader.
+//!
+//! `ouzel_broker_core` decides each step, and this file gathers its inputs and proposes its commands. Everything that
+//! matters is in the metadata, so after a failover the new leader's driver simply carries on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -15,12 +17,12 @@ use ouzel_broker_core::planner::{self, Balancer, ExplainedMove, space};
 use ouzel_broker_core::{ClusterKey, Command, MetadataImage};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{ArriveRequest, FrozenEnd, MoveEstimate, MoveRequest};
-use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use super::{cutover, measuring};
+use super::service::Moves;
 use crate::cluster::member::ShardPeers;
-use crate::peers::call::RpcError;
+use crate::peers::call::PeerCall;
 use crate::peers::calls::{AwaitRecords, FREEZE_TIME_MAX, GetFinalOffsets};
 use crate::requests::paced::offload_if;
 use crate::shard::leaders::Leaders;
@@ -28,59 +30,76 @@ use crate::shard::metadata_changes::propose;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Pause between two looks at moves that run.
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Shortest pause between two plans, and its part for each partition of the cluster.
+/// The pause between two checks on running moves.
+const POLL_PAUSE: Duration = Duration::from_millis(20);
+/// The shortest pause between two plans. In a large cluster, the pause grows with the number of partitions.
 const PLAN_PAUSE: Duration = Duration::from_millis(500);
-const PLAN_PAUSE_EACH: Duration = Duration::from_micros(50);
-/// Number of partitions from which a plan is too long for a turn of the shard (rule T4).
+const PLAN_PAUSE_PER_PARTITION: Duration = Duration::from_micros(50);
+/// With this many partitions, planning would stall the shard, so it runs on a worker thread (rule T4).
 const OFFLOAD_PARTITION_COUNT: usize = 8192;
-/// Time without a change of the nodes after which balancing begins. Nodes often join one after the other.
+/// Balancing waits until the nodes have not changed for this long, because they often join one after another.
 const CALM_TIME: Duration = Duration::from_secs(10);
-/// Time after which the planner's moves no longer wait for a node that is down.
+/// How long the planner's moves wait for a node that is down.
 const LOST_TIME: Duration = Duration::from_secs(30);
-/// Longest time between two comparisons of the disks and of the traffic.
+/// The longest pause between two checks whether disk usage and traffic are balanced.
 const USAGE_PAUSE: Duration = Duration::from_secs(30);
-/// Moves of one such comparison whose reasons are logged.
+/// The most moves from one such check whose reasons are logged.
 const LOGGED_COUNT_MAX: usize = 64;
-/// Time between two checks whether the new copies fit on their disks.
+/// The pause between two checks whether the new copies fit on their disks.
 const SPACE_PAUSE: Duration = Duration::from_secs(3);
-/// Time after a lifted freeze in which its partitions are not frozen again. It is longer after this many such freezes.
-const REST_TIME: Duration = Duration::from_secs(3);
-const LONG_REST_TIME: Duration = Duration::from_secs(15);
-const SHORT_REST_COUNT: u32 = 5;
+/// How long partitions are not frozen again after a failed cutover. Repeated failures lead to the longer backoff.
+const SHORT_BACKOFF: Duration = Duration::from_secs(3);
+const LONG_BACKOFF: Duration = Duration::from_secs(15);
+const SHORT_BACKOFF_COUNT: u32 = 5;
 
-/// The timers of the driver.
-struct Driver {
-    /// The members and those of them that are down, and the time of the last change of either.
-    nodes: (Vec<NodeId>, BTreeSet<NodeId>),
+/// The timers and caches of the driver. They start afresh whenever this node becomes the metadata leader.
+struct Driver<'a> {
+    state: &'a ShardState,
+    moves: &'a Moves,
+    member: &'a ShardPeers,
+    /// The members, those of them that are down, and the last time that either changed.
+    members: Vec<NodeId>,
+    down: BTreeSet<NodeId>,
     nodes_changed_at: Instant,
-    /// The next time to plan, and the inputs of the last plan.
-    plans_at: Instant,
-    planned: Option<(MetadataVersion, Instant, bool, bool)>,
+    next_plan_at: Instant,
+    last_plan: Option<PlanInputs>,
     balancer: Balancer,
-    measured_at: Instant,
-    checks_space_at: Instant,
-    /// The moves whose freeze was lifted.
+    usage_checked_at: Instant,
+    next_space_check_at: Instant,
+    /// The moves whose cutover has failed.
     backoffs: BTreeMap<PartitionId, MoveBackoff>,
-    /// The version of the metadata after the last lifted freeze.
+    /// The metadata version after the last freeze that was lifted.
     lifted: MetadataVersion,
     pace: Pace,
-    /// The next time to renew the estimate.
-    observes_at: Instant,
-    /// The version of the metadata at the last estimate.
-    observed: MetadataVersion,
+    next_estimate_at: Instant,
+    /// The metadata version at the last estimate.
+    estimated_version: MetadataVersion,
 }
 
-/// The lifted freezes of one move.
+/// Everything that a plan depends on. There is no need to plan again until one of these changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct PlanInputs {
+    version: MetadataVersion,
+    nodes_changed_at: Instant,
+    is_calm: bool,
+    /// Whether the nodes that are down have been so for [`LOST_TIME`].
+    are_down_nodes_lost: bool,
+}
+
+/// The failed cutovers of one move.
 struct MoveBackoff {
     count: u32,
-    rests_until: Instant,
-    /// The reason for the last one.
+    retry_at: Instant,
+    last_reason: Rc<str>,
+}
+
+/// A cutover that did not succeed, so that its freeze was lifted.
+struct FailedCutover {
+    partitions: Vec<PartitionId>,
     reason: Rc<str>,
 }
 
-/// The knowledge of this node at one moment.
+/// What this node knows about the cluster at one moment.
 struct ClusterView {
     image: Arc<MetadataImage>,
     leaders: Arc<Leaders>,
@@ -89,87 +108,115 @@ struct ClusterView {
     lifted: MetadataVersion,
 }
 
-/// Runs until the stop.
-pub(crate) async fn drive(member: Rc<ShardPeers>) {
-    let state = &member.state;
-    let leads = || {
-        let leaders = state.topics.leaders();
-        leaders.is_started && leaders.leader(SetId::METADATA) == Some(state.node)
-    };
+/// Drives the moves whenever this node is the metadata leader.
+pub(super) async fn run(moves: Rc<Moves>, member: Rc<ShardPeers>) {
+    let state = &moves.state;
     loop {
-        state.topics.until(leads).await;
-        let now = state.shard.now();
-        let mut driver = Driver {
-            nodes: Default::default(),
-            nodes_changed_at: now,
-            plans_at: now,
-            planned: None,
-            balancer: Balancer::default(),
-            measured_at: now,
-            checks_space_at: now,
-            backoffs: BTreeMap::new(),
-            lifted: state.topics.version(),
-            pace: Pace::default(),
-            observes_at: now,
-            observed: MetadataVersion(0),
-        };
-        while leads() {
+        state.topics.until(|| is_metadata_leader(state)).await;
+
+        let mut driver = Driver::new(&moves, &member);
+        while is_metadata_leader(state) {
             let version = state.topics.version();
-            driver.tend(&member).await;
-            driver.advance(&member).await;
-            driver.redirect(state).await;
-            let pause = if state.topics.image().move_count() > 0 { LOOK_PAUSE } else { PLAN_PAUSE };
+            driver.plan_if_due().await;
+            driver.advance_moves().await;
+            driver.check_space_if_due().await;
+
+            let pause = if state.topics.image().move_count() > 0 { POLL_PAUSE } else { PLAN_PAUSE };
             let changed = state.topics.until(|| state.topics.version() > version);
             let _ = timeout_at(&state.shard, state.shard.now() + pause, changed).await;
         }
     }
 }
 
-impl Driver {
-    /// Cancels and plans moves, retires sets and removes nodes, if the time for that has come.
-    async fn tend(&mut self, member: &ShardPeers) {
-        let state = &member.state;
-        let known = ClusterView::of(member, self.lifted);
+fn is_metadata_leader(state: &ShardState) -> bool {
+    let leaders = state.topics.leaders();
+    leaders.is_started && leaders.leader(SetId::METADATA) == Some(state.node)
+}
+
+impl<'a> Driver<'a> {
+    fn new(moves: &'a Moves, member: &'a ShardPeers) -> Self {
+        let state = &moves.state;
         let now = state.shard.now();
-        let nodes = (known.image.members().keys().copied().collect(), known.down.clone());
-        if std::mem::replace(&mut self.nodes, nodes) != self.nodes {
-            self.nodes_changed_at = now;
-            // New partitions may have avoided a node that was down between two plans.
-            self.balancer = Balancer::default();
+        Self {
+            state,
+            moves,
+            member,
+            members: Vec::new(),
+            down: BTreeSet::new(),
+            nodes_changed_at: now,
+            next_plan_at: now,
+            last_plan: None,
+            balancer: Balancer::default(),
+            usage_checked_at: now,
+            next_space_check_at: now,
+            backoffs: BTreeMap::new(),
+            lifted: state.topics.version(),
+            pace: Pace::default(),
+            next_estimate_at: now,
+            estimated_version: MetadataVersion(0),
         }
-        if now < self.plans_at {
+    }
+
+    /// Plans and cancels moves, retires empty replica sets, and removes drained nodes.
+    async fn plan_if_due(&mut self) {
+        let view = self.view();
+        let now = self.state.shard.now();
+        self.track_nodes(&view, now);
+        if now < self.next_plan_at {
             return;
         }
-        self.plans_at = now + PLAN_PAUSE.max(PLAN_PAUSE_EACH * known.image.partition_count() as u32);
-        let voters = state.replica(SetId::METADATA).map(|metadata| metadata.state().members().voters.clone());
-        let voters: Vec<_> = voters.into_iter().flatten().map(ReplicaId::node).collect();
-        let mut commands = Vec::from_iter(known.situation().remove(&voters));
-        let may_balance = known.image.setting(ClusterKey::Balance) > 0;
-        let (is_calm, are_lost) = (now >= self.nodes_changed_at + CALM_TIME, now >= self.nodes_changed_at + LOST_TIME);
-        let inputs = Some((known.image.version(), self.nodes_changed_at, is_calm, are_lost));
-        let may_balance = may_balance && is_calm && known.image.move_count() == 0;
-        if std::mem::replace(&mut self.planned, inputs) != inputs {
-            let moves = self.plan(state, known, is_calm).await;
-            let known = ClusterView::of(member, self.lifted);
-            let lost = if are_lost { &known.down & &self.nodes.1 } else { BTreeSet::new() };
-            commands.extend(known.situation().cancel(&lost));
-            commands.extend(known.situation().retire());
-            commands.extend(moves);
-        } else if may_balance && now >= self.measured_at + USAGE_PAUSE.min(measuring::period(state)) {
-            self.measured_at = now;
-            commands.extend(self.plan_by_usage(state).await);
+        self.next_plan_at = now + PLAN_PAUSE.max(PLAN_PAUSE_PER_PARTITION * view.image.partition_count() as u32);
+
+        let voters = self.state.metadata_voters().unwrap_or_default();
+        let mut commands = Vec::from_iter(view.input().remove(&voters));
+        let inputs = PlanInputs {
+            version: view.image.version(),
+            nodes_changed_at: self.nodes_changed_at,
+            is_calm: now >= self.nodes_changed_at + CALM_TIME,
+            are_down_nodes_lost: now >= self.nodes_changed_at + LOST_TIME,
+        };
+        let may_balance = view.image.setting(ClusterKey::Balance) > 0 && inputs.is_calm && view.image.move_count() == 0;
+
+        if self.last_plan != Some(inputs) {
+            self.last_plan = Some(inputs);
+            let new_moves = self.plan(view, inputs.is_calm).await;
+
+            // The cluster may have changed during the planning.
+            let view = self.view();
+            let lost = if inputs.are_down_nodes_lost { &view.down & &self.down } else { BTreeSet::new() };
+            commands.extend(view.input().cancel(&lost));
+            commands.extend(view.input().retire());
+            commands.extend(new_moves);
+        } else if may_balance && now >= self.usage_checked_at + USAGE_PAUSE.min(self.moves.traffic_period()) {
+            self.usage_checked_at = now;
+            commands.extend(self.plan_by_usage().await);
         }
+
         for command in commands {
-            if !carry_out(state, command).await {
-                self.planned = None;
+            if !self.commit(command).await {
+                self.last_plan = None;
                 return;
             }
         }
     }
 
-    /// Returns the commands that queue the moves that are due. Plans for a large cluster on a worker thread.
-    async fn plan(&mut self, state: &ShardState, known: ClusterView, is_calm: bool) -> Vec<Command> {
-        let ClusterView { image, down, .. } = known;
+    /// Notices when a node joins, leaves, goes down or comes back.
+    fn track_nodes(&mut self, view: &ClusterView, now: Instant) {
+        let members: Vec<_> = view.image.members().keys().copied().collect();
+        if members == self.members && view.down == self.down {
+            return;
+        }
+
+        self.members = members;
+        self.down = view.down.clone();
+        self.nodes_changed_at = now;
+        // New partitions may have avoided a node that was down between two plans.
+        self.balancer = Balancer::default();
+    }
+
+    /// Returns the commands that queue the moves which are needed now.
+    async fn plan(&mut self, view: ClusterView, is_calm: bool) -> Vec<Command> {
+        let ClusterView { image, down, .. } = view;
         let is_large = image.partition_count() >= OFFLOAD_PARTITION_COUNT;
         let mut balancer = std::mem::take(&mut self.balancer);
         let work = async move {
@@ -177,25 +224,29 @@ impl Driver {
             (balancer, commands)
         };
 
-        let (balancer, commands) = offload_if(is_large, &state.shard, work).await;
+        let (balancer, commands) = offload_if(is_large, &self.state.shard, work).await;
         self.balancer = balancer;
         commands
     }
 
-    /// Returns the commands that even out the disks or the traffic. Plans on a worker thread.
-    async fn plan_by_usage(&self, state: &ShardState) -> Vec<Command> {
-        let mut usage = cutover::usage(state).await;
-        // A node that has left took its history along. The others must have measured its partitions for a whole period.
-        if state.shard.now() < self.nodes_changed_at + 2 * measuring::period(state) {
+    /// Returns the commands that even out disk usage or traffic. The planning runs on a worker thread.
+    async fn plan_by_usage(&self) -> Vec<Command> {
+        let state = self.state;
+        let mut usage = self.moves.usage().await;
+        // A node that leaves takes its traffic history with it, so the others first have to measure its former
+        // partitions for a whole period.
+        if state.shard.now() < self.nodes_changed_at + 2 * self.moves.traffic_period() {
             usage.traffic.clear();
         }
 
-        let nodes = |image: &MetadataImage| Vec::from_iter(image.staying().map(|node| (node, image.traits(node))));
         let image = state.topics.image();
-        let planned_nodes = nodes(&image);
+        let planned_nodes: Vec<_> = image.staying().map(|node| (node, image.traits(node))).collect();
         let moves = state.shard.offload(async move { planner::plan_by_usage(&image, &usage) }).await;
+
+        // Discard the plan if the cluster has changed in the meantime.
         let image = state.topics.image();
-        if image.move_count() > 0 || nodes(&image) != planned_nodes {
+        let nodes = image.staying().map(|node| (node, image.traits(node)));
+        if image.move_count() > 0 || !nodes.eq(planned_nodes) {
             return Vec::new();
         }
 
@@ -206,59 +257,129 @@ impl Driver {
                 "moving a partition to balance the cluster"
             );
         }
-        planner::commands(moves.into_iter().map(|one| one.planned).collect())
+        planner::commands(moves.into_iter().map(|explained| explained.planned).collect())
     }
 
-    /// Takes the next step of each move that can take one.
-    async fn advance(&mut self, member: &ShardPeers) {
-        let state = &member.state;
-        let image = state.topics.image();
+    /// Takes the next step of each move that is ready for it.
+    async fn advance_moves(&mut self) {
+        let image = self.state.topics.image();
         self.backoffs.retain(|id, _| image.begun_move(*id).is_some());
         if image.move_count() == 0 {
-            (self.pace, *state.estimate.borrow_mut()) = Default::default();
+            self.pace = Pace::default();
+            self.moves.estimate.take();
             return;
         }
-        if let Some(command) = ClusterView::of(member, self.lifted).situation().begin() {
-            carry_out(state, command).await;
+
+        if let Some(command) = self.view().input().begin() {
+            self.commit(command).await;
         }
-        if ClusterView::of(member, self.lifted).situation().frozen().is_empty() {
-            let progress = cutover::progress(state).await;
-            let known = ClusterView::of(member, self.lifted);
-            self.observe(state, &known, &progress);
-            let failures = |id| match self.backoffs.get(&id) {
-                Some(backoff) => (backoff.rests_until <= state.shard.now()).then_some(backoff.count),
-                None => Some(0),
-            };
-            let Some(command) = known.situation().freeze(failures, &progress) else { return };
-            carry_out(state, command).await;
+
+        if self.view().input().frozen().is_empty() {
+            let progress = self.moves.progress().await;
+            let view = self.view();
+            self.estimate_if_due(&view, &progress);
+            let Some(command) = view.input().freeze(|id| self.failed_cutover_count(id), &progress) else { return };
+            self.commit(command).await;
         }
-        let known = ClusterView::of(member, self.lifted);
-        let freezes = known.situation().frozen().into_iter();
-        let outcomes = join_all(freezes.map(|((freeze, _), ids)| cutover(state, &known, freeze, ids))).await;
-        for (ids, reason) in outcomes.into_iter().filter_map(Result::err) {
-            self.lifted = state.topics.version();
-            for id in ids {
-                let count = self.backoffs.get(&id).map_or(0, |backoff| backoff.count).saturating_add(1);
-                let rests_until = state.shard.now() + if count > SHORT_REST_COUNT { LONG_REST_TIME } else { REST_TIME };
-                self.backoffs.insert(id, MoveBackoff { count, rests_until, reason: Rc::clone(&reason) });
+
+        let view = self.view();
+        let freezes = view.input().frozen().into_iter();
+        let outcomes = join_all(freezes.map(|((freeze, _), ids)| self.cut_over(&view, freeze, ids))).await;
+        for failure in outcomes.into_iter().filter_map(Result::err) {
+            self.back_off(failure);
+        }
+    }
+
+    /// Returns how often the cutover of a partition has failed, or `None` if it is too early to try again.
+    fn failed_cutover_count(&self, id: PartitionId) -> Option<u32> {
+        let Some(backoff) = self.backoffs.get(&id) else { return Some(0) };
+        (backoff.retry_at <= self.state.shard.now()).then_some(backoff.count)
+    }
+
+    fn back_off(&mut self, failure: FailedCutover) {
+        self.lifted = self.state.topics.version();
+        for id in failure.partitions {
+            let count = self.backoffs.get(&id).map_or(0, |backoff| backoff.count).saturating_add(1);
+            let pause = if count > SHORT_BACKOFF_COUNT { LONG_BACKOFF } else { SHORT_BACKOFF };
+            let retry_at = self.state.shard.now() + pause;
+            self.backoffs.insert(id, MoveBackoff { count, retry_at, last_reason: Rc::clone(&failure.reason) });
+        }
+    }
+
+    /// Completes the moves of frozen partitions that share an assignment. If that fails, it lifts their freeze.
+    async fn cut_over(
+        &self,
+        view: &ClusterView,
+        freeze: MetadataVersion,
+        ids: Vec<PartitionId>,
+    ) -> Result<(), FailedCutover> {
+        let shard = &self.state.shard;
+        let arrived = timeout_at(shard, shard.now() + FREEZE_TIME_MAX, self.await_arrival(view, freeze, &ids)).await;
+
+        match arrived.unwrap_or_else(|_| Err("a node did not respond in time".to_owned())) {
+            Ok(epochs) => {
+                self.commit(Command::EndMoves { freeze, epochs }).await;
+                Ok(())
+            }
+            Err(reason) => {
+                tracing::warn!(
+                    partitions = ids.len(),
+                    reason,
+                    "cannot complete the moves yet; their partitions are resuming on the current replicas"
+                );
+                self.commit(Command::ReopenMoves { freeze, partitions: ids.clone() }).await;
+                Err(FailedCutover { partitions: ids, reason: reason.into() })
             }
         }
     }
 
-    /// Replaces the new nodes that have no room, if the time for that has come.
-    async fn redirect(&mut self, state: &ShardState) {
-        if state.shard.now() < self.checks_space_at {
+    /// Asks the leader where frozen partitions end, and waits until every target node has all of their records. Returns
+    /// the last leader epoch of each partition.
+    async fn await_arrival(
+        &self,
+        view: &ClusterView,
+        freeze: MetadataVersion,
+        ids: &[PartitionId],
+    ) -> Result<Vec<(PartitionId, LeaderEpoch)>, String> {
+        let image = &view.image;
+        let leader = image.locate(ids[0]).and_then(|(.., partition)| view.input().leader(partition));
+        let leader = leader.ok_or("their replica set has no leader")?;
+        let request = MoveRequest { version: freeze, partitions: ids.to_vec() };
+        let ends = self.call(leader, GetFinalOffsets { request }).await?;
+
+        let mut targets = BTreeMap::<NodeId, Vec<_>>::new();
+        for FrozenEnd { extent, .. } in &ends {
+            let moving = image.begun_move(extent.partition).ok_or("the leader responded for a different partition")?;
+            for node in &moving.nodes {
+                targets.entry(*node).or_default().push(*extent);
+            }
+        }
+
+        let needed = if Mutation::MajorityArrives.is_active() { targets.len() / 2 + 1 } else { targets.len() };
+        let calls = FuturesUnordered::new();
+        for (node, partitions) in targets {
+            calls.push(self.call(node, AwaitRecords { request: ArriveRequest { freeze, partitions } }));
+        }
+        calls.take(needed).try_for_each(async |()| Ok(())).await?;
+        Ok(ends.iter().map(|end| (end.extent.partition, end.epoch)).collect())
+    }
+
+    /// Picks other targets for the moves whose new nodes are running out of disk space.
+    async fn check_space_if_due(&mut self) {
+        let state = self.state;
+        if state.shard.now() < self.next_space_check_at {
             return;
         }
-        self.checks_space_at = state.shard.now() + SPACE_PAUSE;
+        self.next_space_check_at = state.shard.now() + SPACE_PAUSE;
+
         let image = state.topics.image();
         if !image.moves().any(|(_, moving)| space::may_redirect(moving)) {
             return;
         }
 
-        // In this order, bytes that arrive meanwhile do not count twice.
-        let reports = cutover::reports(state).await;
-        let copies = cutover::progress(state).await;
+        // Asking in this order means that bytes which arrive in between are not counted twice.
+        let reports = self.moves.node_reports().await;
+        let copies = self.moves.progress().await;
         for command in space::redirect(&image, &copies, &reports) {
             if let Command::CancelMoves { partitions, .. } = &command {
                 tracing::info!(
@@ -266,51 +387,68 @@ impl Driver {
                     "choosing other target nodes for moves because a disk is too full"
                 );
             }
-            carry_out(state, command).await;
+            self.commit(command).await;
         }
     }
 
-    /// Renews the estimate, if the time for that has come.
-    fn observe(&mut self, state: &ShardState, known: &ClusterView, copies: &CopyProgress) {
-        let (now, image) = (state.shard.now(), &known.image);
-        if now < self.observes_at {
+    /// Updates the estimate that the status shows: how long the moves will take, and what is blocking them.
+    fn estimate_if_due(&mut self, view: &ClusterView, copies: &CopyProgress) {
+        let now = self.state.shard.now();
+        if now < self.next_estimate_at {
             return;
         }
-        self.observes_at = now + PLAN_PAUSE.max(PLAN_PAUSE_EACH * image.move_count() as u32);
-        let estimate =
-            self.pace.note(now.as_nanos() / 1_000_000, copies, image.begun_moves().count(), image.move_count());
-        // A node that lacks only the newest steps is no obstacle yet.
-        let observed = std::mem::replace(&mut self.observed, image.version());
-        let mut published = known.published.clone();
-        published.retain(|_, version| *version < observed);
-        let situation = DriverInput { published: &published, ..known.situation() };
-        let mut obstacles = image.moves().filter_map(|(id, moving)| {
-            let of_freeze = || self.backoffs.get(&id).map(|backoff| backoff.reason.to_string());
-            situation.obstacle(id, moving, copies).or_else(of_freeze)
+        let image = &view.image;
+        self.next_estimate_at = now + PLAN_PAUSE.max(PLAN_PAUSE_PER_PARTITION * image.move_count() as u32);
+
+        let now_ms = now.as_nanos() / 1_000_000;
+        let estimate = self.pace.note(now_ms, copies, image.begun_moves().count(), image.move_count());
+
+        // Do not blame a node that is only missing the steps since the last estimate.
+        let previous_version = std::mem::replace(&mut self.estimated_version, image.version());
+        let mut published = view.published.clone();
+        published.retain(|_, version| *version < previous_version);
+        let input = DriverInput { published: &published, ..view.input() };
+
+        let mut reasons = image.moves().filter_map(|(id, moving)| {
+            input.obstacle(id, moving, copies).or_else(|| Some(self.backoffs.get(&id)?.last_reason.to_string()))
         });
-        let first = obstacles.next();
-        let blocked_count = (first.iter().count() + obstacles.count()) as u32;
-        let seconds_left = estimate.seconds_left.filter(|_| blocked_count == 0);
-        let obstacle = first.unwrap_or_default();
-        state.estimate.replace(MoveEstimate { seconds_left, blocked_count, obstacle, ..estimate });
+        let estimate = match reasons.next() {
+            Some(first) => {
+                let blocked_count = 1 + reasons.count() as u32;
+                MoveEstimate { seconds_left: None, blocked_count, obstacle: first, ..estimate }
+            }
+            None => MoveEstimate { blocked_count: 0, obstacle: String::new(), ..estimate },
+        };
+        self.moves.estimate.replace(estimate);
+    }
+
+    fn view(&self) -> ClusterView {
+        let topics = &self.state.topics;
+        let mut published = self.member.versions.borrow().clone();
+        published.insert(self.state.node, topics.published.get());
+        ClusterView {
+            image: topics.image(),
+            leaders: topics.leaders(),
+            down: topics.nodes_down(),
+            published,
+            lifted: self.lifted,
+        }
+    }
+
+    /// Calls a node. The error is a message for the operator.
+    async fn call<C: PeerCall>(&self, node: NodeId, call: C) -> Result<C::Response, String> {
+        self.state.rpc().call(Target::Node(node), call).await.map_err(|error| format!("node {node}: {error}"))
+    }
+
+    /// Proposes a command, and returns whether it was committed. If it was not, a later pass finds the same work again.
+    async fn commit(&self, command: Command) -> bool {
+        let outcome = propose(self.state, command).await;
+        outcome.inspect_err(|(_, reason)| tracing::debug!(reason, "a step of moves was not committed")).is_ok()
     }
 }
 
 impl ClusterView {
-    fn of(member: &ShardPeers, lifted: MetadataVersion) -> Self {
-        let state = &member.state;
-        let mut published = member.versions.borrow().clone();
-        published.insert(state.node, state.topics.published.get());
-        Self {
-            image: state.topics.image(),
-            leaders: state.topics.leaders(),
-            down: state.topics.nodes_down(),
-            published,
-            lifted,
-        }
-    }
-
-    fn situation(&self) -> DriverInput<'_> {
+    fn input(&self) -> DriverInput<'_> {
         DriverInput {
             image: &self.image,
             down: &self.down,
@@ -319,65 +457,4 @@ impl ClusterView {
             statuses: &self.leaders.statuses,
         }
     }
-}
-
-/// Ends the moves of one freeze and one assignment, or lifts the freeze. Returns the partitions and the reason then.
-async fn cutover(
-    state: &ShardState,
-    known: &ClusterView,
-    freeze: MetadataVersion,
-    ids: Vec<PartitionId>,
-) -> Result<(), (Vec<PartitionId>, Rc<str>)> {
-    let arrived =
-        timeout_at(&state.shard, state.shard.now() + FREEZE_TIME_MAX, arrive(state, known, freeze, &ids)).await;
-    match arrived.unwrap_or_else(|_| Err("a node did not respond in time".to_owned())) {
-        Ok(epochs) => {
-            carry_out(state, Command::EndMoves { freeze, epochs }).await;
-            Ok(())
-        }
-        Err(reason) => {
-            tracing::warn!(
-                partitions = ids.len(),
-                reason,
-                "cannot complete the moves yet; their partitions are resuming on the current replicas"
-            );
-            carry_out(state, Command::ReopenMoves { freeze, partitions: ids.clone() }).await;
-            Err((ids, reason.into()))
-        }
-    }
-}
-
-/// Gets the ends of frozen partitions, and waits until every node of their targets has them. Returns the last epochs.
-async fn arrive(
-    state: &ShardState,
-    known: &ClusterView,
-    freeze: MetadataVersion,
-    ids: &[PartitionId],
-) -> Result<Vec<(PartitionId, LeaderEpoch)>, String> {
-    let image = &known.image;
-    let failed = |node: NodeId, error: RpcError| format!("node {node}: {error}");
-    let leader = image.locate(ids[0]).and_then(|(.., partition)| known.situation().leader(partition));
-    let leader = leader.ok_or("their replica set has no leader")?;
-    let request = GetFinalOffsets { request: MoveRequest { version: freeze, partitions: ids.to_vec() } };
-    let ends = state.rpc().call(Target::Node(leader), request).await.map_err(|error| failed(leader, error))?;
-
-    let mut wanted = BTreeMap::<NodeId, Vec<_>>::new();
-    for FrozenEnd { extent, .. } in &ends {
-        let moving = image.begun_move(extent.partition).ok_or("the leader responded for a different partition")?;
-        moving.nodes.iter().for_each(|node| wanted.entry(*node).or_default().push(*extent));
-    }
-
-    let ask = async |(node, partitions)| {
-        let request = AwaitRecords { request: ArriveRequest { freeze, partitions } };
-        state.rpc().call(Target::Node(node), request).await.map_err(|error| failed(node, error))
-    };
-    let needed = if Mutation::MajorityArrives.is_active() { wanted.len() / 2 + 1 } else { wanted.len() };
-    FuturesUnordered::from_iter(wanted.into_iter().map(ask)).take(needed).try_for_each(async |_| Ok(())).await?;
-    Ok(ends.iter().map(|end| (end.extent.partition, end.epoch)).collect())
-}
-
-/// Proposes a command. Returns whether it was committed. Otherwise a later look finds the same work.
-async fn carry_out(state: &ShardState, command: Command) -> bool {
-    let outcome = propose(state, command).await;
-    outcome.inspect_err(|(_, reason)| tracing::debug!(reason, "a step of moves was not committed")).is_ok()
 }

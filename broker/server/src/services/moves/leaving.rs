@@ -23,7 +23,7 @@ const PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// Runs until the stop.
-pub(crate) async fn verify(state: Rc<ShardState>) {
+pub(super) async fn verify(state: Rc<ShardState>) {
     loop {
         let version = state.topics.version();
         let changed = state.topics.until(|| state.topics.version() > version);

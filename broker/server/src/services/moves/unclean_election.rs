@@ -2,22 +2,40 @@
 //! partitions its new assignment. `ouzel_broker_core` plans that. Runs on shard 0 of any node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
+use ouzel_broker_core::unclean_election::{ElectionScope, SurvivingReplica, UncleanElection};
 use ouzel_broker_core::{MetadataImage, ReplicaAssignment};
-use ouzel_protocol::peer::MoveRequest;
-use ouzel_protocol::{ErrorCode, NodeId, SetId};
+use ouzel_protocol::peer::{Caller, MoveRequest};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId, SetId};
 
+use super::service::Moves;
+use crate::cluster::copy::source::await_metadata;
+use crate::peers::call::{CallResult, Queue, ShardCall};
 use crate::peers::calls::GetSurvivingOffsets;
 use crate::requests::change_log::Requester;
 use crate::shard::metadata_changes::change_all;
+use crate::shard::remains;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
 /// Time for which an assignment must have no leader. An election takes less.
 const LEADERLESS_TIME: Duration = Duration::from_secs(3);
+
+/// Where each replica of a node or shard ends.
+type Survivors = Vec<(PartitionId, SurvivingReplica)>;
+
+/// Asks a shard where its replicas of these partitions end, including entries that are stored but not yet applied.
+#[derive(Clone)]
+pub(super) struct GetShardSurvivors(Arc<[PartitionId]>);
+
+impl ShardCall for GetShardSurvivors {
+    type Output = Survivors;
+    const QUEUE: Queue = Queue::Requests;
+}
 
 /// Plans the unclean election from the `lost` nodes. Carries the plan out if a requester has `accepted` its id.
 pub(crate) async fn run(
@@ -101,4 +119,35 @@ async fn plan(
     }
     let staying: Vec<_> = image.staying().filter(is_live).collect();
     Ok(UncleanElection::plan(image, assignments, &surviving, if staying.is_empty() { &live } else { &staying }))
+}
+
+impl Moves {
+    pub(super) async fn get_surviving_offsets(
+        self: Rc<Self>,
+        call: GetSurvivingOffsets,
+        _: Caller,
+    ) -> CallResult<Survivors> {
+        await_metadata(&self.state, call.request.version).await?;
+
+        let shards = self.state.rpc().call_all_shards(GetShardSurvivors(call.request.partitions.into())).await?;
+        Ok(shards.into_iter().flatten().collect())
+    }
+
+    pub(super) async fn get_shard_survivors(self: Rc<Self>, call: GetShardSurvivors, _: Caller) -> Survivors {
+        let store = &self.state.store;
+        let damaged = store.damaged_ranges();
+        let survivors = call.0.iter().filter_map(|&id| {
+            let replica = SurvivingReplica {
+                epoch: store.last_epoch(id).ok()?,
+                end: store.end_offset(id).ok()?,
+                is_sound: !damaged.iter().any(|damage| damage.partition == id),
+                log_start: store.log_start(id).ok()?,
+            };
+            Some((id, replica))
+        });
+
+        let mut survivors = survivors.collect();
+        remains::add_stored(&mut survivors, &store.stored_sets(), &self.state.topics.image());
+        survivors.into_iter().collect()
+    }
 }

@@ -41,14 +41,19 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
-    ShardReport {
+    let mut report = ShardReport {
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        warnings: [waits::of_shard(&state), bucket::warnings(&state), queried].concat(),
+        warnings: waits::of_replicas(&state),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
-    }
+    };
+
+    reporter.comparisons.report(&mut report);
+    reporter.repair.report(&mut report);
+    report.warnings.extend([waits::of_queues(&state), bucket::warnings(&state), queried].concat());
+    report
 }
 
 /// Returns the warnings about share groups, unless their leaders are late.
@@ -102,7 +107,6 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
     faults.extend(unreadable_chunks(state).into_iter().map(|(id, _)| Fault::Damaged(id)));
-    faults.extend(state.comparisons.differing(&state.store).into_keys().map(Fault::Differs));
     faults
 }
 

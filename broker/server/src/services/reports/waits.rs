@@ -1,16 +1,12 @@
-//! The warnings about replicas, repairs and queues that cannot go on. Each names the guide that has its exits. Runs
+//! The warnings about replicas and queues that cannot go on. Each names the guide that has its exits. Runs
 //! on every shard.
-
-use std::collections::BTreeSet;
 
 use ouzel_protocol::native::Finding;
 
+pub(crate) use crate::shard::report::WARNING_COUNT_MAX;
 use crate::shard::state::ShardState;
 
-/// Most warnings of each kind from one shard. The others appear when these are gone.
-pub(crate) const WARNING_COUNT_MAX: usize = 3;
-
-pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
+pub(super) fn of_replicas(state: &ShardState) -> Vec<Finding> {
     let replicas = state.replicas.borrow();
     let of_replicas = replicas.iter().filter_map(|(set, replica)| {
         let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.obstacle()?);
@@ -20,13 +16,13 @@ pub(super) fn of_shard(state: &ShardState) -> Vec<Finding> {
                 .to_owned(),
         })
     });
+    of_replicas.take(WARNING_COUNT_MAX).collect()
+}
 
-    let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
-    let of_repairs = damaged.iter().filter_map(|id| state.repair_waits.borrow().get(id).cloned());
-
+pub(super) fn of_queues(state: &ShardState) -> Vec<Finding> {
     let of_queues = state.share_partitions.stalled(WARNING_COUNT_MAX).into_iter().map(|(group, obstacle)| Finding {
         what: format!("group {} is stalled on node {}: {obstacle}", group.as_str().escape_debug(), state.node),
         advice: "its jobs are on hold while the node retries; see docs/guides/queues.md".to_owned(),
     });
-    of_replicas.take(WARNING_COUNT_MAX).chain(of_repairs.take(WARNING_COUNT_MAX)).chain(of_queues).collect()
+    of_queues.collect()
 }
