@@ -201,7 +201,7 @@ impl SimulatedShard {
 
     /// Returns the offset up to which this shard has verified the remaining replicas of a partition that it gives up.
     pub fn verified_end(&self, id: PartitionId) -> Option<u64> {
-        self.0.topics.leaving.0.borrow().get(&id).map(|leaving| leaving.verification.question().start.0)
+        self.0.topics.leaving.by_partition.borrow().get(&id).map(|leaving| leaving.verification.question().start.0)
     }
 
     /// Returns whether this shard takes a node to be running.

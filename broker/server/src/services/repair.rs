@@ -218,8 +218,8 @@ impl Repair {
         }
     }
 
-    /// Returns the batch that stands in for records which are given up. It is empty except in the transaction log, whose
-    /// coordinator has to know about the loss (rule X13).
+    /// Returns the batch that stands in for records which are given up. It is empty except in the transaction log,
+    /// whose coordinator has to know about the loss (rule X13).
     async fn loss_marker(&self, damaged: DamagedPartition<'_>, from: Offset) -> Bytes {
         if damaged.topic.name != TRANSACTIONS_TOPIC || from == Offset::ZERO {
             return Bytes::new();

@@ -1,5 +1,8 @@
-//! The replicas that a move is taking away from this shard, and how far the shard has come in verifying the replicas
-//! that remain (rule V10). `services/moves/leaving.rs` does that work. Lives on every shard.
+//! The replicas that a move is taking away from this shard, and how far the shard has got in verifying the replicas
+//! that remain (rule V10).
+//!
+//! `services/moves/leaving.rs` does the verifying. The results live in this lower layer because the shard needs them at
+//! the moment when it applies a cutover, to decide whether to delete its copy or set it aside.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,22 +13,30 @@ use ouzel_broker_core::verification::ReplicaVerification;
 use ouzel_protocol::PartitionId;
 use ouzel_runtime::Instant;
 
-/// Time for which a complete verification counts. A node that was frozen or cut off may learn of a cutover much later.
+/// How long a complete verification stays valid. A node that was paused or cut off may learn of a cutover much later.
 pub(crate) const VERIFICATION_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The leaving replicas of one shard.
 #[derive(Debug, Default)]
-pub(crate) struct LeavingReplicas(pub(crate) RefCell<BTreeMap<PartitionId, LeavingReplica>>);
+pub(crate) struct LeavingReplicas {
+    pub(crate) by_partition: RefCell<BTreeMap<PartitionId, LeavingReplica>>,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct LeavingReplica {
     pub(crate) verification: ReplicaVerification,
-    /// The time at which the verification became complete. Unset again if later records are damaged or pile up.
+    /// The time at which the verification became complete. It is cleared if later records are damaged or pile up.
     pub(crate) verified_at: Option<Instant>,
-    /// Set if the move need not wait any longer.
+    /// Whether the move can go ahead without waiting for this shard.
     pub(crate) is_ready: bool,
-    /// The time since which every attempt has failed, and the last reason.
-    pub(crate) failure: Option<(Instant, String)>,
+    pub(crate) failure: Option<VerificationFailure>,
+}
+
+/// An unbroken series of failed attempts to continue a verification.
+#[derive(Clone, Debug)]
+pub(crate) struct VerificationFailure {
+    pub(crate) since: Instant,
+    pub(crate) last_reason: String,
 }
 
 impl LeavingReplicas {
@@ -33,7 +44,7 @@ impl LeavingReplicas {
     /// nodes that were verified, so that this shard may delete its copies.
     pub(super) fn follow(&self, image: &MetadataImage, now: Instant) -> BTreeSet<PartitionId> {
         let mut verified = BTreeSet::new();
-        self.0.borrow_mut().retain(|id, leaving| {
+        self.by_partition.borrow_mut().retain(|id, leaving| {
             let is_recent = leaving.verified_at.is_some_and(|at| now < at + VERIFICATION_LIFETIME);
             let replicas = image.locate(*id).map_or(&[][..], |(.., partition)| image.replicas(partition));
             if is_recent && leaving.verification.covers(replicas) {

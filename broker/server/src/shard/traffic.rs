@@ -1,4 +1,5 @@
-//! Counts the bytes of each partition that pass this shard in one period. `services/moves/measuring.rs` collects them.
+//! Counts the bytes that this shard receives and sends for each partition. `services/moves/measuring.rs` collects the
+//! counts at the end of each period.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;

@@ -128,7 +128,10 @@ impl Comparisons {
         differing.mark(&state.shard.fs(), state.data_dir(), id, PartitionRef { topic_id, partition: index }).await;
 
         if repairs {
-            tracing::warn!(%topic, partition, from = from.0, end = end.0, "replacing records that differ, as requested");
+            tracing::warn!(
+                %topic, partition, from = from.0, end = end.0,
+                "replacing records that differ, as requested"
+            );
             // A repair replaces whole batches.
             let first_batch = state.store.header_at(id, from).await.ok().flatten();
             let from = first_batch.map_or(from, |header| header.base_offset.min(from));

@@ -1,5 +1,6 @@
-//! Verifies the replicas that remain, before another copy of their records is discarded (rule V10). Moves, directories
-//! that were set aside and tiers all come here. `ouzel_broker_core::verification` decides. Runs on any shard.
+//! Verifies the replicas that remain before another copy of their records is discarded (rule V10). Moves, tiered
+//! storage and the cleanup of set-aside directories all use this, from any shard. The algorithm is in
+//! `ouzel_broker_core::verification`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use super::replicas::{self, PATIENCE, RETRY, Replicas, StopReason};
 use crate::requests::partition_requests::PartitionRef;
 use crate::shard::state::ShardState;
 
-/// Partitions that one caller verifies concurrently.
+/// The most partitions that one caller verifies concurrently.
 pub(crate) const CONCURRENT_COUNT_MAX: usize = 8;
-/// Time after which [`advance`] returns, so that a large partition does not keep the others waiting.
+/// How long [`advance`] runs before it returns, so that a large partition does not keep the others waiting.
 const SLICE: Duration = Duration::from_millis(500);
 
-/// Begins to verify the replicas of a partition on `nodes`, which must have the records below `end`.
+/// Starts to verify the replicas of a partition on `nodes`, which must have the records below `end`.
 pub(crate) fn begin(image: &MetadataImage, id: PartitionId, nodes: Vec<NodeId>, end: Offset) -> ReplicaVerification {
     // A partition with chunks is not compacted yet, regardless of its settings (rule B9).
     let is_compacted =
@@ -27,12 +28,12 @@ pub(crate) fn begin(image: &MetadataImage, id: PartitionId, nodes: Vec<NodeId>, 
     ReplicaVerification::new(id, nodes, is_compacted, end)
 }
 
-/// Continues a verification for a short while, and returns whether it is complete. Even a complete one asks every
-/// replica once more. Cancel-safe.
+/// Continues a verification for a short while, and returns whether it is complete. Even if it was complete
+/// already, every replica is asked once more. Cancel-safe.
 ///
 /// # Errors
-/// The replica that holds the verification up. Reading has told a damaged replica of its damage, so it is being
-/// repaired, and a later call continues at the same offset.
+/// Names the replica that is holding up the verification. If that replica is damaged, the read has triggered its
+/// repair, and a later call continues at the same offset.
 pub(crate) async fn advance(state: &ShardState, verification: &mut ReplicaVerification) -> Result<bool, StopReason> {
     if let Some(&node) = verification.nodes().iter().find(|node| !state.topics.leaders().is_live(**node)) {
         verification.restart();
@@ -55,27 +56,27 @@ pub(crate) async fn advance(state: &ShardState, verification: &mut ReplicaVerifi
 /// Continues a verification until it is complete. Cancel-safe.
 ///
 /// # Errors
-/// The error of [`advance`], if a node is down or the verification has been stuck for a few seconds.
+/// Returns the error of [`advance`] if a node is down or the verification has been stuck for a few seconds.
 pub(crate) async fn complete(state: &ShardState, verification: &mut ReplicaVerification) -> Result<(), StopReason> {
-    let mut moved_at = state.shard.now();
+    let mut progressed_at = state.shard.now();
     loop {
         let before = verification.question().start;
         let outcome = advance(state, verification).await;
         if verification.question().start > before {
-            moved_at = state.shard.now();
+            progressed_at = state.shard.now();
         }
 
         match outcome {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(reason @ StopReason::Unreachable(_)) => return Err(reason),
-            Err(reason) if state.shard.now() > moved_at + PATIENCE => return Err(reason),
+            Err(reason) if state.shard.now() > progressed_at + PATIENCE => return Err(reason),
             Err(_) => state.shard.sleep(RETRY).await,
         }
     }
 }
 
-/// Sends the next question to all nodes. It goes through shard 0, the only shard that has a link to each of them.
+/// Sends the next question to all nodes. A task on shard 0 does this, because only that shard is linked to all of them.
 async fn ask(state: &ShardState, verification: &ReplicaVerification) -> Result<Vec<DigestResponse>, StopReason> {
     let image = state.topics.image();
     let Some((topic, partition, _)) = image.locate(verification.partition()) else {

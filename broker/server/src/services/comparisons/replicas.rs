@@ -1,5 +1,6 @@
-//! Runs the comparison of one partition: asks all replicas for digests, and tells them the verdict.
-//! `broker/core/src/comparison.rs` decides. Runs on the partition's shard, or on shard 0 of any node.
+//! Compares the replicas of one partition: it asks all of them for digests, and then tells each one whether it differs.
+//! The algorithm is in `broker/core/src/comparison.rs`. A comparison runs on the partition's shard, or on shard 0 of
+//! any node.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,16 +18,16 @@ use crate::requests::partition_requests::PartitionRef;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Time without progress after which a comparison gives up. A follower gets a commit, or mends damage, meanwhile.
+/// A comparison gives up after this long without progress. Until then, a follower may catch up or repair its damage.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// The longest wait for a response, unless the comparison runs in the background.
 const RESPONSE_WAIT: Duration = Duration::from_secs(15);
-/// Pause before a question is repeated.
+/// The pause before a question is repeated.
 pub(super) const RETRY: Duration = Duration::from_millis(25);
-/// A comparison takes this part of the memory that a compaction has for its keys.
+/// A comparison may use this fraction of the memory that compaction has for its keys.
 const KEY_MEMORY_DIVISOR: usize = 2;
 
-/// The reason why a comparison has not reached its end.
+/// The reason why a comparison did not finish.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StopReason {
     #[error("node {0} is down, or cannot be reached")]
@@ -82,12 +83,13 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    /// Returns the replicas of a partition; `None` if it is deleted or has only one.
+    /// Returns the replicas of a partition, or `None` if it has been deleted or has only one.
     pub(crate) fn of(state: &Rc<ShardState>, at: PartitionRef) -> Option<Self> {
         Self::of_any_count(state, at).filter(|replicas| replicas.nodes.len() > 1)
     }
 
-    /// Returns the replicas of a partition; `None` if it is deleted. The comparison of one replica finds its damage.
+    /// Returns the replicas of a partition, or `None` if it has been deleted. Even a single replica is worth
+    /// comparing, because reading it finds any damage.
     pub(crate) fn of_any_count(state: &Rc<ShardState>, at: PartitionRef) -> Option<Self> {
         let image = state.topics.image();
         let topic = image.topic(at.topic_id)?;
@@ -102,17 +104,26 @@ impl Replicas {
         })
     }
 
-    /// Compares the replicas, and tells those whose state changes. Adds the bytes that they read to `read_bytes`.
+    /// Compares the replicas, marks those that differ, and clears the marks of those that agree again. Adds the bytes
+    /// that the replicas have read to `read_bytes`.
     pub(crate) async fn compare(&self, read_bytes: &Cell<u64>) -> Outcome {
         let memory_bytes = self.state.store.compaction_bytes_max() / KEY_MEMORY_DIVISOR;
         let mut comparison = Comparison::new(self.nodes.clone(), self.is_compacted, memory_bytes);
         let marked = self.run(&mut comparison, read_bytes).await;
         let differences = comparison.differences();
-        let is_cleared = |node: &&NodeId| differences.iter().all(|difference| difference.node != **node);
-        let cleared = marked.iter().flatten().filter(is_cleared).map(|node| (*node, None));
-        let verdicts = differences.iter().map(|difference| (difference.node, Some(*difference))).chain(cleared);
-        let told = join_all(verdicts.map(|(node, difference)| self.tell(node, difference, false))).await;
-        Outcome { obstacle: marked.err().or_else(|| told.into_iter().find_map(Result::err)), differences }
+
+        let mut verdicts = Vec::new();
+        for difference in &differences {
+            verdicts.push(self.send_verdict(difference.node, Some(*difference), false));
+        }
+        for &node in marked.iter().flatten() {
+            if differences.iter().all(|difference| difference.node != node) {
+                verdicts.push(self.send_verdict(node, None, false));
+            }
+        }
+
+        let sent = join_all(verdicts).await;
+        Outcome { obstacle: marked.err().or_else(|| sent.into_iter().find_map(Result::err)), differences }
     }
 
     /// Returns the replicas whose logs start later than another one, although the tier does not have the records in
@@ -144,22 +155,23 @@ impl Replicas {
         }
     }
 
-    /// Returns whether a replica is left that the others can copy from.
+    /// Returns whether some replicas differ, and at least one is left for them to copy from.
     pub(crate) fn can_repair(&self, outcome: &Outcome) -> bool {
         outcome.obstacle.is_none() && (1..self.nodes.len()).contains(&outcome.differences.len())
     }
 
-    /// Makes the replicas that differ replace these offsets. They do that in the background.
+    /// Tells the replicas that differ to replace these offsets, which they then do in the background.
     pub(crate) async fn repair(&self, differences: &[Difference]) -> Result<(), StopReason> {
-        try_join_all(differences.iter().map(|one| self.tell(one.node, Some(*one), true))).await.map(drop)
+        let verdicts = differences.iter().map(|difference| self.send_verdict(difference.node, Some(*difference), true));
+        try_join_all(verdicts).await.map(drop)
     }
 
-    /// Runs a comparison to its end. Returns the nodes that an earlier one has marked.
+    /// Runs a comparison to completion. Returns the nodes that an earlier comparison has marked as differing.
     async fn run(&self, comparison: &mut Comparison, read_bytes: &Cell<u64>) -> Result<Vec<NodeId>, StopReason> {
         let shard = &self.state.shard;
         let mut stuck_since = None;
         loop {
-            let obstacle = match self.ask(comparison.question()).await {
+            let reason = match self.ask(comparison.question()).await {
                 Ok(responses) => {
                     let read = responses.iter().map(|response| response.read_bytes);
                     read_bytes.set(read.fold(read_bytes.get(), u64::saturating_add));
@@ -176,29 +188,34 @@ impl Replicas {
                         }
                     }
                 }
-                Err(obstacle @ StopReason::Unreadable(..)) => obstacle,
-                Err(obstacle) => return Err(obstacle),
+                Err(reason @ StopReason::Unreadable(..)) => reason,
+                Err(reason) => return Err(reason),
             };
+
             if shard.now() > *stuck_since.get_or_insert(shard.now()) + PATIENCE {
-                return Err(obstacle);
+                return Err(reason);
             }
             shard.sleep(RETRY).await;
         }
     }
 
-    pub(super) async fn ask(
-        &self,
-        Question { offsets, is_by_record }: Question,
-    ) -> Result<Vec<DigestResponse>, StopReason> {
+    pub(super) async fn ask(&self, question: Question) -> Result<Vec<DigestResponse>, StopReason> {
         let PartitionRef { topic_id, partition } = self.at;
+        let Question { offsets, is_by_record } = question;
         let is_background = self.is_background;
         let request =
             DigestRequest { topic_id, partition, from: offsets.start, end: offsets.end, is_by_record, is_background };
-        // All calls end before the next question, so that a replica never has more than one.
+
+        // Wait for every call, even after an error, so that a replica never has two of them in flight.
         join_all(self.nodes.iter().map(|node| self.call(*node, GetDigests { request }))).await.into_iter().collect()
     }
 
-    async fn tell(&self, node: NodeId, difference: Option<Difference>, repairs: bool) -> Result<(), StopReason> {
+    async fn send_verdict(
+        &self,
+        node: NodeId,
+        difference: Option<Difference>,
+        repairs: bool,
+    ) -> Result<(), StopReason> {
         let PartitionRef { topic_id, partition } = self.at;
         self.call(node, ApplyVerdict { verdict: Verdict { topic_id, partition, difference, repairs } }).await
     }

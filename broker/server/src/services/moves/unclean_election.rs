@@ -1,5 +1,6 @@
-//! `ouzel cluster rescue`: finds the assignments of lost nodes, and makes the longest replica of each of their
-//! partitions its new assignment. `ouzel_broker_core` plans that. Runs on shard 0 of any node.
+//! Runs `ouzel cluster rescue`. It finds the partitions that have no leader because their nodes are lost, and reassigns
+//! each of them to its longest surviving replica. `ouzel_broker_core` makes the plan. The command can run on shard 0 of
+//! any node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -22,7 +23,7 @@ use crate::shard::remains;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Time for which an assignment must have no leader. An election takes less.
+/// How long an assignment must be without a leader. This is longer than a normal election takes.
 const LEADERLESS_TIME: Duration = Duration::from_secs(3);
 
 /// Where each replica of a node or shard ends.
@@ -37,7 +38,8 @@ impl ShardCall for GetShardSurvivors {
     const QUEUE: Queue = Queue::Requests;
 }
 
-/// Plans the unclean election from the `lost` nodes. Carries the plan out if a requester has `accepted` its id.
+/// Plans an unclean election for the partitions of the `lost` nodes, and carries it out if a requester has `accepted`
+/// the id of that plan.
 pub(crate) async fn run(
     state: &ShardState,
     lost: &BTreeSet<NodeId>,
@@ -47,9 +49,11 @@ pub(crate) async fn run(
     if !earlier.is_empty() {
         state.shard.sleep(LEADERLESS_TIME).await;
     }
+
     check_lost(state, lost)?;
     let image = state.topics.image();
-    let scope = ElectionScope::of(&image, &(&earlier & &leaderless(state)?), &state.topics.nodes_down(), lost);
+    let still_leaderless = &earlier & &leaderless(state)?;
+    let scope = ElectionScope::of(&image, &still_leaderless, &state.topics.nodes_down(), lost);
     if scope.assignments.is_empty() {
         return Ok((UncleanElection::default(), scope));
     }
@@ -61,6 +65,7 @@ pub(crate) async fn run(
         let why = "the plan has changed since it was shown, so nothing was done: review the new plan first";
         return Err((ErrorCode::PolicyViolation, why.to_owned()));
     }
+
     let commands = unclean_election.commands(&image, state.topics.leaders().term_max());
     change_all(state, &requester, commands).await.into_iter().try_for_each(|outcome| outcome.map(drop))?;
     Ok((unclean_election, scope))
@@ -69,17 +74,14 @@ pub(crate) async fn run(
 /// Checks that the lost nodes are members that are down.
 fn check_lost(state: &ShardState, lost: &BTreeSet<NodeId>) -> Result<(), (ErrorCode, String)> {
     let Some(node) = lost.difference(&state.topics.nodes_down()).next().copied() else { return Ok(()) };
-    Err(if state.topics.leaders().is_live(node) {
-        (
-            ErrorCode::PolicyViolation,
-            format!("node {node} is still running: specify only nodes that are permanently lost"),
-        )
-    } else {
-        (ErrorCode::UnknownNode, format!("node {node} is not a member: `ouzel cluster status` lists the nodes"))
-    })
+    if state.topics.leaders().is_live(node) {
+        let message = format!("node {node} is still running: specify only nodes that are permanently lost");
+        return Err((ErrorCode::PolicyViolation, message));
+    }
+    Err((ErrorCode::UnknownNode, format!("node {node} is not a member: `ouzel cluster status` lists the nodes")))
 }
 
-/// Returns the assignments without a leader, also the empty sets.
+/// Returns the assignments that have no leader, including replica sets without partitions.
 fn leaderless(state: &ShardState) -> Result<BTreeSet<ReplicaAssignment>, (ErrorCode, String)> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
@@ -91,34 +93,42 @@ fn leaderless(state: &ShardState) -> Result<BTreeSet<ReplicaAssignment>, (ErrorC
             run `ouzel cluster recover` on the survivors";
         return Err((ErrorCode::NotController, format!("there is no metadata leader: {remedy}")));
     }
-    let of_partitions = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
-    let assignments = image.sets().skip(1).map(|(set, _)| ReplicaAssignment::Set(set)).chain(of_partitions);
+
+    let assigned = image.partitions().filter_map(|(.., partition)| image.assignment(partition));
+    let assignments = image.sets().skip(1).map(|(set, _)| ReplicaAssignment::Set(set)).chain(assigned);
     Ok(assignments.filter(|assignment| !leaders.has_leader(*assignment)).collect())
 }
 
+/// Asks all running nodes where their replicas end, and picks the longest replica of each partition.
 async fn plan(
     state: &ShardState,
     image: &MetadataImage,
     assignments: &BTreeSet<ReplicaAssignment>,
 ) -> Result<UncleanElection, (ErrorCode, String)> {
-    let stranded = image
-        .partitions()
-        .filter(|(.., one)| image.assignment(one).is_some_and(|assignment| assignments.contains(&assignment)));
+    let stranded = image.partitions().filter(|(.., partition)| {
+        image.assignment(partition).is_some_and(|assignment| assignments.contains(&assignment))
+    });
     let partitions = stranded.map(|(.., partition)| partition.partition_id).collect();
     let request = GetSurvivingOffsets { request: MoveRequest { version: image.version(), partitions } };
-    let is_live = |node: &NodeId| state.topics.leaders().is_live(*node) && image.node(*node).is_some();
-    let live: Vec<NodeId> = image.members().keys().copied().filter(is_live).collect();
+
+    let live: Vec<NodeId> = image.members().keys().copied().filter(|node| is_running(state, image, *node)).collect();
     let responses = join_all(live.iter().map(|node| state.rpc().call(Target::Node(*node), request.clone())));
+
     let mut surviving = BTreeMap::new();
     for (node, response) in live.iter().zip(responses.await) {
-        // That node may have the longest replica.
+        // Do not go ahead without this node, because it may have the longest replica.
         let replicas = response.map_err(|error| {
             (error.code(), format!("node {node} is running but did not report its replicas: {error}; try again"))
         })?;
         surviving.extend(replicas.into_iter().map(|(partition, replica)| ((partition, *node), replica)));
     }
-    let staying: Vec<_> = image.staying().filter(is_live).collect();
+
+    let staying: Vec<_> = image.staying().filter(|node| is_running(state, image, *node)).collect();
     Ok(UncleanElection::plan(image, assignments, &surviving, if staying.is_empty() { &live } else { &staying }))
+}
+
+fn is_running(state: &ShardState, image: &MetadataImage, node: NodeId) -> bool {
+    state.topics.leaders().is_live(node) && image.node(node).is_some()
 }
 
 impl Moves {
