@@ -1,5 +1,5 @@
-//! The part of a shard that exists only in a cluster. Starts the replicas and links that the metadata asks for, gives
-//! them their ticks, and hands their leaderships over at a stop.
+//! The part of a shard that only exists in a cluster. It starts the replicas and links that the metadata calls for,
+//! drives the replicas' clocks, and transfers their leadership to other nodes when the broker stops.
 
 mod batch_limits;
 pub(crate) mod bootstrap;

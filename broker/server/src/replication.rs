@@ -1,5 +1,5 @@
-//! Runs the replicas of a shard: connects each state machine of `broker/core` to the journal and the links. Knows
-//! entries as bytes; a [`machine::Machine`] gives them their meaning.
+//! Runs the replicas of a shard by connecting each state machine from `broker/core` to the journal and the links. This
+//! layer treats entries as opaque bytes, and a [`machine::Machine`] gives them their meaning.
 
 mod links;
 pub(crate) mod local;

@@ -1,5 +1,5 @@
-//! Tells the cluster which batches this node can hold, and refuses a node that cannot hold those of the cluster. Lives
-//! on shard 0.
+//! Tells the cluster how large a batch this node can handle, and rejects a node that could not handle the largest batch
+//! that the cluster allows. Runs on shard 0.
 
 use std::rc::Rc;
 use std::time::Duration;

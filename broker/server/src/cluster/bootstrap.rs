@@ -1,8 +1,8 @@
-//! Keeps a node that has lost its data from running a second cluster beside its old one (rule G25), and gives a new
-//! cluster its settings. Lives on shard 0.
+//! Gives a new cluster its settings, and prevents a node that has lost its data from starting a second cluster next to
+//! its old one (rule G25). Runs on shard 0.
 //!
-//! The members of a cluster dial each other for ever. So a call from a member of another cluster shows that this
-//! address belongs to that cluster. A cluster of fewer than three nodes has no replicated records, and gives way.
+//! Members never stop dialing each other, so a call from a member of another cluster shows that this address belongs to
+//! that cluster. If this node's own cluster has fewer than three nodes, it has no replicated records and gives way.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};

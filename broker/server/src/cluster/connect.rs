@@ -1,7 +1,8 @@
-//! Opens the links of a shard and dispatches their messages.
+//! Opens a shard's links to other nodes and dispatches the messages that arrive on them.
 //!
-//! Both sides dial, because only one of them may know the other's address. The node with the lower id lets the other
-//! one try first. A dialer opens the control lane and then the bulk lane. A newer connection replaces an older one.
+//! Both sides dial, because it is possible that only one of them knows the other's address. The node with the lower id
+//! lets the other one try first. The dialer opens the control lane and then the bulk lane, and a newer connection
+//! always replaces an older one.
 
 use std::io;
 use std::rc::Rc;

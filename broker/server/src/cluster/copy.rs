@@ -1,10 +1,11 @@
-//! The copy of committed records from another node, outside of any Raft log. `pull.rs` asks for ranges of partitions,
-//! and `source.rs` responds. `changes.rs` tells a replica which ranges to ask for. `producers.rs` copies the state that
-//! removed batches cannot give.
+//! Copies committed records from another node without going through a Raft log. `pull.rs` requests ranges of partitions
+//! and `source.rs` serves them. `changes.rs` tells a replica which ranges to request, and `producers.rs` copies the
+//! producer state, which cannot be rebuilt from batches that have been removed.
 //!
-//! On a busy shard, a request for records takes as long as a commit of the producers. A response must therefore be
-//! larger than such a commit, or the follower never gains. But a large response holds up the link and the disk. So the
-//! source sends only as much as its load demands, and the follower asks only for as much as arrives in a set time.
+//! On a busy shard, a request for records takes as long as one commit of the producers' writes, so a response has to be
+//! larger than such a commit or the follower never catches up. Large responses hold up the link and the disk, though.
+//! The source therefore sends only as much as its load requires, and the follower asks only for as much as it can
+//! receive in a fixed time.
 
 pub(crate) mod changes;
 pub(crate) mod producers;

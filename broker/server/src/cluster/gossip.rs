@@ -1,5 +1,6 @@
-//! Spreads who leads: from the leader's shard to its shard 0, from there to shard 0 of every node, and from there to
-//! all shards. Nothing is sent while nothing changes, and no log is involved.
+//! Tells every shard in the cluster who leads each replica set. The news travels from the leader's shard to its own
+//! shard 0, from there to shard 0 of every other node, and then to all of their shards. It is never written to a log,
+//! and it is only sent when something changes.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! Checks the histories of both sides before a connection becomes a link, and advances the own one (rule G27). Every
-//! shard checks. Shard 0 writes the file, off the path of acknowledgements.
+//! Detects a data directory that has been rolled back to an older state (rule G27). Before a connection becomes a link,
+//! each side checks the other's history against what it has seen before. Every shard does this check, while shard 0
+//! also advances this node's history and writes it to disk, without delaying any acknowledgement.
 
 use std::io;
 use std::rc::Rc;

@@ -1,4 +1,5 @@
-//! Makes a data directory a member of a cluster, and tells the cluster of each start. Lives on shard 0.
+//! Joins a data directory to a cluster as a new member, and tells the cluster each time the node starts. Runs on shard
+//! 0.
 
 use std::io;
 use std::pin::pin;

@@ -1,8 +1,8 @@
-//! Lets a shard with a full disk learn of deleted records (`docs/design/replication.md`). Its replicas may take no
-//! entries then, and the entry with a new log start is behind entries with records. So the shard asks the other
-//! replicas.
+//! Lets a shard with a full disk find out that records have been deleted (see `docs/design/replication.md`). Its
+//! replicas may be unable to accept entries, and the entry with the new log start comes after entries with records, so
+//! the shard asks the other replicas directly.
 //!
-//! Any replica can respond, because a log start is raised only once it is committed, and never falls.
+//! Any replica can answer, because a log start is only raised after it has been committed, and never goes down again.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! Gives the metadata to a member whose own metadata log is damaged, missing or too old. Such a node may not know any
-//! address, but all others dial its shard 0. It responds to their hellos with a request for their metadata.
+//! Restores the metadata of a member whose own metadata log is damaged, missing or too old. Such a node may not know
+//! the address of any peer, but all other members keep dialing its shard 0, so it answers their hellos with a request
+//! for their metadata.
 
 use std::io;
 use std::rc::Rc;

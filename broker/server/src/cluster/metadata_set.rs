@@ -1,7 +1,8 @@
-//! The metadata as the state of a replica set. Lives on shard 0.
+//! Makes the cluster's metadata the state machine of a replica set. Runs on shard 0.
 //!
-//! The metadata log has only committed records, as a partition has only committed batches. The body of an entry is the
-//! version for which its records were decided (`u64`), and then an entry of the metadata log.
+//! The metadata log contains only committed records, just as a partition contains only committed batches. The body of a
+//! Raft entry is the metadata version against which its records were decided (`u64`), followed by an entry of the
+//! metadata log.
 
 use std::cell::Cell;
 use std::rc::Rc;

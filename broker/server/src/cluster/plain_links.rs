@@ -1,5 +1,6 @@
-//! The links without a token, which a running cluster has while it becomes secure: limits their power, and ends them
-//! for good once all members prove the token (`docs/design/security.md`).
+//! Deals with links that have not proved the cluster token, which exist while security is being turned on in a running
+//! cluster. It limits what they may do, and closes them for good once every member has proved the token (see
+//! `docs/design/security.md`).
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Changes the metadata of a cluster. Any node takes commands and sends them to the leader of the metadata, which
-//! decides them. Lives on shard 0.
+//! Changes the metadata of a cluster. Any node accepts commands and forwards them to the metadata leader, which
+//! validates and commits them. Runs on shard 0.
 //!
-//! A request is a list of commands. Its response is the version after them (`u64`), and for each command an error code,
-//! a length (`u32`), and the record or a message for people.
+//! A request is a list of commands. The response starts with the resulting metadata version (`u64`). For each command
+//! it then has an error code, a length (`u32`), and either the record or an error message.
 
 use std::rc::Rc;
 use std::time::Duration;

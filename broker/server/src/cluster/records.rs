@@ -1,9 +1,9 @@
-//! The partitions of a replica set as its state: applies committed operations, and copies records to a replica that is
-//! too far behind for entries. Lives on every shard.
+//! Makes partitions the state machine of a replica set. It applies committed operations to them, and copies their
+//! records to a replica that is too far behind to catch up from Raft entries.
 //!
-//! After a snapshot, the follower asks the leader for the ends of the partitions. It copies the records that it lacks,
-//! and keeps its own log meanwhile. If the leader's window has moved past the snapshot by then, another round follows.
-//! The leader makes sure that the rounds end (rule G24).
+//! When a follower receives a snapshot, it asks the leader where the partitions end and copies the records that it is
+//! missing, keeping its own log in the meantime. If the leader's window has moved past the snapshot by then, another
+//! round follows. The leader makes sure that these rounds eventually end (rule G24).
 
 use std::cell::Cell;
 use std::rc::Rc;

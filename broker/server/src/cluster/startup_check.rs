@@ -1,7 +1,8 @@
-//! Asks the other nodes about this node's data directory before a start changes it (rule G27), and finds the members
-//! that have new addresses. Lives on shard 0.
+//! Asks the other nodes whether this node's data directory is outdated, before the startup modifies it (rule G27). It
+//! also finds members whose addresses have changed. Runs on shard 0.
 //!
-//! A startup check sends a hello without an id, as a node does that wants to join. Each side then sends its testimony.
+//! The check sends a hello without an id, like a node that wants to join. Each side then sends its testimony, which is
+//! what it knows about the history of both nodes.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

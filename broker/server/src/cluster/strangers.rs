@@ -1,5 +1,5 @@
-//! Keeps programs that are no members away from the replicas, the gossip and the calls (rule G26). This guards against
-//! accidents, and is no authentication: a hello can name any id.
+//! Keeps programs that are not members of the cluster away from replicas, gossip and calls (rule G26). This only guards
+//! against accidents. It is not authentication, because a hello can claim any id.
 
 use std::time::Duration;
 

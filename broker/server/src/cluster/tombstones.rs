@@ -1,9 +1,9 @@
-//! Finds the offset below which a replica may remove tombstones and markers: the lowest one up to which all replicas
-//! have compacted (rule G21). No disk has an older value of such a key, or a batch that needs such a marker. So no copy
-//! can bring one back, from any source.
+//! Finds the offset below which a replica may remove tombstones and transaction markers, which is the offset up to
+//! which every replica has compacted (rule G21). Below it, no disk still holds an older value of a deleted key or a
+//! batch that needs its marker, so a later copy cannot bring one back, whatever its source.
 //!
-//! The replicas are asked twice. A node that gets a new disk after its first response may copy an old value from a
-//! replica that has not responded yet. Its second response then comes from the new disk.
+//! The replicas are asked twice, because a node that gets a new disk after its first response may copy an old value
+//! from a replica that has not responded yet. Its second response then describes the new disk.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

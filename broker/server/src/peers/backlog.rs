@@ -1,9 +1,10 @@
-//! The messages that wait for one connection. They leave in pieces of any size, and their payloads are not copied.
+//! Queues the messages that are waiting to be sent on one connection. They can be sent in pieces of any size, and their
+//! payloads are never copied.
 //!
-//! Each replica set has a queue, and the queues get equal shares of the bytes. So the commit of a group does not wait
-//! behind the megabytes of a busy topic. This is self-clocked fair queueing (Golestani, 1994): a message leaves in the
-//! order of the position that its last byte has in its own queue, and an empty queue begins at the position of the last
-//! message that has left.
+//! Each replica set has its own queue and gets an equal share of the bandwidth, so that an offset commit does not wait
+//! for megabytes of a busy topic. The algorithm is self-clocked fair queueing (Golestani, 1994): messages are sent in
+//! the order of the position that their last byte has in their own queue, and an empty queue starts at the position of
+//! the last message that was sent.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
-//! Reuses the buffers of recent entries. They are still in the processor's cache, while the allocator returns cold
-//! memory for these sizes. Lives on one shard.
+//! A pool that reuses the buffers of a shard's recent entries. They are still in the CPU cache, whereas the allocator
+//! returns cold memory for these sizes.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;

@@ -1,5 +1,5 @@
-//! The connections to the peer port of a node that does not serve yet. They begin side by side, so a stranger that
-//! stays silent delays no member.
+//! Accepts connections on the peer port while a node is still starting. Their handshakes run concurrently, so a
+//! stranger that connects and stays silent does not delay a real member.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The two connections of a link.
+//! The two connections that make up a link, so that control messages do not wait for bulk data.
 
 use ouzel_protocol::peer::Message;
 

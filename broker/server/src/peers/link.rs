@@ -1,5 +1,5 @@
-//! The link from this shard to one shard of a peer: a connection for each [`Lane`], and each for both directions. The
-//! lanes end together. Messages are dropped while a lane is missing, and when it ends.
+//! The link from this shard to one shard of another node. It has one bidirectional connection for each [`Lane`], and
+//! when one of them closes, so does the other. Messages are dropped while a lane is not connected, and when it closes.
 
 use std::cell::{Cell, RefCell};
 use std::io;

@@ -1,7 +1,8 @@
-//! The beginning of a connection between two nodes: TLS, and the proof of the cluster token. No frame is parsed before
-//! it, because only this file makes the [`Proven`] that a wire needs. `ouzel_security::server::link` has the scheme.
+//! The handshake of a connection between two nodes: TLS, and the proof that both know the cluster token. No frame can
+//! be parsed before that, because a wire needs a [`Proven`], which only this file can create. The scheme itself is in
+//! `ouzel_security::server::link`.
 //!
-//! The handshakes run on the shard, so that a flood of authentications cannot delay an election.
+//! These handshakes run on the shard, so that a flood of client authentications cannot delay an election.
 
 use std::io;
 use std::time::Duration;

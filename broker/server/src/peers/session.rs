@@ -1,4 +1,5 @@
-//! One connection of a link: sends its messages, keeps the calls that wait for a response, and notices silence.
+//! One connection of a link. It sends the queued messages, tracks the calls that are waiting for a response, and
+//! notices when the peer has gone silent.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

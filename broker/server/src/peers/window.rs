@@ -1,6 +1,6 @@
-//! The limit for the bytes that a bulk lane has in the network. TCP alone fills every queue on the way, and the
-//! heartbeats of the control lane wait in the same queues. So the limit shrinks when bytes wait there for long.
-//! Values only.
+//! Limits the bytes that a bulk lane has in flight. Left alone, TCP fills every queue along the path, and the control
+//! lane's heartbeats would have to wait in those same queues. The window therefore shrinks when the queueing delay
+//! grows. This file only computes the limit and does no I/O.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Reads and writes the frames of one connection to a peer. Lives on one shard.
+//! Reads and writes the frames on one connection to a peer.
 
 use std::cell::Cell;
 use std::io;

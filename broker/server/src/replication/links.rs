@@ -1,4 +1,5 @@
-//! A replica and its links: asks the followers for a confirmation, and notices links that are slow.
+//! The parts of a replica that depend on its links, such as asking the followers to confirm its leadership and noticing
+//! which links are slow.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A replica on this shard. Every event goes through [`LocalReplica::event`], which sends the messages that follow and
-//! wakes the tasks that have work (`tasks.rs`). Nothing here waits for a disk or a peer.
+//! A replica on this shard. Every event goes through [`LocalReplica::event`], which sends the resulting messages and
+//! wakes up those tasks in `tasks.rs` that have work to do. Nothing in this file waits for a disk or a peer.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The seam between a replica and the state that its log describes: partitions, or the metadata.
+//! The interface between a replica and the state that its entries are applied to, which is either a set of partitions
+//! or the metadata.
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;

@@ -1,8 +1,9 @@
-//! The memory that the replicas of one shard share for their entries (rules G11 and G12). Lives on every shard.
+//! The memory that the replicas of one shard share for their entries (rules G11 and G12).
 //!
-//! A small node beside large ones has hundreds of replicas on a shard. So a replica may use only the part of a pool
-//! that the others leave, but always an equal share. If the pool is exceeded, the replicas above their share shrink at
-//! their next event. A limit is checked before a batch is added, so each replica takes one batch of any size.
+//! A small node in a cluster of large ones can have hundreds of replicas on each shard. A replica may therefore only
+//! use the part of a pool that the others leave free, although it is always entitled to an equal share. When the pool
+//! is overdrawn, the replicas that are above their share shrink at their next event. Limits are checked before a batch
+//! is added, so every replica can accept one batch of any size.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,6 +1,8 @@
-//! The entries of a leader that are not applied yet, and the open one that still takes operations.
+//! Tracks the entries that a leader has proposed but not yet applied, and the open entry that is still collecting
+//! operations.
 //!
-//! An entry closes on its own clock, and never waits for this node's flush. Otherwise one slow disk would stop the set.
+//! The open entry is closed by a timer and never waits for this node's flush, because otherwise one slow disk would
+//! stall the whole replica set.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -1,5 +1,5 @@
-//! Speeds up the commits for followers that serve consumers. A follower usually learns of a commit with the next entry
-//! or heartbeat, which would delay the last records of a burst by up to 100 ms.
+//! Tells followers about commits sooner if they are serving consumers. A follower normally learns of a commit with the
+//! next entry or heartbeat, which would delay the last records of a burst by up to 100 ms.
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
-//! The four tasks of a replica. Each waits for one thing, so that none holds up another: capacity in the journal,
-//! flushes, the state machine, and the clock of the open entry.
+//! The four background tasks of a replica. They wait for space in the journal, for flushes, for the state machine and
+//! for the open entry's timer. Each waits for only one of these, so that none of them can hold up another.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

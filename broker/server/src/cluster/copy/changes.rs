@@ -1,8 +1,8 @@
-//! Lists the partitions that a replica must copy. Lives on every shard.
+//! Lists the partitions that a replica has to copy in order to catch up.
 //!
-//! The first manifest for a node has all partitions of the set. From then on the shard notes the partitions that
-//! change, and the next manifest has only those. So the cost of a round follows its bytes, and not the number of
-//! partitions. While no replica catches up, nothing is noted.
+//! The first manifest for a node lists every partition in the replica set. After that, the shard tracks which
+//! partitions change and lists only those, so the cost of a round depends on the bytes to copy rather than on the
+//! number of partitions. Nothing is tracked while no replica is catching up.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,6 @@
-//! Both sides of the call for the producers of partitions: their sequences, ongoing transactions and last markers. A
-//! replica stores a gap only if its disk has the producers as of an offset behind that gap (rule G30).
+//! Both sides of the call that copies the producer state of partitions: sequence numbers, open transactions and the
+//! last markers. A replica may only store a gap once its disk has the producer state as of an offset after that gap
+//! (rule G30).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

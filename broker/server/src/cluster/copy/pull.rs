@@ -1,8 +1,8 @@
-//! The asking side of a copy: requests the records that this node lacks, and stores them.
+//! The receiving side of a copy, which requests the records that this node is missing and stores them.
 //!
-//! A copy takes the producers of its source first. They replace its own at their offset (`producers.rs`). On the way
-//! there, each response says which of its producers the source still remembers. Only those are remembered here, so the
-//! producers of a long history displace no live ones.
+//! A copy starts by fetching the source's producer state, which replaces the local state once the log reaches its
+//! offset (see `producers.rs`). Until then, each response says which of the producers in it the source still remembers.
+//! This node remembers only those, so that old producers from a long history do not evict live ones.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,4 +1,4 @@
-//! The responding side of a copy: reads the records that another node asks for.
+//! The serving side of a copy, which reads the records that another node asks for.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
