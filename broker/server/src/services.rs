@@ -23,9 +23,12 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{Offset, PartitionIndex};
 
 use self::backups::Backups;
+use self::comparisons::Comparisons;
 use self::coordinators::Mailboxes;
 use self::groups::Groups;
+use self::moves::Moves;
 use self::queues::Queues;
+use self::repair::Repair;
 use self::reports::Reporter;
 use self::tiers::Tiers;
 use self::transactions::Transactions;
@@ -37,6 +40,8 @@ use crate::shard::tasks::Tasks;
 
 /// The services of one shard. They handle calls for as long as this value exists.
 pub(crate) struct Services {
+    pub(crate) comparisons: Rc<Comparisons>,
+    pub(crate) moves: Rc<Moves>,
     pub(crate) tiers: Rc<Tiers>,
     pub(crate) backups: Rc<Backups>,
     pub(crate) queues: Rc<Queues>,
@@ -55,12 +60,9 @@ impl Services {
         transaction_mailboxes: Mailboxes<Transactions>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
-        comparisons::replica::add_routes(state);
-        if member.is_some() {
-            tasks.spawn_vital("comparison", comparisons::background::comparer(Rc::clone(state)));
-        }
-        moves::calls::add_routes(state);
-        state.shard.spawn(repair::run(Rc::clone(state), member.cloned()));
+        let comparisons = Comparisons::start(state, member, tasks);
+        let moves = Moves::start(state, member);
+        let repair = Repair::start(state, member);
 
         // Tiered storage and backups.
         let tiers = Tiers::start(state, tasks);
@@ -73,8 +75,8 @@ impl Services {
             state.shard.spawn(coordinators::remove_stray_snapshots(Rc::clone(state)));
         }
 
-        let reporter = Reporter::start(state, &tiers, &backups, &queues);
-        Rc::new(Self { tiers, backups, queues, groups, transactions, reporter })
+        let reporter = Reporter::start(state, &comparisons, &repair, &tiers, &backups, &queues);
+        Rc::new(Self { comparisons, moves, tiers, backups, queues, groups, transactions, reporter })
     }
 
     /// Tells the services that the shard has applied new metadata, in which the topics in `deleted` no longer exist.

@@ -4,13 +4,13 @@
 pub(crate) mod bucket;
 pub(crate) mod calls;
 pub(crate) mod client_rack;
-pub(crate) mod comparisons;
 pub(crate) mod config_warnings;
 pub(crate) mod connection_limits;
 pub(crate) mod connection_memory;
 pub(crate) mod controller;
 pub(crate) mod controller_messages;
 mod declared_topics;
+mod differing;
 pub(crate) mod forming;
 pub(crate) mod large_reads;
 pub(crate) mod leader_wait;

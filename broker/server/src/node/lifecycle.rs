@@ -349,7 +349,6 @@ impl Lifecycle {
             groups: Rc::clone(&services.groups),
             transactions: Rc::clone(&services.transactions),
             connections: Rc::clone(&connections),
-            verifications: Rc::default(),
             _queries: Queries::start(&services.groups, &services.queues, &connections),
         };
         tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));

@@ -16,7 +16,9 @@ use std::rc::Rc;
 
 pub(crate) use self::reporter::Reporter;
 use crate::services::backups::Backups;
+use crate::services::comparisons::Comparisons;
 use crate::services::queues::Queues;
+use crate::services::repair::Repair;
 use crate::services::tiers::Tiers;
 use crate::shard::state::ShardState;
 
@@ -24,12 +26,16 @@ impl Reporter {
     /// Registers the handlers of all reports.
     pub(crate) fn start(
         state: &Rc<ShardState>,
+        comparisons: &Rc<Comparisons>,
+        repair: &Rc<Repair>,
         tiers: &Rc<Tiers>,
         backups: &Rc<Backups>,
         queues: &Rc<Queues>,
     ) -> Rc<Self> {
         let reporter = Rc::new(Self {
             state: Rc::clone(state),
+            comparisons: Rc::clone(comparisons),
+            repair: Rc::clone(repair),
             tiers: Rc::clone(tiers),
             backups: Rc::clone(backups),
             queues: Rc::clone(queues),

@@ -21,13 +21,13 @@ use crate::api::admin::reading::{self, ReadPart, ReadStart};
 use crate::api::admin::snapshots::{
     self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
 };
-use crate::api::admin::verifications::{VerificationOptions, VerificationReport};
 use crate::api::admin::view::View;
 use crate::limits;
 use crate::peers::calls::MadeBackup;
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
+use crate::services::comparisons::{VerificationOptions, VerificationReport};
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
@@ -187,13 +187,13 @@ impl ShardHandle {
     /// Requests the progress of each new copy of a move, and that of all moves. Only shard 0 has links to all nodes.
     pub fn move_progress(&self) -> PendingResponse<(CopyProgress, Option<MoveEstimate>)> {
         self.send(Call::<ShardParts>::in_task(async |here| {
-            join(moves::calls::progress(&here.state), estimate(&here.state)).await
+            join(here.services.moves.progress(), estimate(&here.state)).await
         }))
     }
 
     /// Requests the sizes and the traffic at each node. Only shard 0 has links to all nodes.
     pub fn usage_of_nodes(&self) -> PendingResponse<Usage> {
-        self.send(Call::<ShardParts>::in_task(async |here| moves::calls::usage(&here.state).await))
+        self.send(Call::<ShardParts>::in_task(async |here| here.services.moves.usage().await))
     }
 
     /// Plans the unclean election from the `lost` nodes, which takes a few seconds. Carries the plan out if a requester
@@ -215,13 +215,13 @@ impl ShardHandle {
         options: VerificationOptions,
     ) -> PendingResponse<Result<VerificationReport, ErrorCode>> {
         self.send(Call::<ShardParts>::in_turn(async move |here| {
-            here.verifications.begin(&here.state, topic.as_deref(), options)
+            here.services.comparisons.begin_verification(topic.as_deref(), options)
         }))
     }
 
     /// Requests the report of a verification that this shard has begun.
     pub fn verification(&self, id: u64) -> PendingResponse<Option<VerificationReport>> {
-        self.send(Call::<ShardParts>::in_turn(async move |here| here.verifications.report(id)))
+        self.send(Call::<ShardParts>::in_turn(async move |here| here.services.comparisons.verification(id)))
     }
 
     /// Makes a backup. Call it on shard 0.

@@ -28,7 +28,6 @@ use ouzel_runtime::{Shard, Stalls, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 
 use crate::api::admin::share_progress::ShareProgress;
-use crate::api::admin::verifications::Verifications;
 use crate::connection::connections::Connections;
 use crate::limits;
 use crate::memory::state_memory::StateUsage;
@@ -58,7 +57,6 @@ pub(crate) struct ShardParts {
     pub(crate) groups: Rc<Groups>,
     pub(crate) transactions: Rc<Transactions>,
     pub(crate) connections: Rc<Connections>,
-    pub(crate) verifications: Rc<Verifications>,
     /// Keeps the handler of queries alive.
     pub(crate) _queries: Rc<dyn QueryService>,
 }
@@ -297,8 +295,8 @@ pub(crate) async fn shard(here: Rc<ShardParts>) -> Box<ShardSnapshot> {
         stalls: state.shard.stalls(),
         requests_in_flight: state.requests_in_flight.count() as u64,
         set_aside_bytes: state.topics.set_aside.bytes(),
-        compared_bytes: state.comparisons.read_bytes.get(),
-        differing_partitions: state.comparisons.differing(&state.store).len(),
+        compared_bytes: here.services.comparisons.read_bytes(),
+        differing_partitions: here.services.comparisons.differing_count(),
         connection_bytes: state.memory.connection_bytes() as u64,
         transactions: here.transactions.stats(),
         bucket: state.bucket.as_ref().map(|bucket| BucketSnapshot {

@@ -45,11 +45,13 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        warnings: waits::of_shard(&state),
+        warnings: waits::of_replicas(&state),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
     };
 
+    reporter.comparisons.report(&mut report);
+    reporter.repair.report(&mut report);
     reporter.queues.report(&mut report);
     reporter.backups.report(&mut report);
     reporter.tiers.report(&mut report);
@@ -108,7 +110,6 @@ fn faults(state: &ShardState) -> Vec<Fault> {
     let damaged: BTreeSet<_> = state.store.damaged_ranges().iter().map(|damage| damage.partition).collect();
     faults.extend(damaged.into_iter().map(Fault::Damaged));
     faults.extend(unreadable_chunks(state).into_iter().map(|(id, _)| Fault::Damaged(id)));
-    faults.extend(state.comparisons.differing(&state.store).into_keys().map(Fault::Differs));
     faults
 }
 
