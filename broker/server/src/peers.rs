@@ -10,6 +10,7 @@ pub(crate) mod lane;
 pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod proof;
+pub(crate) mod reports;
 pub(crate) mod routes;
 pub(crate) mod session;
 mod window;

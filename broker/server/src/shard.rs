@@ -26,7 +26,6 @@ pub(crate) mod metrics;
 pub(crate) mod participants;
 pub(crate) mod partition_state;
 pub(crate) mod pins;
-pub(crate) mod probes;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod remains;

@@ -1,31 +1,28 @@
 //! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
 //! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
 
-pub(crate) mod queries;
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
-mod share_progress;
-pub(crate) mod snapshots;
 pub(crate) mod verifications;
 pub(crate) mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub use crate::services::transactions::TransactionStats;
-pub use queries::logs::LogSource;
-pub use queries::reports::{
+pub use crate::peers::reports::{
     ClientTraffic, ClientsReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery, PartitionLog,
     QueuesReport, Report, RequestsReport, TopicLag, TopicPart, TopicsReport,
 };
-pub use queries::{Responses, Scope};
-pub use reading::{ReadPart, ReadStart};
-pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
-pub use share_progress::ShareProgress;
-pub use snapshots::{
+pub use crate::services::reports::logs::LogSource;
+pub use crate::services::reports::queries::{Responses, Scope};
+pub use crate::services::reports::share_progress::ShareProgress;
+pub use crate::services::reports::snapshots::{
     ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
     ShardSnapshot, TopicTotals, TopicsSnapshot,
 };
+pub use crate::services::transactions::TransactionStats;
+pub use reading::{ReadPart, ReadStart};
+pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
 pub use view::{SetSummary, View};
 

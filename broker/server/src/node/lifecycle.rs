@@ -16,9 +16,7 @@ use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
-use crate::api::admin::queries::Queries;
 use crate::api::admin::shard_handle::ShardHandle;
-use crate::api::admin::snapshots::ShardParts;
 use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
@@ -39,6 +37,8 @@ use crate::peers::callers::PeerPort;
 use crate::services::Services;
 use crate::services::coordinators::{self, Coordinators, StateMachine};
 use crate::services::groups::{Groups, SharedByGroups};
+use crate::services::reports::queries::Queries;
+use crate::services::reports::snapshots::ShardParts;
 use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 use crate::shard::calls;
 use crate::shard::calls::Call;

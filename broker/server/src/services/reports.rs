@@ -4,13 +4,23 @@
 //! Each step waits a little longer than the step below it, so that a fault is blamed on the part that has it.
 
 pub(crate) mod bucket;
+mod cache;
+mod groups;
+pub(crate) mod logs;
 pub(crate) mod node;
+pub(crate) mod probes;
+pub(crate) mod queries;
+mod queues;
 mod reporter;
 pub(crate) mod security;
 mod set_aside;
 pub(crate) mod shard;
+pub(crate) mod share_progress;
+pub(crate) mod snapshots;
 pub(crate) mod survey;
 pub(crate) mod tables;
+mod timestamps;
+mod traffic;
 pub(crate) mod waits;
 
 use std::rc::Rc;

@@ -14,24 +14,24 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
-use crate::api::admin::queries::logs::{self, LogSource};
-use crate::api::admin::queries::reports::{LogQuery, PartitionLog, Report};
-use crate::api::admin::queries::{self, Responses, Scope};
 use crate::api::admin::reading::{self, ReadPart, ReadStart};
-use crate::api::admin::snapshots::{
-    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
-};
 use crate::api::admin::verifications::{VerificationOptions, VerificationReport};
 use crate::api::admin::view::View;
 use crate::limits;
+use crate::peers::reports::{LogQuery, PartitionLog, Report};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
+use crate::services::reports::logs::{self, LogSource};
+use crate::services::reports::queries::{self, Responses, Scope};
 use crate::services::reports::security;
 use crate::services::reports::shard::backlog;
+use crate::services::reports::snapshots::{
+    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
+};
 use crate::services::reports::survey::{Reports, estimate, survey};
 use crate::services::tiers::switch_off;
 use crate::services::transactions::Transactions;

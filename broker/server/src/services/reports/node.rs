@@ -15,7 +15,7 @@ use super::shard::{self, GetShardReport};
 use crate::peers::call::CallResult;
 use crate::peers::calls::{FullReport, GetReport};
 use crate::security::node_security::CertificateExpiry;
-use crate::shard::probes::PROBE_WAIT;
+use crate::services::reports::probes::PROBE_WAIT;
 use crate::shard::state::ShardState;
 
 /// Time in which a shard must report.

@@ -18,8 +18,8 @@ use super::{bucket, tables, waits};
 use crate::partitions::log::unreadable_chunks;
 use crate::peers::call::{Queue, ShardCall};
 use crate::peers::links::Peer;
+use crate::services::reports::probes::PROBE_WAIT;
 use crate::shard::forming;
-use crate::shard::probes::PROBE_WAIT;
 use crate::shard::report::ShardReport;
 use crate::shard::state::ShardState;
 

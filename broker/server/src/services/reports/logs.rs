@@ -11,13 +11,13 @@ use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::{Offset, PartitionIndex};
 use ouzel_runtime::pace;
 
-use super::reports::{LOGS_KIND, LogQuery, PartitionLog};
 use super::timestamps::Timestamps;
 use crate::api::admin::view::View;
 use crate::partitions::owner::status_of;
 use crate::peers::call::{PeerCall, Raw};
 use crate::peers::calls::{Query, QueryShard};
 use crate::peers::links::Peer;
+use crate::peers::reports::{LOGS_KIND, LogQuery, PartitionLog};
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::PartitionStatus;
 use crate::shard::rpc::Target;

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use ouzel_protocol::native::Field;
 use ouzel_runtime::HistogramCounts;
 
-use super::encode;
-use super::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart, join_report};
-use crate::api::admin::snapshots::{Steps, topic_totals};
+use super::queries::encode;
 use crate::connection::connections::Connections;
+use crate::peers::reports::{ClientTraffic, ClientsReport, RequestsReport, TopicPart, join_report};
+use crate::services::reports::snapshots::{Steps, topic_totals};
 use crate::shard::state::ShardState;
 use crate::shard::status;
 
@@ -63,7 +63,7 @@ pub(super) async fn of_clients(state: &ShardState, connections: &Connections) ->
     encode(&ClientsReport { clients: clients.collect() }).into()
 }
 
-/// Returns a [`TopicsReport`](super::reports::TopicsReport).
+/// Returns a [`TopicsReport`](crate::peers::reports::TopicsReport).
 pub(super) async fn of_topics(state: &ShardState) -> Bytes {
     let steps = Steps::new(state);
     let now = state.shard.now();

@@ -9,15 +9,15 @@ use futures_util::future::join;
 use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, timeout_at};
 
-use super::encode;
 use super::logs::{self, LEADER_WAIT, LogSource};
-use super::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag, join_report};
-use crate::api::admin::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
+use super::queries::encode;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::peers::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag, join_report};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::partition_of;
 use crate::services::groups::{Groups, described, offsets_topic};
+use crate::services::reports::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
 use crate::shard::state::ShardState;
 
 /// Committed offsets of one shard whose lag is computed. Those of the largest holders are left out.
@@ -37,7 +37,7 @@ pub(super) fn row_count(groups: &Rc<Groups>) -> usize {
     counts.sum()
 }
 
-/// Returns a [`GroupsReport`](super::reports::GroupsReport).
+/// Returns a [`GroupsReport`](crate::peers::reports::GroupsReport).
 pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
     let unused = unused_partitions(groups);
     let found = all_groups(groups, ADMIN_ROW_COUNT_MAX, OFFSET_COUNT_MAX).await;

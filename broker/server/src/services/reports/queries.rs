@@ -4,14 +4,6 @@
 //!
 //! A query begins with a byte for its kind. `reports.rs` has the encodings.
 
-mod cache;
-mod groups;
-pub(crate) mod logs;
-mod queues;
-pub(crate) mod reports;
-mod timestamps;
-mod traffic;
-
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::rc::Rc;
@@ -22,21 +14,22 @@ use ouzel_protocol::native::{DecodeError, Finding, Reader};
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{NodeId, ShardIndex};
 
-use self::cache::ResponseCache;
-use self::reports::{
-    ClientsReport, GroupsReport, LOGS_KIND, LocksReport, QueuesReport, Report, RequestsReport, TopicsReport,
-};
-use self::timestamps::Timestamps;
+use super::cache::ResponseCache;
+use super::timestamps::Timestamps;
+use super::{groups, logs, queues, traffic};
 use crate::connection::connections::Connections;
 use crate::peers::call::{Body, CallResult, Raw};
 use crate::peers::calls::{Query, QueryShard};
 use crate::peers::links::Peer;
+use crate::peers::reports::{
+    ClientsReport, GroupsReport, LOGS_KIND, LocksReport, QueuesReport, Report, RequestsReport, TopicsReport,
+};
 use crate::requests::query_service::QueryService;
 use crate::services::groups::Groups;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-fn encode(value: &impl ouzel_protocol::native::Field) -> Vec<u8> {
+pub(crate) fn encode(value: &impl ouzel_protocol::native::Field) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.write(&mut bytes);
     bytes

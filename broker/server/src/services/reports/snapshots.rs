@@ -27,7 +27,6 @@ use ouzel_protocol::{GroupDescription, MetadataVersion, Offset, PartitionIndex, 
 use ouzel_runtime::{Shard, Stalls, timeout_at};
 use ouzel_storage::{StoreMeasures, StoreStats};
 
-use crate::api::admin::share_progress::ShareProgress;
 use crate::api::admin::verifications::Verifications;
 use crate::connection::connections::Connections;
 use crate::limits;
@@ -37,6 +36,7 @@ use crate::requests::query_service::QueryService;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::reports::bucket::{self, BucketSnapshot};
+use crate::services::reports::share_progress::ShareProgress;
 use crate::services::reports::tables;
 use crate::services::transactions::{TransactionStats, Transactions};
 use crate::services::{Services, groups};

@@ -17,14 +17,14 @@ use ouzel_protocol::{Offset, TopicId};
 use ouzel_runtime::pace;
 
 use self::hazards::Hazard;
-use super::encode;
 use super::groups::{Ages, OFFSET_COUNT_MAX, for_each_log, keep_smallest};
-use super::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs, join_report};
-use crate::api::admin::share_progress::{ShareProgress, retried_count, unfinished_count};
-use crate::api::admin::snapshots::{GroupSnapshot, some_groups};
+use super::queries::encode;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
+use crate::peers::reports::{GroupJobs, JobCounts, PartitionLog, TopicJobs, join_report};
 use crate::requests::paced::Paced;
 use crate::services::groups::Groups;
+use crate::services::reports::share_progress::{ShareProgress, retried_count, unfinished_count};
+use crate::services::reports::snapshots::{GroupSnapshot, some_groups};
 use crate::services::reports::waits::WARNING_COUNT_MAX;
 use crate::shard::share_partitions::LedShare;
 
@@ -39,7 +39,7 @@ pub(super) fn exist(groups: &Rc<Groups>) -> bool {
     groups.existing().iter().any(|coordinator| coordinator.look(has_some).unwrap_or(false))
 }
 
-/// Returns a [`QueuesReport`](super::reports::QueuesReport). Leaves out a group unless it covers all its partitions.
+/// Returns a [`QueuesReport`](crate::peers::reports::QueuesReport). Leaves out a group unless it covers all its partitions.
 pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
     let mut found = share_groups(groups).await;
     found.retain(|group| group.offsets_left_out == 0);
@@ -56,7 +56,7 @@ pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
     join_report(&encode(&rows.len()), &rows)
 }
 
-/// Returns a [`LocksReport`](super::reports::LocksReport).
+/// Returns a [`LocksReport`](crate::peers::reports::LocksReport).
 pub(super) async fn locks(led: &[Rc<LedShare>]) -> Bytes {
     let mut groups = BTreeMap::<&str, JobsByTopic>::new();
     for share in led {

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use ouzel_protocol::native::{Field, write_extensible};
 use ouzel_protocol::{Offset, PartitionIndex, TopicId, structures};
 
-use crate::api::admin::snapshots::PartitionCommit;
+use crate::services::reports::snapshots::PartitionCommit;
 
 /// The kind of the query with a list of [`LogQuery`]. Its response has an optional [`PartitionLog`] for each row.
-pub(super) const LOGS_KIND: u8 = 0;
+pub(crate) const LOGS_KIND: u8 = 0;
 /// Largest number of rows in a list. Only the size of the message limits it.
 const ROWS_MAX: usize = u32::MAX as usize;
 
@@ -189,7 +189,7 @@ structures! {
 
 /// Encodes a report whose last field is a list of rows that are already encoded, so that the caller can yield between
 /// the rows and leave some out. `before_rows` is the encoding of the other fields and of the number of rows.
-pub(super) fn join_report(before_rows: &[u8], rows: &[Vec<u8>]) -> Bytes {
+pub(crate) fn join_report(before_rows: &[u8], rows: &[Vec<u8>]) -> Bytes {
     let row_bytes: usize = rows.iter().map(Vec::len).sum();
     let mut report = Vec::with_capacity(size_of::<u32>() + before_rows.len() + row_bytes);
     write_extensible(&mut report, |out| {
@@ -267,7 +267,7 @@ impl JobCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::admin::queries::encode;
+    use crate::services::reports::queries::encode;
 
     #[test]
     fn a_report_that_is_joined_from_rows_has_the_bytes_of_its_struct() {
