@@ -9,14 +9,14 @@ use axum::extract::State;
 use futures_util::future::join;
 use ouzel_admin_api as api;
 use ouzel_broker::BoundListener;
-use ouzel_broker::admin::{NoResponse, SetSummary, ShardHandle, ShardSnapshot, View};
+use ouzel_broker::admin::{NoResponse, ShardHandle, ShardSnapshot, View};
 use ouzel_broker_core::ListenerProtocol;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::native::{Finding, Health, TopicHealth};
 
 use super::gate::HttpClient;
 use super::responses::{HandlerResult, Json};
-use super::{Admin, bucket};
+use super::{Admin, bucket, replica_sets};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::process;
 
@@ -44,7 +44,7 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
         under_replicated_partitions: health.total(|topic| topic.under_replicated),
         leaderless_partitions: health.total(|topic| topic.leaderless),
         nodes,
-        replica_sets: view.sets().map(replica_set).collect(),
+        replica_sets: replica_sets::all(&view).collect(),
         bucket: bucket::of(&admin, &view, responses.first().and_then(|first| first.as_deref().ok())),
     }))
 }
@@ -121,11 +121,6 @@ fn own(admin: &Admin, mut node: api::Node, responses: &[SnapshotResult]) -> api:
         shards: (0..).zip(responses).map(|(shard, response)| shard_status(shard, response)).collect(),
     });
     node
-}
-
-fn replica_set(set: SetSummary) -> api::ReplicaSet {
-    let SetSummary { id, leader, term, replicas, in_sync, lag_entries, partitions } = set;
-    api::ReplicaSet { id, leader, term, replicas, in_sync, lag_entries, partitions }
 }
 
 fn listener_of(listener: &BoundListener) -> api::Listener {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{GroupLag, GroupsReport, NoResponse, Scope, View};
+use ouzel_broker::admin::{GroupLag, NoResponse, Scope, View};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{NodeId, TopicId};
 
@@ -31,7 +31,7 @@ pub(super) struct ReportedGroups {
 impl ReportedGroups {
     pub(super) async fn gather(admin: &Admin, view: &View, scope: Scope) -> Result<Self, NoResponse> {
         let Some(topic) = view.image.topic_named(OFFSETS_TOPIC) else { return Ok(Self::default()) };
-        let responses = admin.calls().reports::<GroupsReport>(view, scope).await?;
+        let responses = admin.calls().reports(view, |shard| shard.groups_reports(scope)).await?;
 
         let mut found = Self { absent: topic.indexed().map(|(index, _)| index.0).collect(), ..Self::default() };
         found.silent = responses.read(|_, report| {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{
-    CoordinatorError, GroupDetail, GroupsSnapshot, Lag, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress,
-    View, partition_of,
+    CoordinatorError, GroupDetail, GroupsSnapshot, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress, View,
+    partition_of,
 };
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, Partition};
@@ -144,7 +144,10 @@ pub(super) async fn describe(
     let (rows, left_out) = rows(&described.members, &committed, committed_count);
 
     let view = &sources.view;
-    let queries: Vec<_> = rows.iter().map(|(at, row)| LogQuery::named(&view.image, *at, row.committed)).collect();
+    let queries: Vec<_> = rows
+        .iter()
+        .map(|(&(topic, partition), row)| LogQuery::named(&view.image, topic, partition, row.committed))
+        .collect();
     let logs = admin.calls().logs(view, LogSource::Leader, queries.clone()).await?;
     let missing = missing::of_logs(view, &queries, &logs);
     let queues = ReportedQueues::gather(&admin, view, Scope::Cluster, &[&described.kind]).await;
@@ -152,7 +155,7 @@ pub(super) async fn describe(
 
     let commits = BTreeMap::from_iter(committed.iter().map(|commit| (commit.at(), commit)));
     let offsets = rows.iter().zip(logs).map(|((&(topic, partition), &GroupPartition { committed, member }), log)| {
-        let lag = commits.get(&(topic, partition)).map(|commit| Lag::of(commit, log.as_ref())).unwrap_or_default();
+        let lag = commits.get(&(topic, partition)).map(|commit| commit.lag(log.as_ref())).unwrap_or_default();
         api::GroupOffset {
             topic: topic.to_owned(),
             partition: partition.0,

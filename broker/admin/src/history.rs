@@ -86,7 +86,7 @@ pub(super) fn push<T>(samples: &mut VecDeque<T>, every_ms: u64, sample: T) {
 async fn counters(admin: &Admin) -> Option<Counters> {
     let mut calls = admin.calls();
     let view = calls.view().await.ok()?;
-    let responses = calls.reports(&view, Scope::Cluster).await.ok()?;
+    let responses = calls.reports(&view, |shard| shard.requests_reports(Scope::Cluster)).await.ok()?;
 
     let mut counters = Counters::new();
     let silent = responses.read(|node, report| counters.entry(node).or_default().push(report));

@@ -40,6 +40,7 @@ mod queues;
 mod quotas;
 mod records;
 mod remote;
+mod replica_sets;
 mod responses;
 mod routes;
 mod schemas;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{SetSummary, View};
+use ouzel_broker::admin::View;
 use ouzel_broker_core::Command;
 use ouzel_protocol::{NodeId, SetId};
 
-use super::Admin;
 use super::changes::propose_about;
 use super::gate::HttpClient;
 use super::responses::{HandlerResult, HttpError, Json, JsonBody, PathParams};
+use super::{Admin, replica_sets};
 
 /// Most topics that a response names.
 const TOPIC_COUNT_MAX: usize = 10;
@@ -57,8 +57,8 @@ fn check_member(view: &View, node: NodeId) -> Result<(), HttpError> {
 
 fn progress(view: &View, node: NodeId, client: &HttpClient) -> api::Maintenance {
     let image = &view.image;
-    let is_led = |set: &SetSummary| set.leader == Some(node.0);
-    let in_use = view.sets().filter(|set| set.partitions > 0 || set.id == SetId::METADATA.0);
+    let is_led = |set: &api::ReplicaSet| set.leader == Some(node.0);
+    let in_use = replica_sets::all(view).filter(|set| set.partitions > 0 || set.id == SetId::METADATA.0);
     let of_node = in_use.filter(|set| set.replicas.contains(&node.0) || is_led(set));
     let (alone, shared): (Vec<_>, Vec<_>) = of_node.partition(|set| set.replicas == [node.0]);
     let blocker = shared.iter().find_map(|set| blocker(view, set, node));
@@ -82,7 +82,7 @@ fn progress(view: &View, node: NodeId, client: &HttpClient) -> api::Maintenance 
 }
 
 /// Returns the reason why a set could not go on without a node. Other nodes in maintenance may stop at any time.
-fn blocker(view: &View, set: &SetSummary, node: NodeId) -> Option<String> {
+fn blocker(view: &View, set: &api::ReplicaSet, node: NodeId) -> Option<String> {
     let name = if set.id == SetId::METADATA.0 { "the metadata".to_owned() } else { format!("replica set {}", set.id) };
     let lack = |other: NodeId| match other {
         _ if !view.leaders.is_live(other) => Some(format!("node {other} is down")),

@@ -26,8 +26,8 @@ impl ReportedQueues {
             return found;
         }
 
-        let stored = async { admin.calls().reports::<QueuesReport>(view, scope).await };
-        let locks = async { admin.calls().reports::<LocksReport>(view, Scope::Cluster).await };
+        let stored = async { admin.calls().reports(view, |shard| shard.queues_reports(scope)).await };
+        let locks = async { admin.calls().reports(view, |shard| shard.locks_reports(Scope::Cluster)).await };
         let (Ok(stored), Ok(locks)) = join(stored, locks).await else { return found };
         stored.read(|_, report| found.add_stored(report));
 

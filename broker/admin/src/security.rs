@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, Enforcement};
-use ouzel_broker::admin::{SecurityMode, SecurityReports};
+use ouzel_broker::admin::{FullSecurityReport, SecurityMode, SecurityReports};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};
@@ -91,9 +91,9 @@ pub(super) async fn test_ca(
     }
 }
 
-fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> api::NodeSecurity {
-    let report = reported.map(|(report, _)| report);
-    let is_closed = reported.map(|(report, details)| report.is_enforcing || details.refuses_plain_links);
+fn row(node: NodeId, reported: Option<&FullSecurityReport>) -> api::NodeSecurity {
+    let report = reported.map(|full| &full.report);
+    let is_closed = reported.map(|full| full.report.is_enforcing || full.details.refuses_plain_links);
     let mode = report.map_or("unknown".to_owned(), |report| match report {
         SecurityReport { tokens, .. } if tokens.is_empty() => SecurityMode::Open.to_string(),
         SecurityReport { is_enforcing: true, .. } => SecurityMode::Enforcing.to_string(),
@@ -104,7 +104,7 @@ fn row(node: NodeId, reported: Option<&(SecurityReport, SecurityDetails)>) -> ap
         node: node.0,
         mode,
         tokens,
-        ca: reported.map(|(_, details)| &details.ca).filter(|ca| !ca.is_empty()).cloned(),
+        ca: reported.map(|full| &full.details.ca).filter(|ca| !ca.is_empty()).cloned(),
         refuses_plain_links: is_closed,
         certificate_seconds_left,
         warnings,
@@ -120,7 +120,7 @@ impl Status {
 
     /// Returns the clients that would fail. The client of an admin server gets the token with enforcement.
     fn violations(&self) -> impl Iterator<Item = (NodeId, &Violation)> {
-        let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref()?.0)));
+        let reports = self.reports.iter().filter_map(|(node, report)| Some((*node, &report.as_ref()?.report)));
         let all = reports.flat_map(|(node, report)| report.violations.iter().map(move |one| (node, one)));
         all.filter(|(_, violation)| {
             !violation.client_id.starts_with(CLIENT_NAME) && violation.client_id != PROBE_CLIENT_NAME
@@ -129,16 +129,16 @@ impl Status {
 
     /// Returns the tokens of each node that has any.
     fn keyrings(&self) -> Vec<&Vec<String>> {
-        self.reports.values().flatten().map(|(report, _)| &report.tokens).filter(|tokens| !tokens.is_empty()).collect()
+        self.reports.values().flatten().map(|full| &full.report.tokens).filter(|tokens| !tokens.is_empty()).collect()
     }
 
     fn details(&self) -> impl Iterator<Item = &SecurityDetails> {
-        self.reports.values().flatten().map(|(_, details)| details)
+        self.reports.values().flatten().map(|full| &full.details)
     }
 
     fn has_old_ca(&self) -> bool {
         let mut reports = self.reports.values().flatten();
-        reports.any(|(report, details)| !details.ca.is_empty() && !report.tokens.contains(&details.ca))
+        reports.any(|full| !full.details.ca.is_empty() && !full.report.tokens.contains(&full.details.ca))
     }
 
     /// Returns the clients that are not known to trust the new CA. No client stands for another one of its principal.
@@ -178,7 +178,7 @@ impl Status {
         }
         blockers.extend(self.reports.iter().filter_map(|(node, report)| match report {
             None => Some(format!("node {node} is not reporting: start it or remove it")),
-            Some((report, _)) if report.tokens.is_empty() => {
+            Some(full) if full.report.tokens.is_empty() => {
                 Some(format!("node {node} has no token: restart it with --token-file and security.mode=permissive"))
             }
             _ => None,
@@ -201,7 +201,8 @@ impl Status {
     }
 
     fn differing_access(&self) -> Option<String> {
-        let digests = self.reports.iter().filter_map(|(node, report)| Some((node, &report.as_ref()?.1.access_digest)));
+        let digests =
+            self.reports.iter().filter_map(|(node, report)| Some((node, &report.as_ref()?.details.access_digest)));
         let digests: Vec<_> = digests.filter(|(_, digest)| !digest.is_empty()).collect();
         let copies = |digest: &String| digests.iter().filter(|(_, other)| *other == digest).count();
         let (node, rarest) = digests.iter().min_by_key(|(_, digest)| copies(digest))?;
@@ -316,6 +317,7 @@ mod tests {
     fn status<const N: usize>(reports: [Option<(SecurityReport, SecurityDetails)>; N]) -> Status {
         let mut access = Access::default();
         access.apply(&AccessChange::RequireToken { is_required: true }).expect("a legal change");
+        let reports = reports.map(|node| node.map(|(report, details)| FullSecurityReport { report, details }));
         Status { access: Arc::new(access), reports: (0..).map(NodeId).zip(reports).collect() }
     }
 }

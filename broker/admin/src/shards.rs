@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use ouzel_broker::admin::{
-    LogQuery, LogSource, NoResponse, PartitionLog, PendingResponse, Report, Responses, Scope, ShardHandle, View,
-};
+use ouzel_broker::admin::{LogQuery, LogSource, NoResponse, PartitionLog, PendingResponse, ShardHandle, View};
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::Health;
 use tokio::time::{Instant, timeout_at};
@@ -40,9 +38,13 @@ impl ShardCalls<'_> {
         Ok(self.one_slow(view.shard, |shard| shard.survey(is_thorough)).await?.judge())
     }
 
-    /// Returns the reports of all shards of a scope.
-    pub(crate) async fn reports<R: Report>(&self, view: &View, scope: Scope) -> Result<Responses<R>, NoResponse> {
-        self.one_slow(view.shard, |shard| shard.reports(scope)).await
+    /// Collects reports from other shards and nodes through the shard that `view` came from.
+    pub(crate) async fn reports<R: Send>(
+        &self,
+        view: &View,
+        call: impl FnOnce(&ShardHandle) -> PendingResponse<R>,
+    ) -> Result<R, NoResponse> {
+        self.one_slow(view.shard, call).await
     }
 
     /// Returns the log of each row, if it is known.

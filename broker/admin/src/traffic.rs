@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{ClientsReport, RATE_WINDOW_S, Scope, TopicPart, TopicsReport};
+use ouzel_broker::admin::{RATE_WINDOW_S, Scope, TopicPart};
 use ouzel_broker_core::{MetadataImage, Topic};
 
 use super::gate::HttpClient;
@@ -19,7 +19,7 @@ const CLIENT_COUNT_MAX: usize = 20;
 pub(super) async fn topics(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::TopicSummaries> {
     let mut calls = admin.calls();
     let view = calls.view().await?;
-    let responses = calls.reports::<TopicsReport>(&view, Scope::Cluster).await?;
+    let responses = calls.reports(&view, |shard| shard.topics_reports(Scope::Cluster)).await?;
 
     let mut listed: Vec<_> = view.image.topics().filter(|topic| client.authorizer.sees_topic(&topic.name)).collect();
     listed.sort_by_key(|topic| &topic.name);
@@ -42,9 +42,10 @@ pub(super) async fn topics(State(admin): State<Arc<Admin>>, client: HttpClient) 
 pub(super) async fn clients(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Clients> {
     let mut calls = admin.calls();
     let view = calls.view().await?;
+    let responses = calls.reports(&view, |shard| shard.clients_reports(Scope::Cluster)).await?;
 
     let mut sums: BTreeMap<_, api::ClientSummary> = BTreeMap::new();
-    let silent = calls.reports::<ClientsReport>(&view, Scope::Cluster).await?.read(|_, report| {
+    let silent = responses.read(|_, report| {
         for part in report.clients {
             let sum = sums.entry((part.client_id, part.host)).or_default();
             sum.connections = sum.connections.saturating_add(part.connections);

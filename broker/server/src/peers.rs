@@ -6,6 +6,7 @@ pub(crate) mod buffers;
 pub(crate) mod call;
 pub(crate) mod callers;
 pub(crate) mod calls;
+pub(crate) mod encoded;
 pub(crate) mod lane;
 pub(crate) mod link;
 pub(crate) mod links;

@@ -7,5 +7,4 @@ pub(crate) mod change_log;
 pub(crate) mod error_map;
 pub(crate) mod paced;
 pub(crate) mod partition_requests;
-pub(crate) mod query_service;
 pub(crate) mod wire_protocol;

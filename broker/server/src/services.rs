@@ -24,6 +24,7 @@ use self::reports::Reporter;
 use self::tiers::{audit, reporter, uploader};
 use self::transactions::ShardCoordinators;
 use crate::cluster::member::ShardPeers;
+use crate::connection::connections::Connections;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
 
@@ -39,6 +40,7 @@ impl Services {
         state: &Rc<ShardState>,
         member: Option<&Rc<ShardPeers>>,
         coordinators: Rc<ShardCoordinators>,
+        connections: &Rc<Connections>,
         tasks: &mut Tasks,
     ) -> Rc<Self> {
         comparisons::replica::add_routes(state);
@@ -71,7 +73,7 @@ impl Services {
         let watch = transactions::watch_ongoing_transactions(Rc::clone(&coordinators));
         tasks.spawn_vital("watch of ongoing transactions", watch);
 
-        let reporter = Reporter::start(state);
+        let reporter = Reporter::start(state, connections, &coordinators.groups, &coordinators.transactions);
         Rc::new(Self { coordinators, reporter })
     }
 }

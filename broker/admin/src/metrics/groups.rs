@@ -2,7 +2,7 @@
 
 use futures_util::future::join;
 use ouzel_admin_api::Jobs;
-use ouzel_broker::admin::{GroupSnapshot, Lag, LogQuery, LogSource, PartitionLog, Scope, View};
+use ouzel_broker::admin::{GroupSnapshot, Lag, LogSource, PartitionLog, Scope, View};
 
 use super::table;
 use super::text::Text;
@@ -77,7 +77,7 @@ async fn by_partition(admin: &Admin, view: &View) -> GroupLags {
     lagging.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
 
     let commits = lagging.groups.iter().flat_map(|group| &group.committed);
-    let rows = commits.map(|commit| LogQuery::named(&view.image, commit.at(), None)).collect();
+    let rows = commits.map(|commit| commit.log_query(&view.image)).collect();
     lagging.logs = calls.logs(view, LogSource::Leader, rows).await.unwrap_or_default();
     lagging
 }
@@ -102,7 +102,7 @@ pub(super) fn write(text: &mut Text, client: &HttpClient, view: &View, lagging: 
 
     let mut lags = text.family(&table::GROUP_LAG);
     for (index, (group, commit)) in commits {
-        if let Some(lag) = Lag::of(commit, lagging.logs.get(index).and_then(Option::as_ref)).records() {
+        if let Some(lag) = commit.lag(lagging.logs.get(index).and_then(Option::as_ref)).records() {
             lags.sample(&[group, commit.topic.as_str(), &commit.partition.to_string()], lag);
         }
     }

@@ -1,6 +1,7 @@
 //! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
 //! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
 
+pub(crate) mod parts;
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
 pub(crate) mod verifications;
@@ -9,27 +10,19 @@ pub(crate) mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub use crate::peers::reports::{
-    ClientTraffic, ClientsReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery, PartitionLog,
-    QueuesReport, Report, RequestsReport, TopicLag, TopicPart, TopicsReport,
-};
-pub use crate::services::reports::logs::LogSource;
-pub use crate::services::reports::queries::{Responses, Scope};
-pub use crate::services::reports::share_progress::ShareProgress;
-pub use crate::services::reports::snapshots::{
-    ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics, PartitionCommit,
-    ShardSnapshot, TopicTotals, TopicsSnapshot,
-};
-pub use crate::services::transactions::TransactionStats;
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use verifications::{NodeDifference, VerificationOptions, VerificationReport};
-pub use view::{SetSummary, View};
+pub use view::View;
 
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::memory::state_memory::StateUsage;
+pub use crate::peers::reports::{
+    ClientTraffic, ClientsReport, FullSecurityReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery,
+    PartitionLog, QueuesReport, RequestsReport, TopicLag, TopicPart, TopicsReport,
+};
 pub use crate::requests::change_log::Requester;
 pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
@@ -40,8 +33,16 @@ pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode
 pub use crate::security::violations::MissingSecurity;
 pub use crate::services::coordinators::{CoordinatorError, partition_of};
 pub use crate::services::reports::bucket::BucketSnapshot;
+pub use crate::services::reports::connections::{ConnectionSnapshot, ConnectionsSnapshot};
+pub use crate::services::reports::counters::ShardSnapshot;
+pub use crate::services::reports::groups::{GroupDetail, GroupSnapshot, GroupsSnapshot, PartitionCommit};
+pub use crate::services::reports::logs::LogSource;
+pub use crate::services::reports::scope::{Responses, Scope};
 pub use crate::services::reports::security::SecurityReports;
+pub use crate::services::reports::share_progress::ShareProgress;
 pub use crate::services::reports::survey::Reports;
+pub use crate::services::reports::topics::{KeptTopics, TopicTotals, TopicsSnapshot};
+pub use crate::services::transactions::TransactionStats;
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::meter::RATE_WINDOW_S;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};

@@ -16,6 +16,7 @@ use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
+use crate::api::admin::parts::ShardParts;
 use crate::api::admin::shard_handle::ShardHandle;
 use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
@@ -37,8 +38,6 @@ use crate::peers::callers::PeerPort;
 use crate::services::Services;
 use crate::services::coordinators::{self, Coordinators, StateMachine};
 use crate::services::groups::{Groups, SharedByGroups};
-use crate::services::reports::queries::Queries;
-use crate::services::reports::snapshots::ShardParts;
 use crate::services::transactions::{self, ShardCoordinators, SharedByTransactions, Transactions};
 use crate::shard::calls;
 use crate::shard::calls::Call;
@@ -384,16 +383,10 @@ impl Lifecycle {
             tasks.spawn(watch.run(Rc::clone(&state)));
         }
 
-        let services = Services::start(&state, self.member.as_ref(), Rc::clone(&coordinators), &mut tasks);
-        let parts = ShardParts {
-            state: Rc::clone(&state),
-            services: Rc::clone(&services),
-            groups: Rc::clone(groups),
-            transactions: Rc::clone(transactions),
-            connections: Rc::clone(&connections),
-            verifications: Rc::default(),
-            _queries: Queries::start(groups, &connections),
-        };
+        let services =
+            Services::start(&state, self.member.as_ref(), Rc::clone(&coordinators), &connections, &mut tasks);
+        let parts =
+            ShardParts { state: Rc::clone(&state), services: Rc::clone(&services), verifications: Rc::default() };
         tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
         self.start_coordinators(groups, inboxes.groups, &mut tasks);
         self.start_coordinators(transactions, inboxes.transactions, &mut tasks);

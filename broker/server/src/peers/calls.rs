@@ -5,22 +5,25 @@
 
 use std::time::Duration;
 
-use ouzel_broker_core::tables::TableReport;
 use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
-use ouzel_protocol::native::{DecodeError, Field, Finding, Reader};
 use ouzel_protocol::peer::{
     ArriveRequest, BackupStatus, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, DeadLetterBatch,
     DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
-    LogStartsRequest, Manifest, MarkersRequest, MoveEstimate, MoveProgress, MoveRequest, NodeReport, PackOutcome,
-    PackRequest, PartitionCut, ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SecurityDetails,
-    SecurityReport, SizedExtent, StoreShareRequest, TransactionVerification, Verdict, Verified, VerifyRequest,
+    LogStartsRequest, Manifest, MarkersRequest, MoveEstimate, MoveProgress, MoveRequest, PackOutcome, PackRequest,
+    PartitionCut, ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SizedExtent, StoreShareRequest,
+    TransactionVerification, Verdict, Verified, VerifyRequest,
 };
 use ouzel_protocol::{MetadataVersion, NodeId, OffsetSpec, PartitionId, ProducerId, ProducerIdentity, structures};
 
 use crate::peers::call::{CallResult, Path, PeerCall, Queue, Raw, ShardCall};
+use crate::peers::encoded::Encoded;
 use crate::peers::lane::Lane;
+use crate::peers::reports::{
+    ClientsReport, FullReport, FullSecurityReport, GroupsReport, LocksReport, LogQuery, LogsReport, QueuesReport,
+    RequestsReport, TopicsReport,
+};
 
 /// The time limit of a call that waits for as long as its link is up.
 pub(crate) const UNLIMITED: Duration = Duration::MAX;
@@ -32,9 +35,9 @@ pub(crate) const MOVE_REPORT_WAIT: Duration = Duration::from_millis(500);
 const LEADER_CALL_WAIT: Duration = Duration::from_secs(8);
 /// The time limit of a background comparison's calls, which queue up behind those of all other shards.
 const COMPARISON_WAIT: Duration = Duration::from_secs(300);
+/// The time limit of a report from one shard, which may itself have to wait for other nodes.
+const SHARD_REPORT_WAIT: Duration = Duration::from_millis(1_800);
 
-/// A node's report, with its warnings and the usage of its tables.
-pub(crate) type FullReport = (NodeReport, (Vec<Finding>, Vec<TableReport>));
 /// The time of a backup, and the number of partitions that retention overtook while it ran (rule K6).
 pub(crate) type MadeBackup = (i64, u32);
 
@@ -207,27 +210,27 @@ calls! {
     70: GetReport { request: ReportRequest } -> FullReport,
         Control, Any, Requests, Duration::from_millis(1_500);
     /// Asks a node about its security. Unless `ca_test_s` is 0, the node first starts a test of the new CA.
-    71: GetSecurityReport { ca_test_s: u32 } -> (SecurityReport, SecurityDetails),
+    71: GetSecurityReport { ca_test_s: u32 } -> FullSecurityReport,
         Control, Any, Requests, Duration::from_secs(2);
-    /// Sends a query of the admin server to one shard. The query may wait for other nodes.
-    72: QueryShard { query: Query } -> Raw,
-        Bulk, Any, Parked, Duration::from_millis(1_800);
-}
-
-/// An encoded query of the admin server.
-#[derive(Clone)]
-pub(crate) struct Query(pub(crate) Vec<u8>);
-
-impl Field for Query {
-    const BYTES_MIN: usize = usize::BYTES_MIN;
-
-    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
-        let length = reader.read(what)?;
-        Ok(Self(reader.take(what, length)?.to_vec()))
-    }
-
-    fn write(&self, out: &mut Vec<u8>) {
-        self.0.len().write(out);
-        out.extend_from_slice(&self.0);
-    }
+    /// Asks a shard for the logs of partitions that it stores.
+    72: GetLogs { queries: Vec<LogQuery> } -> Encoded<LogsReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for its request counters.
+    73: GetRequestsReport {} -> Encoded<RequestsReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for its busiest clients.
+    74: GetClientsReport {} -> Encoded<ClientsReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for the size and traffic of the partitions that it leads, by topic.
+    75: GetTopicsReport {} -> Encoded<TopicsReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for the groups that it coordinates, with their lag.
+    76: GetGroupsReport {} -> Encoded<GroupsReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for the jobs of the share groups that it coordinates.
+    77: GetQueuesReport {} -> Encoded<QueuesReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a shard for the locked jobs in the partitions that it leads.
+    78: GetLocksReport {} -> Encoded<LocksReport>,
+        Bulk, Any, Parked, SHARD_REPORT_WAIT;
 }

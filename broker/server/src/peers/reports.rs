@@ -1,53 +1,47 @@
-//! The responses to queries. The fields have the order of the wire, and a new one goes at the end with a default.
-//! A recent amount is that of the last whole window of [`RATE_WINDOW_S`](crate::api::admin::RATE_WINDOW_S).
+//! The bodies of the calls that ask for reports (see `calls.rs`), and the arithmetic for adding them up.
+//!
+//! The fields are in wire order, and a new one goes at the end with a default. A `recent_` field holds the amount in
+//! the last complete window of [`RATE_WINDOW_S`](crate::shard::meter::RATE_WINDOW_S) seconds.
 
-use bytes::Bytes;
-use ouzel_protocol::native::{Field, write_extensible};
+use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::tables::TableReport;
+use ouzel_protocol::native::{DecodeError, Finding, Reader};
+use ouzel_protocol::peer::{NodeReport, SecurityDetails, SecurityReport};
 use ouzel_protocol::{Offset, PartitionIndex, TopicId, structures};
 
-use crate::services::reports::snapshots::PartitionCommit;
+use crate::peers::encoded::Encoded;
 
-/// The kind of the query with a list of [`LogQuery`]. Its response has an optional [`PartitionLog`] for each row.
-pub(crate) const LOGS_KIND: u8 = 0;
-/// Largest number of rows in a list. Only the size of the message limits it.
+/// The limit for lists that only the size of the message restricts.
 const ROWS_MAX: usize = u32::MAX as usize;
 
-/// The response to a query without arguments.
-pub trait Report: Field + Send + 'static {
-    /// The only byte of the query.
-    const KIND: u8;
-}
-
-impl Report for RequestsReport {
-    const KIND: u8 = 1;
-}
-
-impl Report for ClientsReport {
-    const KIND: u8 = 2;
-}
-
-impl Report for TopicsReport {
-    const KIND: u8 = 3;
-}
-
-impl Report for GroupsReport {
-    const KIND: u8 = 4;
-}
-
-impl Report for QueuesReport {
-    const KIND: u8 = 5;
-}
-
-impl Report for LocksReport {
-    const KIND: u8 = 6;
+/// A node's health report, with its warnings and the usage of its tables.
+pub(crate) struct FullReport {
+    pub(crate) report: NodeReport,
+    pub(crate) warnings: Vec<Finding>,
+    pub(crate) tables: Vec<TableReport>,
 }
 
 structures! {
-    /// A partition, and the offset of a group in it.
-    LogQuery: extensible {
+    impl FullReport: extensible { report, warnings, tables }
+}
+
+structures! {
+    /// Everything that a node reports about its security.
+    FullSecurityReport: extensible {
+        report: SecurityReport;
+        details: SecurityDetails;
+    }
+
+    /// A partition whose log is wanted. With a committed offset, the response also includes the lag in time.
+    LogQuery: extensible, list ROWS_MAX {
         topic_id: TopicId;
         partition: PartitionIndex;
         committed: Option<u64>;
+    }
+
+    /// The log for each [`LogQuery`] of a request, or `None` if the shard does not store that partition.
+    LogsReport: extensible {
+        logs: Vec<Option<PartitionLog>>;
     }
 
     /// The log of a partition. Times are in milliseconds since 1970.
@@ -66,14 +60,14 @@ structures! {
         lag_ms: Option<u64>;
     }
 
-    /// The counters of a shard since its start.
+    /// A shard's request counters since it started.
     RequestsReport: extensible {
         uptime_ms: u64;
         received_bytes: u64;
         sent_bytes: u64;
         requests: u64;
         connections: u64;
-        /// Each bound in microseconds, with the number of produce requests up to it.
+        /// The cumulative histogram of produce latency: each upper bound in microseconds, with its count.
         produce_buckets: Vec<(u64, u64)>;
         produce_count: u64;
     }
@@ -93,7 +87,7 @@ structures! {
         recent_bytes_out: u64;
     }
 
-    /// The topics of which a shard leads a partition, or has recent traffic.
+    /// The topics in which a shard leads a partition or has seen recent traffic.
     TopicsReport: extensible {
         topics: Vec<TopicPart>;
     }
@@ -176,7 +170,7 @@ structures! {
     /// The jobs in any number of share partitions.
     #[derive(Copy, Default)]
     JobCounts: extensible {
-        /// Partitions whose log is unknown. `unfinished` and `expired` lack their part.
+        /// Partitions whose log is unknown. `unfinished` and `expired` do not include them.
         unknown_partitions: u64;
         unfinished: u64;
         locked: u64;
@@ -187,38 +181,35 @@ structures! {
     }
 }
 
-/// Encodes a report whose last field is a list of rows that are already encoded, so that the caller can yield between
-/// the rows and leave some out. `before_rows` is the encoding of the other fields and of the number of rows.
-pub(crate) fn join_report(before_rows: &[u8], rows: &[Vec<u8>]) -> Bytes {
-    let row_bytes: usize = rows.iter().map(Vec::len).sum();
-    let mut report = Vec::with_capacity(size_of::<u32>() + before_rows.len() + row_bytes);
-    write_extensible(&mut report, |out| {
-        out.extend_from_slice(before_rows);
-        for row in rows {
-            out.extend_from_slice(row);
-        }
-    });
-    report.into()
+impl LogQuery {
+    /// Creates a query from a topic's name. If the topic does not exist, the query finds no log.
+    pub fn named(image: &MetadataImage, topic: &str, partition: PartitionIndex, committed: Option<Offset>) -> Self {
+        let topic_id = image.topic_named(topic).map(|topic| topic.topic_id).unwrap_or_default();
+        Self { topic_id, partition, committed: committed.map(|offset| offset.0) }
+    }
+}
+
+impl Encoded<LogsReport> {
+    /// Decodes the logs one at a time, so that a shard can yield between them. Stops at the first malformed one.
+    pub(crate) fn logs(&self) -> Result<impl Iterator<Item = Option<PartitionLog>>, DecodeError> {
+        let mut fields = Reader::new("logs report", self.bytes()).extensible("body")?;
+        let count: usize = fields.read("logs")?;
+        Ok((0..count).map_while(move |_| fields.read("log").ok()))
+    }
 }
 
 impl Lag {
-    /// Returns the lag in one partition.
-    pub fn of(commit: &PartitionCommit, log: Option<&PartitionLog>) -> Self {
-        let Some(log) = log else { return Self { unknown_count: 1, ..Self::default() } };
-        Self {
-            known_count: 1,
-            unknown_count: 0,
-            untimed_count: log.lag_ms.is_none().into(),
-            uncommitted_count: 0,
-            known_records: match &commit.share {
-                Some(share) => share.lag(&(log.log_start..log.high_watermark)),
-                None => log.high_watermark.0.saturating_sub(commit.offset.0),
-            },
-            known_ms_max: log.lag_ms.unwrap_or(0),
-        }
-    }
+    /// The lag in one partition whose end offset is unknown.
+    pub(crate) const UNKNOWN: Self = Self {
+        known_count: 0,
+        unknown_count: 1,
+        untimed_count: 0,
+        uncommitted_count: 0,
+        known_records: 0,
+        known_ms_max: 0,
+    };
 
-    /// Returns the lag in the partitions of both.
+    /// Adds the lag in other partitions.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -231,7 +222,7 @@ impl Lag {
         }
     }
 
-    /// Returns the unread records; `None` without offsets, or if an end is unknown.
+    /// Returns the number of unread records, or `None` if there are no offsets or an end offset is unknown.
     pub fn records(&self) -> Option<u64> {
         (self.known_count > 0 && self.unknown_count == 0).then_some(self.known_records)
     }
@@ -244,7 +235,7 @@ impl Lag {
 }
 
 impl GroupLag {
-    /// Returns the lag in the topics that count.
+    /// Returns the total lag in the topics that `counts` selects.
     pub fn lag(&self, counts: impl Fn(TopicId) -> bool) -> Lag {
         let left_out = Lag { unknown_count: self.offsets_left_out, ..Lag::default() };
         self.topics.iter().filter(|topic| counts(topic.topic_id)).map(|topic| topic.lag).fold(left_out, Lag::plus)
@@ -267,14 +258,27 @@ impl JobCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::reports::queries::encode;
+    use crate::peers::encoded::{encode_row, join_report};
 
     #[test]
     fn a_report_that_is_joined_from_rows_has_the_bytes_of_its_struct() {
         let topics = vec![TopicJobs { topic_id: TopicId(1), jobs: JobCounts::default() }];
         let group = GroupJobs { group_id: "mail".to_owned(), topics };
-        let joined = join_report(&encode(&(true, 1_usize)), &[encode(&group)]);
-        assert_eq!(joined, encode(&LocksReport { is_complete: true, groups: vec![group] }));
+        let joined: Encoded<LocksReport> = join_report(&(true, 1_usize), &[encode_row(&group)]);
+
+        let report = LocksReport { is_complete: true, groups: vec![group] };
+        assert_eq!(joined.bytes(), encode_row(&report));
+        assert_eq!(joined.read(), Ok(report));
+    }
+
+    #[test]
+    fn logs_can_be_read_one_at_a_time_even_if_the_report_has_gained_a_field() {
+        let unknown_log = encode_row(&None::<PartitionLog>);
+        let new_field = vec![0];
+        let report: Encoded<LogsReport> = join_report(&2_usize, &[unknown_log.clone(), unknown_log, new_field]);
+
+        assert_eq!(report.logs().map(Vec::from_iter), Ok(vec![None, None]));
+        assert_eq!(report.read(), Ok(LogsReport { logs: vec![None, None] }));
     }
 
     #[test]
@@ -282,13 +286,11 @@ mod tests {
         let caught_up = Lag { known_count: 1, ..Lag::default() };
         let behind = Lag { known_records: 5, known_ms_max: 1_500, ..caught_up };
         let untimed = Lag { known_records: 2, untimed_count: 1, ..caught_up };
-        let commit =
-            PartitionCommit { topic: "a".into(), partition: PartitionIndex(0), offset: Offset(3), share: None };
         for (lag, expected) in [
             (Lag::default(), (None, None)),
             (caught_up, (Some(0), Some(0.0))),
             (behind.plus(behind), (Some(10), Some(1.5))),
-            (behind.plus(Lag::of(&commit, None)), (None, None)),
+            (behind.plus(Lag::UNKNOWN), (None, None)),
             (behind.plus(untimed), (Some(7), Some(1.5))),
             (caught_up.plus(untimed), (Some(2), None)),
         ] {

@@ -1,40 +1,91 @@
-//! Finds out how a cluster is. The asked node requests a report from every node, and each node asks all its shards.
-//! Nothing is remembered between two surveys, so no verdict rests on old news. `ouzel_broker_core::health` judges.
+//! Every number that an operator sees comes from a report, and every report is a call that [`Reporter`] handles.
 //!
-//! Each step waits a little longer than the step below it, so that a fault is blamed on the part that has it.
+//! - A report that can cover the cluster is a row in `peers/calls.rs`. `scope.rs` sends it to every shard of this node
+//!   or of the whole cluster.
+//! - A report that never leaves the node, such as the counters for `/metrics`, is a `ShardCall` whose result is called
+//!   a snapshot. The admin server sends it to each shard separately, so neither a hung shard nor a dead peer can hide
+//!   the rest.
+//! - For the health of the cluster, `survey.rs` calls every node, and each node calls all of its shards.
+//!
+//! Reports are copies, because a shard's state lives in `Rc`s and `RefCell`s that other threads cannot read. A handler
+//! that walks over partitions, groups or connections yields every few hundred steps, so it does not stall clients.
 
 pub(crate) mod bucket;
 mod cache;
-mod groups;
+pub(crate) mod connections;
+pub(crate) mod counters;
+pub(crate) mod groups;
+mod lag;
+mod liveness;
 pub(crate) mod logs;
-pub(crate) mod node;
-pub(crate) mod probes;
-pub(crate) mod queries;
+mod node;
+mod probes;
 mod queues;
 mod reporter;
+pub(crate) mod scope;
 pub(crate) mod security;
 mod set_aside;
 pub(crate) mod shard;
 pub(crate) mod share_progress;
-pub(crate) mod snapshots;
+mod steps;
 pub(crate) mod survey;
-pub(crate) mod tables;
+mod tables;
 mod timestamps;
-mod traffic;
+pub(crate) mod topics;
 pub(crate) mod waits;
 
 use std::rc::Rc;
 
+use self::probes::Probes;
+use self::reporter::Caches;
 pub(crate) use self::reporter::Reporter;
+use self::timestamps::Timestamps;
+use crate::connection::connections::Connections;
+use crate::services::groups::Groups;
+use crate::services::transactions::Transactions;
 use crate::shard::state::ShardState;
 
 impl Reporter {
     /// Registers the handlers of all reports.
-    pub(crate) fn start(state: &Rc<ShardState>) -> Rc<Self> {
-        let reporter = Rc::new(Self { state: Rc::clone(state) });
-        state.routes.add(&reporter, shard::report);
-        state.routes.add(state, node::handle);
-        state.routes.add(state, security::handle);
+    pub(crate) fn start(
+        state: &Rc<ShardState>,
+        connections: &Rc<Connections>,
+        groups: &Rc<Groups>,
+        transactions: &Rc<Transactions>,
+    ) -> Rc<Self> {
+        let reporter = Rc::new(Self {
+            state: Rc::clone(state),
+            connections: Rc::clone(connections),
+            groups: Rc::clone(groups),
+            transactions: Rc::clone(transactions),
+            probes: Probes::new(&state.shard),
+            timestamps: Timestamps::default(),
+            caches: Caches::default(),
+        });
+        reporter.add_routes();
         reporter
+    }
+
+    fn add_routes(self: &Rc<Self>) {
+        let routes = &self.state.routes;
+
+        // Calls from any node.
+        routes.add(self, Self::node_report);
+        routes.add(self, Self::security_report);
+        routes.add(self, Self::logs_report);
+        routes.add(self, Self::requests_report);
+        routes.add(self, Self::clients_report);
+        routes.add(self, Self::topics_report);
+        routes.add(self, Self::groups_report);
+        routes.add(self, Self::queues_report);
+        routes.add(self, Self::locks_report);
+
+        // Calls from this node.
+        routes.add(self, shard::report);
+        routes.add(self, Self::shard_snapshot);
+        routes.add(self, Self::topics_snapshot);
+        routes.add(self, Self::groups_snapshot);
+        routes.add(self, Self::group_detail);
+        routes.add(self, Self::connections_snapshot);
     }
 }

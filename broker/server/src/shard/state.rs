@@ -1,11 +1,11 @@
 //! The state of one shard, which its tasks share: the store, the view of the metadata, the links to the other shards,
 //! and the memory of connections. One thread, no locks. Lives on every shard.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,9 +27,7 @@ use crate::peers::links::PeerLinks;
 use crate::peers::routes::Routes;
 use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
-use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
-use crate::services::reports::probes::Probes;
 use crate::shard::backups::Backups;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
@@ -83,8 +81,6 @@ pub(crate) struct ShardState {
     pub(crate) partitions: PartitionState,
     /// The partitions of this shard that share sessions use.
     pub(crate) share_partitions: SharePartitions,
-    /// The handler of queries for the admin server, which needs the coordinators too.
-    pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
     pub(crate) connection_limits: ConnectionLimits,
     /// The number of nodes that `--join` promises, this one included.
@@ -101,7 +97,6 @@ pub(crate) struct ShardState {
     pub(crate) serving_since: Instant,
     /// Counters since `serving_since`.
     pub(crate) metrics: Metrics,
-    pub(crate) probes: Rc<Probes>,
     pub(crate) requests_in_flight: RequestsInFlight,
     /// Limits the log lines about single connections.
     pub(crate) lines: ConnectionLines,
@@ -135,7 +130,6 @@ impl ShardState {
             declared_topics: DeclaredTopics::new(setup),
             partitions: PartitionState::new(setup.store.producers_max),
             share_partitions: SharePartitions::new(budget.part_bytes / 2),
-            query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             comparisons: Comparisons::default(),
             backups: Backups::new(),
@@ -143,7 +137,6 @@ impl ShardState {
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),
-            probes: Probes::new(shard),
             requests_in_flight: RequestsInFlight::new(),
             lines: ConnectionLines::default(),
         })

@@ -10,11 +10,11 @@ use ouzel_protocol::{AbortedRange, ErrorCode, IsolationLevel, Offset, OffsetSpec
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::LogOffsets;
 
+use crate::api::admin::parts::ShardParts;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::log::{PartitionLog, Records};
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
-use crate::services::reports::snapshots::ShardParts;
 
 /// The position where a read begins.
 #[derive(Clone, Copy, Debug)]

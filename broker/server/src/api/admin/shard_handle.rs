@@ -14,25 +14,34 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
+use crate::api::admin::parts::ShardParts;
 use crate::api::admin::reading::{self, ReadPart, ReadStart};
 use crate::api::admin::verifications::{VerificationOptions, VerificationReport};
 use crate::api::admin::view::View;
 use crate::limits;
-use crate::peers::reports::{LogQuery, PartitionLog, Report};
+use crate::peers::call::{PeerCall, ShardCall};
+use crate::peers::calls::{
+    GetClientsReport, GetGroupsReport, GetLocksReport, GetQueuesReport, GetRequestsReport, GetTopicsReport,
+};
+use crate::peers::encoded::Encoded;
+use crate::peers::reports::{
+    ClientsReport, GroupsReport, LocksReport, LogQuery, PartitionLog, QueuesReport, RequestsReport, TopicsReport,
+};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
+use crate::services::reports::connections::{ConnectionsSnapshot, GetConnectionsSnapshot};
+use crate::services::reports::counters::{GetShardSnapshot, ShardSnapshot};
+use crate::services::reports::groups::{GetGroupDetail, GetGroupsSnapshot, GroupDetail, GroupsSnapshot};
 use crate::services::reports::logs::{self, LogSource};
-use crate::services::reports::queries::{self, Responses, Scope};
+use crate::services::reports::scope::{Responses, Scope, gather};
 use crate::services::reports::security;
 use crate::services::reports::shard::backlog;
-use crate::services::reports::snapshots::{
-    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
-};
 use crate::services::reports::survey::{Reports, estimate, survey};
+use crate::services::reports::topics::{GetTopicsSnapshot, KeptTopics, TopicsSnapshot};
 use crate::services::tiers::switch_off;
 use crate::services::transactions::Transactions;
 use crate::shard::calls::{Call, PreparedCall};
@@ -88,12 +97,12 @@ impl ShardHandle {
     /// Requests the shard's state after the same waits as a small request of a client. The result is `None` if those
     /// take too long.
     pub fn probe(&self) -> PendingResponse<Option<ShardStatus>> {
-        self.send(Call::in_task(snapshots::probe))
+        self.send(Call::<ShardParts>::in_task(async |here| here.services.reporter.probe().await))
     }
 
     /// Requests the metadata, with the leaders and running nodes that the shard has heard of.
     pub fn view(&self) -> PendingResponse<View> {
-        self.send(Call::<ShardParts>::in_turn(async |here| View::of(&here.state)))
+        self.send(Call::<ShardParts>::in_turn(async |here| View::new(&here.state)))
     }
 
     /// Requests the reports of all nodes. Takes up to two seconds. If `is_thorough`, every node probes its disk and the
@@ -109,17 +118,42 @@ impl ShardHandle {
 
     /// Requests all counters of the shard, except those by topic.
     pub fn snapshot(&self) -> PendingResponse<Box<ShardSnapshot>> {
-        self.send(Call::in_turn(snapshots::shard))
+        self.call_in_turn(GetShardSnapshot)
     }
 
-    /// Requests a report from each shard of a scope. Takes up to two seconds.
-    pub fn reports<R: Report>(&self, scope: Scope) -> PendingResponse<Responses<R>> {
-        self.send(Call::<ShardParts>::in_task(async move |here| queries::gather(&here.state, scope).await))
+    /// Requests the request counters from each shard in a scope. Takes up to two seconds.
+    pub fn requests_reports(&self, scope: Scope) -> PendingResponse<Responses<RequestsReport>> {
+        self.gather(scope, GetRequestsReport {})
+    }
+
+    /// Requests the busiest clients from each shard in a scope. Takes up to two seconds.
+    pub fn clients_reports(&self, scope: Scope) -> PendingResponse<Responses<ClientsReport>> {
+        self.gather(scope, GetClientsReport {})
+    }
+
+    /// Requests the size and traffic of topics from each shard in a scope. Takes up to two seconds.
+    pub fn topics_reports(&self, scope: Scope) -> PendingResponse<Responses<TopicsReport>> {
+        self.gather(scope, GetTopicsReport {})
+    }
+
+    /// Requests the groups and their lag from each shard in a scope. Takes up to two seconds.
+    pub fn groups_reports(&self, scope: Scope) -> PendingResponse<Responses<GroupsReport>> {
+        self.gather(scope, GetGroupsReport {})
+    }
+
+    /// Requests the jobs of share groups from each shard in a scope. Takes up to two seconds.
+    pub fn queues_reports(&self, scope: Scope) -> PendingResponse<Responses<QueuesReport>> {
+        self.gather(scope, GetQueuesReport {})
+    }
+
+    /// Requests the locked jobs of share groups from each shard in a scope. Takes up to two seconds.
+    pub fn locks_reports(&self, scope: Scope) -> PendingResponse<Responses<LocksReport>> {
+        self.gather(scope, GetLocksReport {})
     }
 
     /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
     pub fn topics(&self, kept: Arc<KeptTopics>) -> PendingResponse<TopicsSnapshot> {
-        self.send(Call::in_turn(|here| snapshots::topics(here, kept)))
+        self.call_in_turn(GetTopicsSnapshot { kept })
     }
 
     /// Requests the log of each partition, in the same order. Waits up to a second for other shards and nodes.
@@ -131,19 +165,17 @@ impl ShardHandle {
 
     /// Requests the shard's groups and their committed offsets, up to these numbers.
     pub fn groups(&self, count_max: usize, offset_count_max: usize) -> PendingResponse<GroupsSnapshot> {
-        self.send(Call::<ShardParts>::in_turn(async move |here| {
-            snapshots::all_groups(&here.groups, count_max, offset_count_max).await
-        }))
+        self.call_in_turn(GetGroupsSnapshot { count_max, offset_count_max })
     }
 
     /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.
     pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, CoordinatorError>> {
-        self.send(Call::in_task(|here| snapshots::group(here, group_id)))
+        self.send(Call::<ShardParts>::in_task(|here| here.call(GetGroupDetail { group_id })))
     }
 
     /// Requests up to `count_max` connections of the shard.
     pub fn connections(&self, count_max: usize) -> PendingResponse<ConnectionsSnapshot> {
-        self.send(Call::in_turn(move |here| snapshots::some_connections(here, count_max)))
+        self.call_in_turn(GetConnectionsSnapshot { count_max })
     }
 
     /// Requests whole batches of a partition that the shard stores. May wait for the disk. The shard counts the memory
@@ -230,7 +262,23 @@ impl ShardHandle {
         }))
     }
 
-    fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {
+    /// Sends a call whose handler only reads this shard and never waits. Such calls run one at a time, and cost nothing
+    /// if the caller has already given up.
+    fn call_in_turn<C: ShardCall>(&self, call: C) -> PendingResponse<C::Output> {
+        self.send(Call::<ShardParts>::in_turn(|here| here.call(call)))
+    }
+
+    /// Has this shard send a call to every shard in a scope.
+    fn gather<C, R>(&self, scope: Scope, call: C) -> PendingResponse<Responses<R>>
+    where
+        C: PeerCall<Response = Encoded<R>>,
+        R: Send + 'static,
+    {
+        self.send(Call::<ShardParts>::in_task(async move |here| gather(&here.state, scope, call).await))
+    }
+
+    fn send<R: Send>(&self, prepared: PreparedCall<ShardParts, R>) -> PendingResponse<R> {
+        let (call, response) = prepared;
         match self.admin.send(call) {
             Ok(()) => Ok(response),
             Err(SendError::Full(_)) => Err(NoResponse::Busy),

@@ -22,22 +22,8 @@ pub struct View {
     shards: u16,
 }
 
-/// A replica set as its leader last reported it, without the nodes that are down.
-#[derive(Debug)]
-#[expect(missing_docs, reason = "the names of the fields suffice")]
-pub struct SetSummary {
-    pub id: u32,
-    pub leader: Option<u32>,
-    pub term: u64,
-    /// The voters. Further nodes follow the metadata without a vote.
-    pub replicas: Vec<u32>,
-    pub in_sync: Vec<u32>,
-    pub lag_entries: u64,
-    pub partitions: usize,
-}
-
 impl View {
-    pub(crate) fn of(state: &ShardState) -> Self {
+    pub(crate) fn new(state: &ShardState) -> Self {
         let shards = state.links.len() as u16;
         Self {
             image: state.topics.image(),
@@ -65,24 +51,5 @@ impl View {
         let host = endpoint.host.as_deref().unwrap_or(registration.peer_address().0);
         let port = endpoint.port;
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
-    }
-
-    /// Returns all replica sets, that of the metadata first.
-    pub fn sets(&self) -> impl Iterator<Item = SetSummary> {
-        self.image.sets().map(|(id, _)| {
-            let status = self.leaders.statuses.get(&id);
-            let voters = self.image.plan(id).voters.into_iter().map(|voter| voter.node());
-            let keeps_up =
-                |node: &NodeId| self.leaders.is_live(*node) && status.is_some_and(|known| known.in_sync.contains(node));
-            SetSummary {
-                id: id.0,
-                leader: self.leaders.leader(id).map(|node| node.0),
-                term: status.map_or(0, |status| status.term),
-                replicas: voters.clone().map(|node| node.0).collect(),
-                in_sync: voters.filter(keeps_up).map(|node| node.0).collect(),
-                lag_entries: status.map_or(0, |status| status.lag_entries),
-                partitions: self.image.set_size(id),
-            }
-        })
     }
 }

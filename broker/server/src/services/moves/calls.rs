@@ -110,7 +110,7 @@ pub(super) async fn reports(state: &ShardState) -> BTreeMap<NodeId, NodeReport> 
     let request = ReportRequest { version: MetadataVersion(0), probe_age_ms_max: u64::MAX };
     let responses = join_all(image.staying().map(async |node| {
         let response = state.rpc().call_within(Target::Node(node), GetReport { request }, MOVE_REPORT_WAIT).await;
-        Some((node, response.ok()?.0))
+        Some((node, response.ok()?.report))
     }));
     responses.await.into_iter().flatten().collect()
 }

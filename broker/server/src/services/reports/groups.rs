@@ -1,181 +1,279 @@
-//! The groups of a shard with their lag. The coordinator asks the leaders and sums by topic, so the offsets of a group
-//! never travel to the node that shows it.
+//! Copies groups and their committed offsets out of a shard's coordinators. The copies feed this node's `/metrics`, and
+//! `lag.rs` and `queues.rs` sum them up for the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::future::join;
-use ouzel_protocol::{PartitionIndex, TopicId};
-use ouzel_runtime::{pace, timeout_at};
+use ouzel_broker_core::MetadataImage;
+use ouzel_groups::{Group, GroupCoordinator, GroupId, GroupKind, GroupListing, TopicName};
+use ouzel_protocol::holders::Holdings;
+use ouzel_protocol::peer::Caller;
+use ouzel_protocol::{GroupDescription, Offset, PartitionIndex};
 
-use super::logs::{self, LEADER_WAIT, LogSource};
-use super::queries::encode;
-use crate::limits::ADMIN_ROW_COUNT_MAX;
-use crate::peers::reports::{GroupLag, Lag, LogQuery, PartitionLog, TopicLag, join_report};
-use crate::requests::paced::Paced;
-use crate::requests::partition_requests::PartitionRef;
-use crate::services::coordinators::partition_of;
-use crate::services::groups::{Groups, described, offsets_topic};
-use crate::services::reports::snapshots::{GroupSnapshot, PartitionCommit, all_groups};
-use crate::shard::state::ShardState;
+use super::reporter::Reporter;
+use super::share_progress::ShareProgress;
+use crate::limits;
+use crate::peers::call::{Queue, ShardCall};
+use crate::peers::reports::{Lag, LogQuery, PartitionLog};
+use crate::services::coordinators::CoordinatorError;
+use crate::services::groups::{CoordinatorRef, described, offsets_topic};
+use crate::shard::leader_wait::LeaderWait;
 
-/// Committed offsets of one shard whose lag is computed. Those of the largest holders are left out.
-pub(super) const OFFSET_COUNT_MAX: usize = 200_000;
-/// Offsets whose leaders are asked at once.
-const PAGE_COUNT: usize = 8_192;
-/// Bytes of the groups in one report. The largest groups are left out.
-const REPORT_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// Returns the number of groups, offsets and share partitions that a report reads.
-pub(super) fn row_count(groups: &Rc<Groups>) -> usize {
-    let counts = groups.existing().into_iter().flat_map(|coordinator| {
-        coordinator.look(|groups| {
-            groups.group_count() + (groups.offset_counts().total() + groups.share_partition_counts().total()) as usize
-        })
-    });
-    counts.sum()
+/// Asks a shard for its groups and their committed offsets, up to these limits.
+pub(crate) struct GetGroupsSnapshot {
+    pub(crate) count_max: usize,
+    pub(crate) offset_count_max: usize,
 }
 
-/// Returns a [`GroupsReport`](crate::peers::reports::GroupsReport).
-pub(super) async fn report(groups: &Rc<Groups>) -> Bytes {
-    let unused = unused_partitions(groups);
-    let found = all_groups(groups, ADMIN_ROW_COUNT_MAX, OFFSET_COUNT_MAX).await;
-    let (mut lags, assigned) = join(lags(&groups.state, &found.groups), assigned_topics(groups, &found.groups)).await;
-    let counted = assigned.into_iter().flatten().for_each_paced(|((group, topic), count)| {
-        let lag = lags[group].entry(topic).or_default();
-        let offsets_left_out = found.groups[group].offsets_left_out as u64;
-        lag.uncommitted_count = count.saturating_sub(lag.known_count + lag.unknown_count + offsets_left_out);
-    });
-    counted.await;
+impl ShardCall for GetGroupsSnapshot {
+    type Output = GroupsSnapshot;
+    const QUEUE: Queue = Queue::Requests;
+}
 
-    let mut rows = Vec::new();
-    for (group, topics) in found.groups.into_iter().zip(lags) {
-        rows.push(encode(&GroupLag {
-            group_id: group.group_id,
-            kind: group.kind.to_owned(),
-            protocol_type: group.protocol_type,
-            state: group.state.to_owned(),
-            members: group.members,
-            offsets_left_out: group.offsets_left_out as u64,
-            topics: topics.into_iter().map(|(topic_id, lag)| TopicLag { topic_id, lag }).collect_paced().await,
-        }));
-        pace().await;
+/// Asks the shard that coordinates a group for its details. The result is `None` if the group does not exist.
+pub(crate) struct GetGroupDetail {
+    pub(crate) group_id: String,
+}
+
+impl ShardCall for GetGroupDetail {
+    type Output = Result<Option<Box<GroupDetail>>, CoordinatorError>;
+    const QUEUE: Queue = Queue::Requests;
+}
+
+/// A group's committed offset in one partition. For a share group, this is the first unfinished offset.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct PartitionCommit {
+    pub topic: TopicName,
+    pub partition: PartitionIndex,
+    pub offset: Offset,
+    pub share: Option<ShareProgress>,
+}
+
+impl PartitionCommit {
+    /// Returns the topic and the partition.
+    pub fn at(&self) -> (&str, PartitionIndex) {
+        (self.topic.as_str(), self.partition)
     }
 
-    keep_smallest(&mut rows);
-    let left_out = found.group_count.saturating_sub(rows.len()) as u64;
-    let coordinators = [found.coordinators, unused].concat();
-    join_report(&encode(&((coordinators, left_out), rows.len())), &rows)
-}
+    /// Returns the query for the partition's log. It does not ask for the lag in time, which may need the disk.
+    pub fn log_query(&self, image: &MetadataImage) -> LogQuery {
+        LogQuery::named(image, self.topic.as_str(), self.partition, None)
+    }
 
-/// Removes the largest rows, until the others fit into a report.
-pub(super) fn keep_smallest(rows: &mut Vec<Vec<u8>>) {
-    rows.sort_by_key(Vec::len);
-    let mut bytes = 0;
-    rows.retain(|row| {
-        bytes += row.len();
-        bytes <= REPORT_BYTES_MAX
-    });
-}
-
-/// Returns the shard's partitions of `__consumer_offsets` that no group has used yet. Only a node without peers has
-/// such partitions: it starts the coordinators of a new topic on first use.
-fn unused_partitions(groups: &Rc<Groups>) -> Vec<PartitionIndex> {
-    let topics = &groups.state.topics;
-    let Some(topic) = offsets_topic(&groups.state).filter(|_| topics.image().members().is_empty()) else {
-        return Vec::new();
-    };
-
-    let used = groups.existing();
-    let is_unused = |at: &PartitionRef| topics.owned(*at).is_ok() && used.iter().all(|used| used.partition() != *at);
-    let all = topic.indexed().map(|(partition, _)| PartitionRef { topic_id: topic.topic_id, partition });
-    all.filter(is_unused).map(|at| at.partition).collect()
-}
-
-/// Returns the lag of each group by topic.
-async fn lags(state: &ShardState, groups: &[GroupSnapshot]) -> Vec<BTreeMap<TopicId, Lag>> {
-    let mut lags = vec![BTreeMap::<TopicId, Lag>::new(); groups.len()];
-    let added = for_each_log(state, groups, Ages::Wanted, |group, topic_id, commit, log| {
-        let lag = lags[group].entry(topic_id).or_default();
-        *lag = lag.plus(Lag::of(commit, log));
-    });
-    added.await;
-    lags
-}
-
-/// Whether the leaders look up the age of each first unread batch, which may need their disks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ages {
-    Wanted,
-    Skipped,
-}
-
-/// Passes each committed offset to `each`, with the index of its group and the log of its leader.
-pub(super) async fn for_each_log(
-    state: &ShardState,
-    groups: &[GroupSnapshot],
-    ages: Ages,
-    mut each: impl FnMut(usize, TopicId, &PartitionCommit, Option<&PartitionLog>),
-) {
-    let image = state.topics.image();
-    let mut commits =
-        groups.iter().enumerate().flat_map(|(index, group)| group.committed.iter().map(move |commit| (index, commit)));
-
-    let mut silent = BTreeSet::new();
-    loop {
-        let page: Vec<_> = commits.by_ref().take(PAGE_COUNT).collect();
-        if page.is_empty() {
-            return;
-        }
-
-        let aged = |offset| (ages == Ages::Wanted).then_some(offset);
-        let rows = page.iter().map(|(_, commit)| LogQuery::named(&image, commit.at(), aged(commit.offset)));
-        let rows = rows.collect_paced().await;
-        let logs = logs::gather(state, LogSource::Leader, &rows, &mut silent).await;
-
-        for (((group, commit), row), log) in page.into_iter().zip(rows).zip(logs) {
-            each(group, row.topic_id, commit, log.as_ref());
-            pace().await;
+    /// Returns how far this offset is behind the end of the log.
+    pub fn lag(&self, log: Option<&PartitionLog>) -> Lag {
+        let Some(log) = log else { return Lag::UNKNOWN };
+        Lag {
+            known_count: 1,
+            unknown_count: 0,
+            untimed_count: log.lag_ms.is_none().into(),
+            uncommitted_count: 0,
+            known_records: match &self.share {
+                Some(share) => share.lag(&(log.log_start..log.high_watermark)),
+                None => log.high_watermark.0.saturating_sub(self.offset.0),
+            },
+            known_ms_max: log.lag_ms.unwrap_or(0),
         }
     }
 }
 
-/// Returns the number of assigned partitions by the index of a group and by topic. Clients choose the size of an
-/// assignment, so another thread decodes it.
-async fn assigned_topics(groups: &Rc<Groups>, listed: &[GroupSnapshot]) -> Option<BTreeMap<(usize, TopicId), u64>> {
-    let shard = &groups.state.shard;
-    let deadline = shard.now() + LEADER_WAIT;
-    let offsets_topic = offsets_topic(&groups.state)?;
-    let coordinators = groups.existing();
+/// The summary of one group.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "the names of the fields suffice")]
+pub struct GroupSnapshot {
+    pub group_id: String,
+    pub kind: &'static str,
+    pub protocol_type: String,
+    pub state: &'static str,
+    pub members: usize,
+    /// Whether this is a share group that has no room to track all of its partitions.
+    pub is_missing_partitions: bool,
+    pub offsets_left_out: usize,
+    pub committed: Vec<PartitionCommit>,
+}
 
-    let mut descriptions = Vec::new();
-    for (index, group) in listed.iter().enumerate().filter(|(_, group)| group.members > 0) {
-        let at = partition_of(&offsets_topic, &group.group_id);
-        let coordinator = coordinators.iter().find(|coordinator| coordinator.partition() == at);
-        let describe = coordinator.and_then(|found| found.look(|groups| described(groups, &group.group_id)).ok()?);
-        descriptions.extend(describe.map(|describe| (index, describe)));
-        pace().await;
-    }
-    if descriptions.is_empty() {
-        return None;
+/// The groups of one shard.
+#[derive(Clone, Debug, Default)]
+pub struct GroupsSnapshot {
+    /// The groups that fit within the limits.
+    pub groups: Vec<GroupSnapshot>,
+    /// The number of all groups, including those left out of `groups`.
+    pub group_count: usize,
+    /// Committed offsets of `groups` that are left out.
+    pub offsets_left_out: usize,
+    /// Coordinators that have not read their log yet, or cannot read it.
+    pub unread_count: usize,
+    /// The partitions of `__consumer_offsets` whose coordinators could be read.
+    pub coordinators: Vec<PartitionIndex>,
+}
+
+/// Describes a group, using the metadata, with up to this many entries of each kind. Also returns the number of entries
+/// left out.
+type DescribeGroup = Box<dyn FnOnce(&MetadataImage, usize) -> (GroupDescription, usize) + Send>;
+
+/// The details of one group.
+pub struct GroupDetail {
+    /// Describes the group. The work grows with the group, so the caller does it on its own thread.
+    pub describe: DescribeGroup,
+    /// The first committed offsets, by topic and partition.
+    pub committed: Vec<PartitionCommit>,
+    /// The number of all committed offsets.
+    pub committed_count: usize,
+}
+
+impl Reporter {
+    pub(super) async fn groups_snapshot(self: Rc<Self>, call: GetGroupsSnapshot, _: Caller) -> GroupsSnapshot {
+        self.select_groups(|_| true, call.count_max, call.offset_count_max).await
     }
 
-    let image = groups.state.topics.image();
-    let decoded = shard.offload(async move {
-        let mut topics = BTreeMap::new();
-        for (index, describe) in descriptions {
-            let (group, _) = describe(&image, ADMIN_ROW_COUNT_MAX.min(OFFSET_COUNT_MAX - topics.len()));
-            // The members of a share group have partitions in common.
-            let mut seen = BTreeSet::new();
-            for assigned in group.members.iter().flat_map(|member| &member.assignment) {
-                let Some(topic) = image.topic_named(&assigned.name) else { continue };
-                let new = assigned.partitions.iter().filter(|partition| seen.insert((topic.topic_id, **partition)));
-                *topics.entry((index, topic.topic_id)).or_default() += new.count() as u64;
+    /// Describes one group. Loads its coordinator if no request has done that yet.
+    pub(super) async fn group_detail(
+        self: Rc<Self>,
+        call: GetGroupDetail,
+        _: Caller,
+    ) -> Result<Option<Box<GroupDetail>>, CoordinatorError> {
+        if offsets_topic(&self.state).is_none() {
+            return Ok(None);
+        }
+
+        let group_id = call.group_id.clone();
+        let image = self.state.topics.image();
+        let look =
+            async move |coordinator: CoordinatorRef| coordinator.look(|groups| detail(&image, groups, &group_id));
+        self.groups.at_coordinator(LeaderWait::begin(&self.state), &call.group_id, look).await.flatten()
+    }
+
+    /// Returns the wanted groups and their offsets. If there are more than the limits allow, the holders with the most
+    /// are cut first, so that one user cannot push the groups of all others out of the report.
+    pub(super) async fn select_groups(
+        &self,
+        is_wanted: fn(&Group) -> bool,
+        count_max: usize,
+        offset_count_max: usize,
+    ) -> GroupsSnapshot {
+        let mut found = GroupsSnapshot::default();
+        let mut group_counts = Holdings::default();
+        let mut offset_counts = Holdings::default();
+        for coordinator in self.groups.existing() {
+            let counted = coordinator.look(|groups| {
+                found.coordinators.push(coordinator.partition().partition);
+                found.group_count += groups.group_count();
+                groups.group_counts().iter().for_each(|(holder, count)| group_counts.add(holder, count));
+                let positions = groups.offset_counts().iter().chain(groups.share_partition_counts().iter());
+                positions.for_each(|(holder, count)| offset_counts.add(holder, count));
+            });
+            found.unread_count += usize::from(counted.is_err());
+            self.state.shard.yield_now().await;
+        }
+
+        let mut selection = GroupSelection {
+            image: self.state.topics.image(),
+            is_wanted,
+            groups_left: group_counts.cut_to(count_max as u64),
+            offsets_left: offset_counts.cut_to(offset_count_max as u64),
+        };
+        for coordinator in self.groups.existing() {
+            let mut last = None;
+            loop {
+                let page = coordinator.look(|groups| found.add_page(groups, last, &mut selection));
+                self.state.shard.yield_now().await;
+                // A coordinator may have disappeared meanwhile.
+                let Ok(Some(end)) = page else { break };
+                last = Some(end);
             }
-            pace().await;
         }
-        topics
-    });
-    timeout_at(shard, deadline, decoded).await.ok()
+        found
+    }
+}
+
+/// The groups and offsets that a snapshot can still take.
+struct GroupSelection {
+    image: Arc<MetadataImage>,
+    is_wanted: fn(&Group) -> bool,
+    groups_left: Holdings,
+    offsets_left: Holdings,
+}
+
+impl GroupsSnapshot {
+    /// Adds the next page of groups after `last`, skipping those whose holders have used up their share. Returns the
+    /// last group of the page, unless another page could not add anything.
+    fn add_page(
+        &mut self,
+        groups: &GroupCoordinator,
+        last: Option<GroupId>,
+        selection: &mut GroupSelection,
+    ) -> Option<GroupId> {
+        let GroupSelection { image, is_wanted, groups_left, offsets_left } = selection;
+        let mut end = None;
+        for (listing, group) in groups.groups_after(last).take(limits::ADMIN_SLICE_COUNT) {
+            if is_wanted(group) && groups_left.take(group.holder(), 1) > 0 {
+                let offset_count = offsets_left.take(group.holder(), position_count(group) as u64);
+                self.add_group(image, group, &listing, offset_count as usize);
+            }
+            end = Some(listing.group_id);
+        }
+
+        let can_add_more = groups_left.iter().any(|(holder, _)| groups.group_counts().of(holder) > 0);
+        if can_add_more { end } else { None }
+    }
+
+    /// Adds one group, with its first `offset_count` offsets.
+    fn add_group(&mut self, image: &MetadataImage, group: &Group, listing: &GroupListing, offset_count: usize) {
+        let committed = committed(image, group, offset_count);
+        let offsets_left_out = position_count(group) - offset_count;
+        self.offsets_left_out += offsets_left_out;
+        self.groups.push(GroupSnapshot {
+            group_id: listing.group_id.to_string(),
+            kind: listing.kind,
+            state: listing.state,
+            protocol_type: listing.protocol_type.to_string(),
+            members: match group.kind() {
+                GroupKind::Classic(group) => group.member_count(),
+                GroupKind::Consumer(group) => group.member_count(),
+                GroupKind::Share(group) => group.member_count(),
+            },
+            is_missing_partitions: matches!(group.kind(), GroupKind::Share(group) if group.lacks_partitions()),
+            offsets_left_out,
+            committed,
+        });
+    }
+}
+
+/// Returns the number of a group's committed offsets, or of its share partitions.
+fn position_count(group: &Group) -> usize {
+    match group.kind() {
+        GroupKind::Share(group) => group.partition_count(),
+        GroupKind::Classic(_) | GroupKind::Consumer(_) => group.offsets().count(),
+    }
+}
+
+/// Returns a group's first offsets. Leaves out negative commits, which have no position and therefore no lag.
+fn committed(image: &MetadataImage, group: &Group, count_max: usize) -> Vec<PartitionCommit> {
+    if let GroupKind::Share(group) = group.kind() {
+        let starts = group.partitions().take(count_max).filter_map(|(at, stored)| {
+            Some(PartitionCommit {
+                topic: TopicName::from(&*image.topic(at.topic_id)?.name),
+                partition: at.partition,
+                offset: stored.state.start_offset(),
+                share: Some(ShareProgress::Stored(Arc::clone(stored))),
+            })
+        });
+        return starts.collect();
+    }
+
+    let commits = group.offsets().iter().take(count_max);
+    commits
+        .filter_map(|(topic, partition, commit)| {
+            Some(PartitionCommit { topic: topic.clone(), partition, offset: commit.position()?, share: None })
+        })
+        .collect()
+}
+
+fn detail(image: &MetadataImage, groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
+    let describe = Box::new(described(groups, group_id)?);
+    let group = groups.group(group_id)?;
+    let left_out = position_count(group).saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
+    let committed = committed(image, group, limits::ADMIN_ROW_COUNT_MAX);
+    Some(Box::new(GroupDetail { describe, committed_count: committed.len() + left_out, committed }))
 }

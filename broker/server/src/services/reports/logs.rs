@@ -1,35 +1,34 @@
-//! The offsets and sizes of given partitions: one query for each shard that leads some of them.
+//! The offsets and sizes of a given list of partitions. The caller sends one call to each shard that has some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::native::{DecodeError, Field, Reader};
-use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_protocol::Offset;
+use ouzel_protocol::native::Field;
+use ouzel_protocol::peer::Caller;
 use ouzel_runtime::pace;
 
-use super::timestamps::Timestamps;
-use crate::api::admin::view::View;
+use super::reporter::Reporter;
 use crate::partitions::owner::status_of;
-use crate::peers::call::{PeerCall, Raw};
-use crate::peers::calls::{Query, QueryShard};
+use crate::peers::call::{CallResult, PeerCall};
+use crate::peers::calls::GetLogs;
+use crate::peers::encoded::{Encoded, join_report};
 use crate::peers::links::Peer;
-use crate::peers::reports::{LOGS_KIND, LogQuery, PartitionLog};
+use crate::peers::reports::{LogQuery, LogsReport, PartitionLog};
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::PartitionStatus;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 
-/// Time in which a leader must respond. A coordinator that has waited in vain still reports its groups in time.
+/// How long to wait for a leader. It is short enough that a coordinator can give up and still report its groups in time.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(1);
-/// Time that one query may wait for the disk.
+/// How long one call may wait for the disk.
 const DISK_WAIT: Duration = Duration::from_millis(300);
 const _: () = assert!(DISK_WAIT.as_millis() < LEADER_WAIT.as_millis());
-const _: () = assert!(LEADER_WAIT.as_millis() < QueryShard::TIME_LIMIT.as_millis());
+const _: () = assert!(LEADER_WAIT.as_millis() < GetLogs::TIME_LIMIT.as_millis());
 
 /// The replica whose log is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,49 +38,40 @@ pub enum LogSource {
     Local,
 }
 
-impl LogQuery {
-    /// Returns the query for a partition. If the topic does not exist, the query finds no log.
-    pub fn named(image: &MetadataImage, (topic, partition): (&str, PartitionIndex), committed: Option<Offset>) -> Self {
-        let topic_id = image.topic_named(topic).map(|topic| topic.topic_id).unwrap_or_default();
-        Self { topic_id, partition, committed: committed.map(|offset| offset.0) }
-    }
-}
-
-/// Returns the log of each row, if it is known. Asks no shard of `silent`, and adds those that do not respond.
+/// Returns the log for each query, or `None` if it is unknown. Skips the shards in `silent`, and adds those that do not
+/// respond, so that a caller with many pages waits for each of them only once.
 pub(crate) async fn gather(
     state: &ShardState,
     source: LogSource,
-    rows: &[LogQuery],
+    queries: &[LogQuery],
     silent: &mut BTreeSet<Peer>,
 ) -> Vec<Option<PartitionLog>> {
-    let view = View::of(state);
-    let mut of_shards: BTreeMap<Peer, Vec<usize>> = BTreeMap::new();
-    let mut logs = Vec::with_capacity(rows.len());
-    for (index, row) in rows.iter().enumerate() {
-        if let Some(at) = locate(&view, source, row).filter(|at| !silent.contains(at)) {
-            of_shards.entry(at).or_default().push(index);
+    let mut by_shard: BTreeMap<Peer, Vec<usize>> = BTreeMap::new();
+    let mut logs = Vec::with_capacity(queries.len());
+    for (index, query) in queries.iter().enumerate() {
+        if let Some(peer) = locate(state, source, query)
+            && !silent.contains(&peer)
+        {
+            by_shard.entry(peer).or_default().push(index);
         }
         logs.push(None);
         pace_at(index).await;
     }
 
     let mut calls = Vec::new();
-    for (at, indices) in &of_shards {
-        let mut query = vec![LOGS_KIND];
-        indices.len().write(&mut query);
-        indices.iter().for_each(|index| rows[*index].write(&mut query));
-        calls.push(state.rpc().call_within(Target::Shard(*at), QueryShard { query: Query(query) }, LEADER_WAIT));
+    for (peer, indices) in &by_shard {
+        let call = GetLogs { queries: indices.iter().map(|index| queries[*index].clone()).collect() };
+        calls.push(state.rpc().call_within(Target::Shard(*peer), call, LEADER_WAIT));
         pace().await;
     }
 
-    for ((at, indices), response) in of_shards.into_iter().zip(join_all(calls).await) {
-        let Ok(Raw(response)) = response else {
-            silent.insert(at);
+    for ((peer, indices), response) in by_shard.into_iter().zip(join_all(calls).await) {
+        let Ok(report) = response else {
+            silent.insert(peer);
             continue;
         };
-        let mut reader = Reader::new("logs", &response);
-        for (step, index) in indices.into_iter().enumerate() {
-            let Ok(log) = reader.read("log") else { break };
+        let Ok(reported) = report.logs() else { continue };
+        for (step, (index, log)) in indices.into_iter().zip(reported).enumerate() {
             logs[index] = log;
             pace_at(step).await;
         }
@@ -89,39 +79,47 @@ pub(crate) async fn gather(
     logs
 }
 
-/// Describes this shard's replicas of the partitions of a query.
-pub(super) async fn handle(
-    state: &Rc<ShardState>,
-    timestamps: &Timestamps,
-    mut query: Reader<'_>,
-) -> Result<Bytes, DecodeError> {
-    let (log_state, _) = status::log_state(&state.store.stats());
-    let deadline = state.shard.now() + DISK_WAIT;
+fn locate(state: &ShardState, source: LogSource, query: &LogQuery) -> Option<Peer> {
     let image = state.topics.image();
-
-    let mut response = Vec::new();
-    for index in 0..query.read("count")? {
-        let row: LogQuery = query.read("row")?;
-        let partition = image.partition(row.topic_id, row.partition);
-        let mut log = partition.and_then(|partition| status_of(state, partition.partition_id, log_state)).map(describe);
-        if let (Some(partition), Some(log), Some(committed)) = (partition, &mut log, row.committed) {
-            let unread = Offset(committed).max(log.log_start)..log.high_watermark;
-            log.lag_ms = timestamps.age_ms(state, partition, unread, deadline).await;
-        }
-        log.write(&mut response);
-        pace_at(index).await;
-    }
-    Ok(response.into())
-}
-
-fn locate(view: &View, source: LogSource, row: &LogQuery) -> Option<Peer> {
-    let partition = view.image.partition(row.topic_id, row.partition)?;
+    let partition = image.partition(query.topic_id, query.partition)?;
     match source {
-        LogSource::Local => Some(Peer { node: view.node, shard: view.shard_here(partition)? }),
+        LogSource::Local => {
+            let shard = image.shard_on(partition, state.node, state.links.len() as u16)?;
+            Some(Peer { node: state.node, shard })
+        }
         LogSource::Leader => {
-            let led = view.resolve(partition);
+            let led = state.topics.leaders().resolve(&image, partition);
             Some(Peer { node: led.leader?, shard: led.shard })
         }
+    }
+}
+
+impl Reporter {
+    /// Describes this shard's replicas of some partitions. The work goes on even if the caller gives up, so that the
+    /// timestamps that it has read from disk are cached for the next call.
+    pub(super) async fn logs_report(self: Rc<Self>, call: GetLogs, _: Caller) -> CallResult<Encoded<LogsReport>> {
+        Ok(self.state.to_the_end(Rc::clone(&self).build_logs_report(call.queries)).await?)
+    }
+
+    async fn build_logs_report(self: Rc<Self>, queries: Vec<LogQuery>) -> Encoded<LogsReport> {
+        let state = &self.state;
+        let (log_state, _) = status::log_state(&state.store.stats());
+        let deadline = state.shard.now() + DISK_WAIT;
+        let image = state.topics.image();
+
+        let mut rows = Vec::new();
+        for (index, query) in queries.iter().enumerate() {
+            let partition = image.partition(query.topic_id, query.partition);
+            let status = partition.and_then(|partition| status_of(state, partition.partition_id, log_state));
+            let mut log = status.map(describe);
+            if let (Some(partition), Some(log), Some(committed)) = (partition, &mut log, query.committed) {
+                let unread = Offset(committed).max(log.log_start)..log.high_watermark;
+                log.lag_ms = self.timestamps.age_ms(state, partition, unread, deadline).await;
+            }
+            log.write(&mut rows);
+            pace_at(index).await;
+        }
+        join_report(&queries.len(), &[rows])
     }
 }
 

@@ -1,4 +1,4 @@
-//! The report of this node: its disk, and the reports of all its shards. Runs on shard 0.
+//! This node's health report, which shard 0 puts together from a probe of the disk and the reports of all shards.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,62 +10,68 @@ use ouzel_protocol::native::Finding;
 use ouzel_protocol::native::limits::PARTITIONS_MAX;
 use ouzel_protocol::peer::{Caller, Fault, NodeReport, ReportRequest};
 
+use super::probes::PROBE_WAIT;
+use super::reporter::Reporter;
 use super::set_aside;
 use super::shard::{self, GetShardReport};
 use crate::peers::call::CallResult;
-use crate::peers::calls::{FullReport, GetReport};
+use crate::peers::calls::GetReport;
+use crate::peers::reports::FullReport;
 use crate::security::node_security::CertificateExpiry;
-use crate::services::reports::probes::PROBE_WAIT;
-use crate::shard::state::ShardState;
 
-/// Time in which a shard must report.
+/// How long to wait for a shard's report.
 pub(super) const SHARD_WAIT: Duration = PROBE_WAIT.saturating_add(Duration::from_millis(250));
 
-pub(crate) async fn handle(state: Rc<ShardState>, call: GetReport, _: Caller) -> CallResult<FullReport> {
-    Ok(report(&state, call.request).await)
-}
+impl Reporter {
+    /// Returns this node's health report, within [`SHARD_WAIT`].
+    pub(super) async fn node_report(self: Rc<Self>, call: GetReport, _: Caller) -> CallResult<FullReport> {
+        let state = &*self.state;
+        // The age may come from the network, and must not overflow when it is added to a time.
+        let probe_age_ms_max = call.request.probe_age_ms_max.min(u32::MAX.into());
+        let request = ReportRequest { probe_age_ms_max, ..call.request };
+        let shard_reports = state.rpc().call_all_shards_within(GetShardReport(request), SHARD_WAIT);
 
-/// Returns the report of this node, within [`SHARD_WAIT`].
-pub(crate) async fn report(state: &ShardState, request: ReportRequest) -> FullReport {
-    // The number may come from the network.
-    let request = ReportRequest { probe_age_ms_max: request.probe_age_ms_max.min(u32::MAX.into()), ..request };
-    let of_shards = state.rpc().call_all_shards_within(GetShardReport(request), SHARD_WAIT);
-    // A journal at work proves more than a probe, and a full disk needs all its space.
-    let is_idle = !shard::has_synced(state) && !state.store.refuses_appends();
-    let age_max = is_idle.then_some(Duration::from_millis(request.probe_age_ms_max));
-    let (of_shards, (disk, disk_fault)) = join(of_shards, state.probes.disk(state.store.data_dir(), age_max)).await;
+        // A busy journal proves more than a test write would, and a full disk needs all of its space.
+        let is_idle = !shard::has_synced(state) && !state.store.refuses_appends();
+        let age_max = is_idle.then_some(Duration::from_millis(probe_age_ms_max));
+        let disk_probe = self.probes.disk(state.store.data_dir(), age_max);
+        let (shard_reports, (disk, disk_fault)) = join(shard_reports, disk_probe).await;
 
-    let mut report = NodeReport { version: state.topics.version(), disk, ..NodeReport::default() };
-    let mut tables = Vec::new();
-    let mut warnings = Vec::new();
-    let mut directories = Vec::new();
-    let mut has_synced = false;
-    for (index, of_shard) in (0..).map(ShardIndex).zip(of_shards) {
-        if let Some(of_shard) = of_shard {
-            report.led.extend(of_shard.led);
-            report.faults.extend(of_shard.faults);
-            tables.extend(of_shard.tables);
-            warnings.extend(of_shard.warnings);
-            directories.extend(of_shard.set_aside);
-            has_synced |= of_shard.has_synced;
-        } else {
-            report.faults.push(Fault::ShardSilent(index));
+        let mut report = NodeReport { version: state.topics.version(), disk, ..NodeReport::default() };
+        let mut tables = Vec::new();
+        let mut warnings = Vec::new();
+        let mut directories = Vec::new();
+        let mut has_synced = false;
+        for (index, shard_report) in (0..).map(ShardIndex).zip(shard_reports) {
+            if let Some(shard_report) = shard_report {
+                report.led.extend(shard_report.led);
+                report.faults.extend(shard_report.faults);
+                tables.extend(shard_report.tables);
+                warnings.extend(shard_report.warnings);
+                directories.extend(shard_report.set_aside);
+                has_synced |= shard_report.has_synced;
+            } else {
+                report.faults.push(Fault::ShardSilent(index));
+            }
         }
+
+        match state.security.certificate_expiry() {
+            Some(CertificateExpiry::Past) => report.faults.push(Fault::CertificateExpired),
+            Some(soon @ CertificateExpiry::Soon) => warnings.push(Finding {
+                what: format!("a certificate on node {} {soon}", state.node),
+                advice: "replace tls.cert.file, which the node reloads automatically".to_owned(),
+            }),
+            None => {}
+        }
+
+        // A busy disk may delay the probe, so a recent fsync on any shard overrules it.
+        report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
+        report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
+        report.faults.truncate(PARTITIONS_MAX);
+
+        let tables = TableUsage::of_node(tables);
+        warnings.extend(tables.iter().filter_map(|usage| usage.warning(Some(state.node))));
+        warnings.extend(set_aside::warnings(state.node, directories));
+        Ok(FullReport { report, warnings, tables: tables.into_iter().map(TableReport::from).collect() })
     }
-    match state.security.certificate_expiry() {
-        Some(CertificateExpiry::Past) => report.faults.push(Fault::CertificateExpired),
-        Some(soon @ CertificateExpiry::Soon) => warnings.push(Finding {
-            what: format!("a certificate on node {} {soon}", state.node),
-            advice: "replace tls.cert.file, which the node reloads automatically".to_owned(),
-        }),
-        None => {}
-    }
-    // A busy disk may delay the probe.
-    report.faults.extend(disk_fault.filter(|fault| !(has_synced && *fault == Fault::DiskHangs)));
-    report.faults.sort_by_key(|fault| matches!(fault, Fault::Damaged(_) | Fault::Differs(_)));
-    report.faults.truncate(PARTITIONS_MAX);
-    let tables = TableUsage::of_node(tables);
-    warnings.extend(tables.iter().filter_map(|usage| usage.warning(Some(state.node))));
-    warnings.extend(set_aside::warnings(state.node, directories));
-    (report, (warnings, tables.into_iter().map(TableReport::from).collect()))
 }

@@ -10,22 +10,22 @@ use std::time::Duration;
 
 use ouzel_protocol::native::DiskSpace;
 use ouzel_protocol::peer::{Fault, Reason};
-use ouzel_protocol::{NodeId, ShardIndex};
 use ouzel_runtime::sync::{Notify, Semaphore};
 use ouzel_runtime::{ALIGN, AlignedBuf, File, Fs, Instant, OpenMode, Shard, timeout_at};
 
+use crate::peers::links::Peer;
 use crate::peers::proof;
 use crate::startup::data_dir;
 
 /// Time in which a probe must succeed.
-pub(crate) const PROBE_WAIT: Duration = Duration::from_secs(1);
+pub(super) const PROBE_WAIT: Duration = Duration::from_secs(1);
 /// Free space below which a disk counts as full. A file system refuses large writes before its last blocks are used.
 const FREE_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// Connections that the probes of one shard have at once.
 const CONNECT_COUNT_MAX: usize = 32;
 
 /// The results of a shard's probes.
-pub(crate) struct Probes {
+pub(super) struct Probes {
     shard: Shard,
     /// The start of the probe of the disk that runs now.
     disk_probed_since: Cell<Option<Instant>>,
@@ -37,13 +37,13 @@ pub(crate) struct Probes {
     space: Cell<Option<DiskSpace>>,
     disk_fault: RefCell<Option<Fault>>,
     /// The time at which each port has last accepted a connection.
-    open_at: RefCell<BTreeMap<(NodeId, ShardIndex), Instant>>,
+    open_at: RefCell<BTreeMap<Peer, Instant>>,
     connects: Semaphore,
 }
 
 impl Probes {
     /// Creates the results of a node that has just started, and so has just written to its disk.
-    pub(crate) fn new(shard: &Shard) -> Rc<Self> {
+    pub(super) fn new(shard: &Shard) -> Rc<Self> {
         Rc::new(Self {
             shard: shard.clone(),
             disk_probed_since: Cell::new(None),
@@ -59,7 +59,7 @@ impl Probes {
 
     /// Returns the space of the disk and its fault. Writes a block if the last write is older than `age_max`, and never
     /// without an age. Only one probe runs at a time, because a disk that hangs keeps it. Cancel-safe.
-    pub(crate) async fn disk(
+    pub(super) async fn disk(
         self: &Rc<Self>,
         data_dir: &Path,
         age_max: Option<Duration>,
@@ -107,12 +107,7 @@ impl Probes {
     }
 
     /// Returns whether the port of a peer accepts a connection now, or has done so within `age_max`. Cancel-safe.
-    pub(crate) async fn is_open(
-        &self,
-        peer: (NodeId, ShardIndex),
-        (host, port): (&str, u16),
-        age_max: Duration,
-    ) -> bool {
+    pub(super) async fn is_open(&self, peer: Peer, host: &str, port: u16, age_max: Duration) -> bool {
         let now = self.shard.now();
         if self.open_at.borrow().get(&peer).is_some_and(|at| now < *at + age_max) {
             return true;

@@ -8,37 +8,39 @@ use std::time::Duration;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::access::ScramMechanism;
 use ouzel_protocol::native::Field;
-use ouzel_protocol::peer::{Caller, SecurityDetails, SecurityReport};
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::security::scram::hash;
 use ouzel_protocol::security::secret::hex;
 
+use super::reporter::Reporter;
 use crate::peers::call::CallResult;
 use crate::peers::calls::GetSecurityReport;
+use crate::peers::reports::FullSecurityReport;
 use crate::shard::state::ShardState;
 
-/// The report of each node on its security; `None` for a node that does not respond.
-pub type SecurityReports = BTreeMap<NodeId, Option<(SecurityReport, SecurityDetails)>>;
+/// The security report of each node, or `None` for a node that did not respond.
+pub type SecurityReports = BTreeMap<NodeId, Option<FullSecurityReport>>;
 
-pub(crate) async fn handle(
-    state: Rc<ShardState>,
-    call: GetSecurityReport,
-    _: Caller,
-) -> CallResult<(SecurityReport, SecurityDetails)> {
-    Ok(own_report(&state, call.ca_test_s).await)
-}
-
-/// Returns the report of each node. Unless `ca_test_s` is 0, each node first begins a test of the new CA.
+/// Collects the reports of all nodes. Unless `ca_test_s` is 0, each node first starts a test of the new CA.
 pub(crate) async fn reports(state: &ShardState, ca_test_s: u32) -> SecurityReports {
     let responses = state.rpc().call_all_nodes(GetSecurityReport { ca_test_s }).await;
     responses.into_iter().map(|(node, response)| (node, response.ok())).collect()
 }
 
-async fn own_report(state: &ShardState, ca_test_s: u32) -> (SecurityReport, SecurityDetails) {
-    if ca_test_s > 0 {
-        state.security.begin_ca_test(Duration::from_secs(ca_test_s.into()));
+impl Reporter {
+    pub(super) async fn security_report(
+        self: Rc<Self>,
+        call: GetSecurityReport,
+        _: Caller,
+    ) -> CallResult<FullSecurityReport> {
+        let security = &self.state.security;
+        if call.ca_test_s > 0 {
+            security.begin_ca_test(Duration::from_secs(call.ca_test_s.into()));
+        }
+
+        let digest = access_digest(&self.state).await;
+        Ok(FullSecurityReport { report: security.report(), details: security.details(digest) })
     }
-    let digest = access_digest(state).await;
-    (state.security.report(), state.security.details(digest))
 }
 
 /// Returns the digest by which the status finds users and ACLs that a stranger has sent to only one node.

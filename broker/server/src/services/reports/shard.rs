@@ -1,24 +1,23 @@
 //! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
 
 use std::collections::BTreeSet;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
-use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Caller, Fault, Reason, ReportRequest, SetStatus};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
+use super::probes::{PROBE_WAIT, Probes};
 use super::reporter::Reporter;
 use super::{bucket, tables, waits};
 use crate::partitions::log::unreadable_chunks;
 use crate::peers::call::{Queue, ShardCall};
 use crate::peers::links::Peer;
-use crate::services::reports::probes::PROBE_WAIT;
 use crate::shard::forming;
 use crate::shard::report::ShardReport;
 use crate::shard::state::ShardState;
@@ -37,24 +36,18 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     let state = Rc::clone(&reporter.state);
     let request = call.0;
     let reached = timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, state.topics.reached(request.version));
-    let closed = closed_ports(&state, Duration::from_millis(request.probe_age_ms_max));
-    let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;
+    let closed = closed_ports(&state, &reporter.probes, Duration::from_millis(request.probe_age_ms_max));
+    let (reached, closed, queue_warnings) = join3(reached, closed, reporter.queue_warnings()).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
     ShardReport {
         led: led(&state),
         faults,
         tables: tables::of_shard(&state),
-        warnings: [waits::of_shard(&state), bucket::warnings(&state), queried].concat(),
+        warnings: [waits::of_shard(&state), bucket::warnings(&state), queue_warnings].concat(),
         set_aside: state.topics.set_aside.sizes(),
         has_synced: has_synced(&state),
     }
-}
-
-/// Returns the warnings about share groups, unless their leaders are late.
-async fn queried_warnings(state: &ShardState) -> Vec<Finding> {
-    let Some(service) = state.query_service.get().and_then(Weak::upgrade) else { return Vec::new() };
-    timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, service.warnings()).await.unwrap_or_default()
 }
 
 /// Returns whether an fsync of this shard's journal has just ended. The disk works then.
@@ -147,17 +140,17 @@ fn led(state: &ShardState) -> Vec<SetStatus> {
 
 /// Probes this shard's share of the peer ports of all nodes that run. A link proves nothing about a port, because
 /// either side may have dialed.
-async fn closed_ports(state: &ShardState, age_max: Duration) -> Vec<Fault> {
+async fn closed_ports(state: &ShardState, probes: &Probes, age_max: Duration) -> Vec<Fault> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     let others = image.members().iter().filter(|(node, _)| **node != state.node && leaders.is_live(**node));
-    let probes = others.flat_map(|(node, member)| {
+    let checks = others.flat_map(|(node, member)| {
         let (host, ports) = member.registration.peer_address();
         let share = (0..).map(ShardIndex).zip(ports).skip(state.index.0.into()).step_by(state.links.len());
         share.map(move |(shard, port)| async move {
-            let is_open = state.probes.is_open((*node, shard), (host, *port), age_max).await;
+            let is_open = probes.is_open(Peer { node: *node, shard }, host, *port, age_max).await;
             (!is_open).then_some(Fault::Unreachable((*node, shard)))
         })
     });
-    join_all(probes).await.into_iter().flatten().collect()
+    join_all(checks).await.into_iter().flatten().collect()
 }

@@ -25,7 +25,7 @@ impl ShareProgress {
     }
 
     /// Returns the unfinished offsets that a log still has.
-    pub(crate) fn lag(&self, log: &Range<Offset>) -> u64 {
+    pub(super) fn lag(&self, log: &Range<Offset>) -> u64 {
         match self {
             Self::Stored(stored) => unfinished_count(&stored.state, log),
             Self::Lag(lag) => (*lag).min(overlap(0..u64::MAX, log)),

@@ -15,7 +15,8 @@ use ouzel_runtime::timeout_at;
 
 use super::node::SHARD_WAIT;
 use crate::peers::call::PeerCall;
-use crate::peers::calls::{FullReport, GetMoveEstimate, GetReport};
+use crate::peers::calls::{GetMoveEstimate, GetReport};
+use crate::peers::reports::FullReport;
 use crate::shard::leaders::Leaders;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
@@ -64,7 +65,7 @@ pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
     let reports: BTreeMap<_, _> =
         responses.into_iter().filter_map(|(node, response)| Some((node, response.ok()?))).collect();
 
-    let newest = reports.values().map(|(report, _)| report.version).max().unwrap_or_default();
+    let newest = reports.values().map(|full| full.report.version).max().unwrap_or_default();
     // The verdict notices if the metadata does not arrive.
     let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
     Reports { estimate, ..with_view(state, reached, reports) }
@@ -78,16 +79,23 @@ pub(crate) async fn estimate(state: &ShardState) -> Option<MoveEstimate> {
     state.rpc().call(Target::MetadataLeader, GetMoveEstimate {}).await.ok()
 }
 
-fn with_view(state: &ShardState, mut linked: BTreeSet<NodeId>, reports: BTreeMap<NodeId, FullReport>) -> Reports {
+fn with_view(state: &ShardState, mut linked: BTreeSet<NodeId>, full_reports: BTreeMap<NodeId, FullReport>) -> Reports {
     let leaders = state.topics.leaders();
     linked.extend(leaders.reached());
 
-    // Several shards may have met the same object of the bucket.
+    let mut reports = BTreeMap::new();
+    let mut tables = BTreeMap::new();
+    let mut node_warnings = Vec::new();
+    for (node, full) in full_reports {
+        reports.insert(node, full.report);
+        tables.insert(node, full.tables);
+        node_warnings.extend(full.warnings);
+    }
+
+    // Several shards may have run into the same object in the bucket.
     let mut seen = BTreeSet::new();
-    let warnings = reports.values().flat_map(|(_, (warnings, _))| warnings);
-    let node_warnings = warnings.filter(|warning| seen.insert(warning.what.clone())).cloned().collect();
-    let (reports, tables) =
-        reports.into_iter().map(|(node, (report, (_, tables)))| ((node, report), (node, tables))).unzip();
+    node_warnings.retain(|warning| seen.insert(warning.what.clone()));
+
     Reports {
         node: state.node,
         image: state.topics.image(),

@@ -8,7 +8,7 @@ use ouzel_protocol::ShardIndex;
 use crate::shard::state::ShardState;
 
 /// Returns this shard's part for [`TableUsage::of_node`]. Shard 0 adds the tables whose refusals the node counts.
-pub(crate) fn of_shard(state: &ShardState) -> Vec<TableUsage> {
+pub(super) fn of_shard(state: &ShardState) -> Vec<TableUsage> {
     let mut tables = vec![producers(state), connections(state)];
     if state.index == ShardIndex(0) {
         tables.extend(StateKind::ALL.map(|kind| state_memory(state, kind)));

@@ -16,7 +16,7 @@ pub(super) enum Hazard {
 
 impl Hazard {
     /// Checks one partition of a group. `newest_ms` is its newest timestamp, if it has unfinished jobs.
-    pub(super) fn of(group: &GroupRules, topic: &Topic, newest_ms: Option<i64>, now_ms: i64) -> Option<Self> {
+    pub(super) fn find(group: &GroupRules, topic: &Topic, newest_ms: Option<i64>, now_ms: i64) -> Option<Self> {
         let delay_ms = u64::from(group.share.delay_ms);
         let rules = topic.config.rules();
         if delay_ms > 0 && rules.is_deleting && rules.retention_ms.is_some_and(|ms| ms <= delay_ms) {
