@@ -9,24 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::missing::Missing;
 use crate::topics::ResourceSetting;
 
-/// The groups that one node coordinates.
-#[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
-pub struct Groups {
-    pub groups: Vec<ListedGroup>,
-    pub left_out: usize,
-    pub coordinators_not_loaded: usize,
-}
-
-/// A group in a list.
-#[derive(Debug, Deserialize, Serialize, JsonSchema)]
-pub struct ListedGroup {
-    pub group: String,
-    pub kind: String,
-    pub protocol_type: String,
-    pub state: String,
-    pub members: usize,
-}
-
 /// The groups of all nodes.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummaries {
@@ -39,10 +21,13 @@ pub struct GroupSummaries {
 }
 
 /// A group with its topics. The lag is null unless all end offsets are known.
-#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummary {
-    #[serde(flatten)]
-    pub listed: ListedGroup,
+    pub group: String,
+    pub kind: String,
+    pub protocol_type: String,
+    pub state: String,
+    pub members: usize,
     pub topics: Vec<String>,
     pub topics_left_out: usize,
     pub lag: Option<u64>,

@@ -102,13 +102,6 @@ pub struct Connection {
     pub shard: u16,
 }
 
-/// The last hour of a node's traffic, the oldest sample first.
-#[derive(Debug, Serialize, JsonSchema)]
-pub struct History {
-    pub every_ms: u64,
-    pub samples: Vec<Sample>,
-}
-
 /// The interval that ends at `at_ms`: bytes and requests per second, and the latency of produce requests.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Sample {

@@ -114,13 +114,11 @@ fn summary(
     let lag = group.lag(counts);
 
     api::GroupSummary {
-        listed: api::ListedGroup {
-            group: group.group_id.clone(),
-            kind: group.kind.clone(),
-            state: group.state.clone(),
-            protocol_type: group.protocol_type.clone(),
-            members: group.members,
-        },
+        group: group.group_id.clone(),
+        kind: group.kind.clone(),
+        state: group.state.clone(),
+        protocol_type: group.protocol_type.clone(),
+        members: group.members,
         topics: topics.iter().take(TOPIC_COUNT_MAX).map(ToString::to_string).collect(),
         topics_left_out: topics.len().saturating_sub(TOPIC_COUNT_MAX),
         lag: lag.records(),

@@ -1,6 +1,5 @@
-//! Groups as JSON, in the formats of `ouzel group list --json` and `ouzel group describe --json`, with their lag.
-//! The coordinators supply the committed offsets, and the leaders of the partitions supply the end offsets.
-//! The list has only the groups that this node coordinates; `group_summaries.rs` lists all.
+//! One group as JSON, in the format of `ouzel group describe --json`. Its coordinator supplies the committed offsets,
+//! and the partition leaders supply the end offsets for its lag. `group_summaries.rs` lists all groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +7,13 @@ use std::sync::Arc;
 use axum::extract::State;
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{
-    CoordinatorError, GroupDetail, GroupsSnapshot, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress, View,
-    partition_of,
+    CoordinatorError, GroupDetail, LogQuery, LogSource, PartitionCommit, Scope, ShareProgress, View, partition_of,
 };
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{MetadataImage, Partition};
 use ouzel_client::{Client, ClientError, SHARE_GROUP_KIND, TopicPartition};
 use ouzel_groups::TopicName;
-use ouzel_protocol::{MemberDescription, Offset, PartitionIndex, ShardIndex};
+use ouzel_protocol::{MemberDescription, Offset, PartitionIndex};
 
 use super::gate::HttpClient;
 use super::group_summaries::visible_name;
@@ -24,37 +22,6 @@ use super::remote::{LOOK_MS_MAX, RemoteClient};
 use super::responses::{HandlerResult, HttpError, Json, PathParams, first_rows};
 use super::{Admin, missing};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-
-pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Groups> {
-    let GroupsSnapshot { groups, group_count, unread_count, .. } = of_node(&admin, &client).await?;
-    let groups = first_rows(groups.into_iter().map(|group| api::ListedGroup {
-        group: group.group_id,
-        kind: group.kind.to_owned(),
-        protocol_type: group.protocol_type,
-        state: group.state.to_owned(),
-        members: group.members,
-    }));
-    let left_out = group_count - groups.len();
-    Ok(Json(api::Groups { groups, left_out, coordinators_not_loaded: unread_count }))
-}
-
-/// Returns the groups that this node coordinates and that the client may describe, sorted by id and without offsets.
-async fn of_node(admin: &Admin, client: &HttpClient) -> Result<GroupsSnapshot, HttpError> {
-    let responses = admin.calls().all(|shard| shard.groups(ADMIN_ROW_COUNT_MAX, 0)).await;
-    let mut groups = Vec::new();
-    let mut group_count = 0;
-    let mut unread_count = 0;
-    for (shard, response) in (0..).map(ShardIndex).zip(responses) {
-        let of_shard = response.map_err(|why| HttpError::by_shard(shard, why))?;
-        groups.extend(of_shard.groups);
-        group_count += of_shard.group_count;
-        unread_count += of_shard.unread_count;
-    }
-    group_count -= groups.extract_if(.., |group| !client.sees_group(&group.group_id)).count();
-    groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-    groups.truncate(ADMIN_ROW_COUNT_MAX);
-    Ok(GroupsSnapshot { groups, group_count, unread_count, ..GroupsSnapshot::default() })
-}
 
 /// The sources of one response about groups: the shards of this node, and the other nodes.
 struct Sources<'a> {

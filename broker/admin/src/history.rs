@@ -1,5 +1,6 @@
-//! The last hour of the traffic of this node and of the cluster, for the plots of the console. Owns rings of samples in
-//! memory. A sample costs each shard one copy of its request counters, however many partitions it has.
+//! The cluster's traffic over the last hour, for the plots in the console. Every node keeps its own ring of samples in
+//! memory. A sample is cheap, because it costs each shard one copy of its request counters, however many partitions it
+//! has.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, ClusterSample, Sample};
-use ouzel_broker::admin::{RequestsReport, Scope};
+use ouzel_broker::admin::{Lag, RequestsReport, Scope};
 use ouzel_protocol::NodeId;
 
 use super::Admin;
@@ -18,23 +19,15 @@ const KEPT_MS: u64 = 3_600_000;
 
 /// The samples, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct History {
-    node: Mutex<VecDeque<Sample>>,
-    cluster: Mutex<VecDeque<ClusterSample>>,
-}
+pub(super) struct History(Mutex<VecDeque<ClusterSample>>);
 
 /// The counters of each node by shard. A node with a silent shard has none.
 type Counters = BTreeMap<NodeId, Vec<RequestsReport>>;
 /// The counters of one shard at the start and at the end of a sample.
 type Interval<'a> = (&'a RequestsReport, &'a RequestsReport);
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::History> {
-    let samples = admin.history.node.lock().unwrap_or_else(PoisonError::into_inner);
-    Json(api::History { every_ms: EVERY_MS, samples: samples.clone().into() })
-}
-
-pub(super) async fn of_cluster(State(admin): State<Arc<Admin>>) -> Json<api::ClusterHistory> {
-    let samples = admin.history.cluster.lock().unwrap_or_else(PoisonError::into_inner);
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::ClusterHistory> {
+    let samples = admin.history.0.lock().unwrap_or_else(PoisonError::into_inner);
     Json(api::ClusterHistory { every_ms: EVERY_MS, samples: samples.clone().into() })
 }
 
@@ -44,25 +37,28 @@ pub(super) async fn record(admin: Arc<Admin>) {
     loop {
         let at_ms = next_tick(EVERY_MS).await;
         let now = counters(&admin).await.unwrap_or_default();
-        let of_node = |node: &NodeId| intervals(before.get(node).map_or(&[], Vec::as_slice), now.get(node)?);
-
-        if let Some(own) = of_node(&admin.node) {
-            push(&mut admin.history.node.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sum(at_ms, &own));
-        }
-
-        let all: Vec<_> = now.keys().filter_map(of_node).flatten().collect();
-        if !all.is_empty() {
-            let lag = admin.lag_history.total();
-            let sample = ClusterSample {
-                traffic: sum(at_ms, &all),
-                missing_nodes: now.keys().filter(|node| of_node(node).is_none()).map(|node| node.0).collect(),
-                lag: lag.records(),
-                lag_seconds: lag.seconds(),
-            };
-            push(&mut admin.history.cluster.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sample);
+        if let Some(sample) = sample(at_ms, &before, &now, admin.lag_history.total()) {
+            push(&mut admin.history.0.lock().unwrap_or_else(PoisonError::into_inner), EVERY_MS, sample);
         }
         before = now;
     }
+}
+
+/// Returns the traffic between two readings of the counters, or `None` if it is unknown for every node.
+fn sample(at_ms: u64, before: &Counters, now: &Counters, lag: Lag) -> Option<ClusterSample> {
+    let mut known = Vec::new();
+    let mut missing_nodes = Vec::new();
+    for (node, shards) in now {
+        match intervals(before.get(node).map_or(&[], Vec::as_slice), shards) {
+            Some(intervals) => known.extend(intervals),
+            None => missing_nodes.push(node.0),
+        }
+    }
+    if known.is_empty() {
+        return None;
+    }
+
+    Some(ClusterSample { traffic: sum(at_ms, &known), missing_nodes, lag: lag.records(), lag_seconds: lag.seconds() })
 }
 
 /// Waits for the next multiple of `every_ms` since 1970, and returns it. All nodes then ask at the same time, so they

@@ -57,7 +57,7 @@ fn api() -> Routes {
         .add(GET, "/cluster/groups", Filtered, group_summaries::all)
         .add(GET, "/cluster/topics", Filtered, traffic::topics)
         .add(GET, "/cluster/clients", Cluster(Describe), traffic::clients)
-        .add(GET, "/cluster/history", Cluster(Describe), history::of_cluster)
+        .add(GET, "/cluster/history", Cluster(Describe), history::list)
         .add(GET, "/cluster/moves", Cluster(Describe), moves::list)
         .add(GET, "/cluster/usage", Cluster(Describe), usage::list)
         .add(GET, "/cluster/usage/topics", Cluster(Describe), usage::topics)
@@ -67,7 +67,6 @@ fn api() -> Routes {
         .add(POST, "/cluster/nodes/{node}/departure", Cluster(Alter), moves::depart)
         .add(GET, "/cluster/nodes/{node}/maintenance", Cluster(Describe), maintenance::describe)
         .add(POST, "/cluster/nodes/{node}/maintenance", Cluster(Alter), maintenance::change)
-        .add(GET, "/history", Cluster(Describe), history::list)
         .add(GET, "/shards", Cluster(Describe), cluster::shards)
         .add(GET, "/topics", Filtered, topics::list)
         .add(POST, "/topics", InBody, changes::create)
@@ -79,7 +78,6 @@ fn api() -> Routes {
         .add(POST, "/topics/{topic}/records", Topic(Write), changes::produce)
         .add(DELETE, "/topics/{topic}/records", Topic(Delete), changes::empty)
         .add(GET, "/topics/{topic}/partitions/{partition}/records", Topic(Read), records::list)
-        .add(GET, "/groups", Filtered, groups::list)
         .add(GET, "/groups/{group}", Group(Describe), groups::describe)
         .add(GET, "/groups/{group}/history", Group(Describe), lag_history::of_group)
         .add(GET, "/groups/{group}/settings", Group(DescribeConfigs), group_settings::list)
@@ -132,7 +130,8 @@ async fn unknown(uri: Uri) -> HttpError {
     HttpError::not_found(
         format!("nothing is served at {}", uri.path()),
         "valid paths are the console at /, /metrics, /health, /ready and, under /api/v1, cluster, shards, topics, \
-         groups, transactions, history, connections, configuration, quotas, log, security, users and acls",
+         cluster/groups, cluster/history, transactions, connections, configuration, quotas, log, security, users and \
+         acls",
     )
 }
 

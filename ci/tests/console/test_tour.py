@@ -326,8 +326,8 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     remote.listed(["by hand"] * 2)
     for group in groups:
         node.run("consume", "spread", "--group", group, "--from", "earliest", "--count", 3)
-    own = node.get("/api/v1/groups")[1]
-    foreign = [group for group in groups if group not in own]
+    metrics = node.get("/metrics")[1]  # Only a group's coordinator has series for it.
+    foreign = [group for group in groups if f'consumergroup="{group}"' not in metrics]
     assert foreign, "other nodes coordinate groups"
     check_reset(remote, foreign[0], 3)
     remote.page("topics/spread/groups", *groups)

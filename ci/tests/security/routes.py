@@ -20,7 +20,7 @@ NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics":
 
 ROUTES = [
     *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/cluster/usage", "/cluster/usage/topics",
-                                                         "/history", "/shards", "/cluster/history", "/cluster/clients",
+                                                          "/shards", "/cluster/history", "/cluster/clients",
                                                           "/connections", "/security", "/users", "/acls", "/log")),
     *(Route(method, path, "Alter Cluster", body) for method, path, body in [
         ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),
@@ -28,7 +28,7 @@ ROUTES = [
         ("GET", "/verifications/{id}", None), ("POST", "/security/enforce", {"force": False}), ("PATCH", "/users/{user}", {"password": "new"}),
         ("DELETE", "/users/{user}", None), ("POST", "/users", {"user": "by-http", "password": "new"}), ("POST", "/acls", NEW_ACLS),
         ("DELETE", "/acls", NEW_ACLS), ("POST", "/log", {"level": None}), ("POST", "/security/test-ca", {"seconds": 1})]),
-    *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/groups"), ("GET", "/cluster/groups"), ("GET", "/session"),
+    *(Route(method, path, "") for method, path in [("GET", "/topics"), ("GET", "/cluster/groups"), ("GET", "/session"),
                                                    ("POST", "/session"), ("GET", "/transactions"), ("GET", "/openapi.json")]),
     Route("POST", "/transactions/{id}/abort", "Alter Cluster", {}),
     Route("GET", "/cluster/nodes/{node}/maintenance", "Describe Cluster"),
@@ -65,7 +65,7 @@ ROUTES = [
 # A logout needs no login.
 OPEN = {("DELETE", "/session")}
 # Routes for the operators of a cluster, which name every topic and group.
-NAMING_ALL = {"/metrics", "/history", "/acls"}
+NAMING_ALL = {"/metrics", "/acls"}
 
 
 def offered():

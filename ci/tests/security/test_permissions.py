@@ -192,7 +192,7 @@ def test_http_shows_only_the_permitted_topics_and_groups(node, resources):
         assert [(path, word) for path, (status, body) in responses.items() for word in [*hidden, PRIVATE] if status == 200 and word in body] == [], \
             f"HTTP omits everything else for a user with only {needs}"
     listed = [name in routes.send(node, routes.Route("GET", path, needs), users.exact(needs).name)[1]
-              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/groups", "Describe Group", GROUP),
+              for path, needs, name in [("/topics", "Describe Topic", TOPIC), ("/cluster/groups", "Describe Group", GROUP),
                                         ("/transactions", "Describe TransactionalId", PREFIX)]]
     assert listed == [True] * 3, "HTTP lists the topics, groups and transactions that a user may see"
 

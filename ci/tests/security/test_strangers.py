@@ -378,7 +378,7 @@ def test_no_output_has_a_secret(deployment, node):
         refusal(lambda: connect(node).plain(user, password))
         node.http("GET", "/api/v1/topics", basic(user, password))
     admin, broker = log_in(node), [{"ResourceType": 4, "ResourceName": str(node.id), "ConfigurationKeys": None}]
-    outputs = {path: node.get(path)[1] for path in ["/metrics", *(f"/api/v1/{name}" for name in ("configuration", "security", "users", "history", "connections"))]}
+    outputs = {path: node.get(path)[1] for path in ["/metrics", *(f"/api/v1/{name}" for name in ("configuration", "security", "users", "cluster/history", "connections"))]}
     outputs["DescribeConfigs"] = str(admin.expect("DescribeConfigs", 4, Resources=broker, IncludeSynonyms=True))
     outputs["DescribeUserScramCredentials"] = str(admin.expect("DescribeUserScramCredentials", 0, Users=None))
     outputs["the arguments"] = str(contents(f"/proc/{node.process.pid}/cmdline"))

@@ -165,7 +165,7 @@ async fn the_lag_of_a_group_counts_its_uncommitted_records() {
     assert_eq!(metrics.sum("ouzel_consumergroup_members", &of_group), Some(1.0));
     assert_eq!(metrics.sum("ouzel_consumergroups", &[]), Some(1.0));
 
-    assert_eq!(http::json(admin, "/api/v1/groups")["groups"][0]["group"], "billing");
+    assert_eq!(http::json(admin, "/api/v1/cluster/groups")["groups"][0]["group"], "billing");
     let group = http::json(admin, "/api/v1/groups/billing");
     assert_eq!((&group["offsets"][0]["lag"], &group["offsets"][0]["end_offset"]), (&6.into(), &10.into()));
     assert_eq!(group["members"][0]["assignment"][0]["topic"], "orders");

@@ -53,7 +53,7 @@ fn the_json_of_the_admin_port_equals_that_of_the_commands() {
     assert_eq!(described, billing);
     let all = json(&broker, "/api/v1/cluster/groups");
     assert!(all["groups"][0]["lag"] == 2 && all["complete"] == true, "{all}");
-    let listed = &json(&broker, "/api/v1/groups")["groups"][0];
+    let listed = &all["groups"][0];
     let printed = broker.json(&["group", "list"])["groups"][0].clone();
     let fields = printed.as_object().expect("a group");
     assert!(fields.iter().all(|(field, value)| listed.get(field) == Some(value)), "{listed} has not all of {printed}");

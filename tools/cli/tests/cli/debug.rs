@@ -109,6 +109,7 @@ fn a_bundle_has_no_secret_whether_its_node_runs_or_not() {
     let files = bundle();
     assert!(files["node-0/topics.json"].contains("orders") && files["node-0/metrics.txt"].contains("ouzel_shard_up"));
     assert!(files["node-0/configuration.json"].contains("/keys?(hidden)"));
+    assert!(files["node-0/history.json"].contains("samples") && files["cluster/groups.json"].contains("complete"));
     assert!(!files["problems.txt"].contains("node-0"), "{}", files["problems.txt"]);
     assert_eq!(path("out").metadata().expect("the bundle").permissions().mode() & 0o777, 0o600);
     broker.stop();

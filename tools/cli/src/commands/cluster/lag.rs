@@ -49,9 +49,9 @@ fn print(listed: GroupSummaries, text: &str, json: bool) -> Result<()> {
 
 fn row(group: &GroupSummary) -> Vec<String> {
     vec![
-        group.listed.group.clone(),
-        group.listed.state.clone(),
-        group.listed.members.to_string(),
+        group.group.clone(),
+        group.state.clone(),
+        group.members.to_string(),
         bounded(group, group.lag.map(|lag| lag.to_string()), group.uncommitted_partitions),
         age(group),
     ]
@@ -59,9 +59,9 @@ fn row(group: &GroupSummary) -> Vec<String> {
 
 fn queue_row(group: &GroupSummary) -> Vec<String> {
     let Jobs { waiting, locked, retried, key_blocked, dead, expired } = group.jobs.unwrap_or_default();
-    let counts = [Some(group.listed.members as u64), waiting, locked, retried, key_blocked, dead, expired];
+    let counts = [Some(group.members as u64), waiting, locked, retried, key_blocked, dead, expired];
     let counts = counts.map(|count| count.map_or_else(|| "unknown".to_owned(), |count| count.to_string()));
-    [group.listed.group.clone()].into_iter().chain(counts).chain([age(group)]).collect()
+    [group.group.clone()].into_iter().chain(counts).chain([age(group)]).collect()
 }
 
 fn age(group: &GroupSummary) -> String {

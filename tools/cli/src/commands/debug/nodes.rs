@@ -7,24 +7,24 @@ use super::parts::Parts;
 use crate::commands::cluster::nodes::{LOG_PATH, Node};
 
 /// File names and paths. Those that need other nodes come last, because a late response ends the requests to a node.
-const OF_NODE: [(&str, &str); 11] = [
+const OF_NODE: [(&str, &str); 10] = [
     ("health.json", "/health"),
     ("configuration.json", "/api/v1/configuration"),
     ("log-level.json", LOG_PATH),
     ("shards.json", "/api/v1/shards"),
     ("connections.json", "/api/v1/connections"),
-    ("history.json", "/api/v1/history"),
-    ("groups.json", "/api/v1/groups"),
+    ("history.json", "/api/v1/cluster/history"),
     ("metrics.txt", "/metrics"),
     ("ready.json", "/ready"),
     ("cluster.json", CLUSTER_PATH),
     ("topics.json", "/api/v1/topics"),
 ];
 /// The same for the state that all nodes share.
-const OF_CLUSTER: [(&str, &str); 4] = [
+const OF_CLUSTER: [(&str, &str); 5] = [
     ("moves.json", "/api/v1/cluster/moves"),
     ("usage.json", "/api/v1/cluster/usage"),
     ("security.json", "/api/v1/security"),
+    ("groups.json", "/api/v1/cluster/groups"),
     ("transactions.json", "/api/v1/transactions"),
 ];
 

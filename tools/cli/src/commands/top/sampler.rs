@@ -6,8 +6,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use ouzel_admin_api::{
-    ClusterStatus, Connections, GroupSummaries, GroupSummary, ListedGroup, ShardDetails, Shards, TopicSummaries,
-    TopicSummary,
+    ClusterStatus, Connections, GroupSummaries, GroupSummary, ShardDetails, Shards, TopicSummaries, TopicSummary,
 };
 use serde::de::DeserializeOwned;
 
@@ -136,7 +135,8 @@ fn topic_row(summary: TopicSummary) -> TopicRow {
     TopicRow { topic, partitions, bytes_in_per_s, records_in_per_s, bytes_out_per_s, stored_bytes: bytes }
 }
 
-fn named_group(GroupSummary { listed, lag, lag_seconds, jobs, .. }: GroupSummary) -> (String, Group) {
-    let ListedGroup { group, kind, state, members, .. } = listed;
+fn named_group(
+    GroupSummary { group, kind, state, members, lag, lag_seconds, jobs, .. }: GroupSummary,
+) -> (String, Group) {
     (group, Group { state, kind, members: members as u64, lag: lag.map(|lag| lag as f64), lag_seconds, jobs })
 }
