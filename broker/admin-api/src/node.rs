@@ -40,7 +40,7 @@ pub struct Shards {
 }
 
 /// A shard with the lengths of its queues. Only a silent shard has no load.
-#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct ShardDetails {
     #[serde(flatten)]
     pub status: ShardStatus,
@@ -82,6 +82,40 @@ pub struct Memory {
 pub struct Cache {
     pub hits: u64,
     pub misses: u64,
+}
+
+/// A node's totals since it started. Compare two responses to get rates.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct NodeCounters {
+    /// When the node started, in milliseconds since 1970. If this changes, the counters have restarted from zero.
+    pub started_ms: u64,
+    /// The CPU time of the whole process, user and system.
+    pub cpu_seconds: f64,
+    /// The CPU time of each shard's thread, in the order of the shards.
+    pub shard_cpu_seconds: Vec<f64>,
+    pub rss_bytes: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
+    pub requests: u64,
+    /// The client connections that are open now.
+    pub connections: u64,
+    pub produce_latency: LatencyHistogram,
+}
+
+/// A cumulative histogram of request latencies.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub struct LatencyHistogram {
+    /// The buckets, in ascending order.
+    pub buckets: Vec<LatencyBucket>,
+    /// The number of all requests, including those that were too slow for the last bucket.
+    pub count: u64,
+}
+
+/// The number of requests that took at most `up_to_us` microseconds.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+pub struct LatencyBucket {
+    pub up_to_us: u64,
+    pub count: u64,
 }
 
 /// The connections of clients to a node.

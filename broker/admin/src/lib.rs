@@ -16,6 +16,7 @@ mod cluster;
 mod configuration;
 mod connections;
 mod console;
+mod counters;
 mod fetch;
 mod gate;
 mod group_settings;

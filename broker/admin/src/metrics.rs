@@ -42,15 +42,24 @@ use super::shards::ShardCalls;
 use crate::limits;
 use text::Text;
 
-/// The last response of each shard, by index. Only the admin thread locks it.
+/// The last response of each shard, by index.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotCache {
     shards: Mutex<BTreeMap<usize, Arc<ShardSnapshot>>>,
     topics: Mutex<BTreeMap<usize, Arc<TopicsSnapshot>>>,
 }
 
-/// Stores the new responses. Returns the last response of each shard.
-fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
+impl SnapshotCache {
+    /// Stores the new snapshots, and returns the latest one of every shard that has ever responded.
+    pub(super) fn remember_shards(
+        &self,
+        responses: &[Result<Arc<ShardSnapshot>, NoResponse>],
+    ) -> Vec<Arc<ShardSnapshot>> {
+        remember(&self.shards, responses)
+    }
+}
+
+fn remember<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     for (shard, response) in responses.iter().enumerate() {
         if let Ok(response) = response {
@@ -85,7 +94,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     security::write(&mut text, admin.broker.security().metrics());
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
-    let known = noted(&admin.snapshot_cache.shards, &responses);
+    let known = admin.snapshot_cache.remember_shards(&responses);
     shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
     bounded_tables::write(&mut text, &known, view);
@@ -98,7 +107,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
         let kept = Arc::new(kept_topics(&view.image));
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
-        topics::write(&mut text, client, &kept, &noted(&admin.snapshot_cache.topics, &responses));
+        topics::write(&mut text, client, &kept, &remember(&admin.snapshot_cache.topics, &responses));
     }
     text
 }

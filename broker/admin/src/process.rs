@@ -23,6 +23,12 @@ pub(crate) fn counters() -> BTreeMap<&'static str, u64> {
         .collect()
 }
 
+/// Returns the user and system time in the result of [`counters()`], added up.
+pub(crate) fn cpu_seconds(known: &BTreeMap<&'static str, u64>) -> Option<f64> {
+    let total_us = known.get(counters::CPU_USER_US)? + known.get(counters::CPU_SYSTEM_US)?;
+    Some(total_us as f64 / 1e6)
+}
+
 pub(crate) fn open_files() -> Option<usize> {
     // The directory itself is open while it is read.
     Some(fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1))

@@ -14,9 +14,9 @@ use super::gate::RequiredPermission::{Cluster, Filtered, Grant, Group, InBody, N
 use super::gate::Routes;
 use super::responses::{HttpError, Json};
 use super::{
-    Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, group_settings,
-    group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics, moves, openapi,
-    quotas, records, security, session, topics, traffic, transactions, usage, verifications,
+    Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, counters,
+    group_settings, group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics,
+    moves, openapi, quotas, records, security, session, topics, traffic, transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -67,6 +67,7 @@ fn api() -> Routes {
         .add(POST, "/cluster/nodes/{node}/departure", Cluster(Alter), moves::depart)
         .add(GET, "/cluster/nodes/{node}/maintenance", Cluster(Describe), maintenance::describe)
         .add(POST, "/cluster/nodes/{node}/maintenance", Cluster(Alter), maintenance::change)
+        .add(GET, "/counters", Cluster(Describe), counters::describe)
         .add(GET, "/shards", Cluster(Describe), cluster::shards)
         .add(GET, "/topics", Filtered, topics::list)
         .add(POST, "/topics", InBody, changes::create)

@@ -20,7 +20,7 @@ NEW_ACLS = {"preset": {"role": "producer", "principal": "User:absent", "topics":
 
 ROUTES = [
     *(Route("GET", path, "Describe Cluster") for path in ("/metrics", "/cluster", "/cluster/moves", "/cluster/usage", "/cluster/usage/topics",
-                                                          "/shards", "/cluster/history", "/cluster/clients",
+                                                          "/counters", "/shards", "/cluster/history", "/cluster/clients",
                                                           "/connections", "/security", "/users", "/acls", "/log")),
     *(Route(method, path, "Alter Cluster", body) for method, path, body in [
         ("POST", "/cluster/balance", {"dry_run": True}), ("POST", "/cluster/rescue", {"accept_loss": False}), ("POST", "/cluster/upgrade", {}),

@@ -10,9 +10,8 @@ use crate::process;
 
 pub(super) fn write(text: &mut Text, started: SystemTime) {
     let known = process::counters();
-    let cpu_us = [counters::CPU_USER_US, counters::CPU_SYSTEM_US].map(|name| known.get(name).copied());
-    if let [Some(user_us), Some(system_us)] = cpu_us {
-        text.family(&table::PROCESS_CPU).sample(&[], (user_us + system_us) as f64 / 1e6);
+    if let Some(seconds) = process::cpu_seconds(&known) {
+        text.family(&table::PROCESS_CPU).sample(&[], seconds);
     }
     if let Some(bytes) = known.get(counters::RSS_BYTES) {
         text.family(&table::PROCESS_RESIDENT).sample(&[], *bytes);

@@ -162,6 +162,7 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
     let from_other_site = [own[0], ("Sec-Fetch-Site", "cross-site")];
     for path in [
         "cluster",
+        "counters",
         "shards",
         "topics",
         "topics/orders",

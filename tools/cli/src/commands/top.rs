@@ -3,7 +3,7 @@
 //!
 //! | Files | Job |
 //! |---|---|
-//! | `exposition.rs`, `sampler.rs` | Ask the broker over HTTP. |
+//! | `sampler.rs` | Asks the broker over HTTP. |
 //! | `sample.rs` | Holds the numbers of one moment. |
 //! | `rates.rs`, `picture.rs` | Compute rates from two samples. |
 //! | `tables.rs`, `grid.rs`, `overview.rs` | Arrange the lists and the summary of the node. |
@@ -11,7 +11,6 @@
 //! | `once.rs` | Prints the same once. |
 
 mod draw;
-mod exposition;
 #[cfg(test)]
 mod fixture;
 mod grid;

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use ouzel_admin_api::{Cache, Connection, Journal, Memory, NodeStatus, ShardLoad, ShardStatus};
+use ouzel_admin_api::{
+    Cache, Connection, GroupSummary, Journal, LatencyBucket, LatencyHistogram, Memory, NodeCounters, NodeStatus,
+    ShardDetails, ShardLoad, ShardStatus,
+};
 
 use super::picture::{TopSnapshot, TopicRow};
 use super::rates;
-use super::sample::{Group, Sample, Shard};
+use super::sample::Sample;
 
 pub(super) fn sample(at: Instant) -> Sample {
-    let shard = |shard| Shard {
+    let shard = |shard| ShardDetails {
         status: ShardStatus {
             shard,
             reason: String::new(),
@@ -18,15 +21,14 @@ pub(super) fn sample(at: Instant) -> Sample {
             counters: BTreeMap::from([("payload_bytes".to_string(), 1 << 20), ("journal_commits".to_string(), 10)]),
         },
         queues: BTreeMap::from([("produce".to_string(), 2), ("groups".to_string(), 1)]),
-        load: ShardLoad {
+        load: Some(ShardLoad {
             uptime_ms: 0,
             partitions: 3,
             requests_in_flight: 5,
             journal: Journal { occupancy: 0.25, ..Journal::default() },
             memory: Memory { dirty_bytes: 1 << 20, cache_bytes: 1 << 25, connection_bytes: 4096 },
             cache: Cache { hits: 10, misses: 0 },
-        },
-        cpu_s: 0.0,
+        }),
     };
     let topic = |name: &str, bytes_in_per_s, stored_bytes| TopicRow {
         topic: name.to_string(),
@@ -36,13 +38,14 @@ pub(super) fn sample(at: Instant) -> Sample {
         records_in_per_s: Some(0.0),
         stored_bytes: Some(stored_bytes),
     };
-    let group = Group {
+    let group = GroupSummary {
+        group: "billing".to_string(),
         state: "Stable".to_string(),
         kind: "consumer".to_string(),
         members: 2,
-        lag: Some(7.0),
+        lag: Some(7),
         lag_seconds: Some(9.0),
-        jobs: None,
+        ..GroupSummary::default()
     };
     Sample {
         at,
@@ -57,14 +60,17 @@ pub(super) fn sample(at: Instant) -> Sample {
         bucket: None,
         cluster_id: Some("AAAAAAAAAAAAAAAAAAAAAA".to_string()),
         partitions: 6,
-        started_s: 1_000.0,
-        cpu_s: 1.0,
-        rss_bytes: f64::from(64 << 20),
-        bytes_in: 4096.0,
-        bytes_out: 8192.0,
-        requests: 100.0,
-        connections: 2.0,
-        produce_buckets: vec![(0.001, 10.0), (0.002, 10.0), (f64::INFINITY, 10.0)],
+        counters: NodeCounters {
+            started_ms: 1_000_000,
+            cpu_seconds: 1.0,
+            shard_cpu_seconds: vec![0.0, 0.0],
+            rss_bytes: 64 << 20,
+            received_bytes: 4096,
+            sent_bytes: 8192,
+            requests: 100,
+            connections: 2,
+            produce_latency: produce_latency(10, 10),
+        },
         shards: vec![shard(0), shard(1)],
         topics: vec![topic("clicks", f64::from(1 << 20), 5 << 20), topic("orders", 0.0, 4096)],
         groups: BTreeMap::from([("billing".to_string(), group)]),
@@ -72,17 +78,25 @@ pub(super) fn sample(at: Instant) -> Sample {
     }
 }
 
+fn produce_latency(within_1_ms: u64, within_2_ms: u64) -> LatencyHistogram {
+    let buckets = vec![
+        LatencyBucket { up_to_us: 1_000, count: within_1_ms },
+        LatencyBucket { up_to_us: 2_000, count: within_2_ms },
+    ];
+    LatencyHistogram { buckets, count: within_2_ms }
+}
+
 /// Returns the picture one second later: 3 MiB have arrived, and 200 requests were handled.
 pub(super) fn picture() -> TopSnapshot {
     let before = sample(Instant::now());
     let mut now = before.clone();
     now.at += Duration::from_secs(1);
-    now.bytes_in += f64::from(3 << 20);
-    now.requests += 200.0;
-    now.cpu_s += 0.5;
-    now.produce_buckets = vec![(0.001, 10.0), (0.002, 110.0), (f64::INFINITY, 110.0)];
-    now.shards[1].cpu_s += 0.42;
-    now.groups.get_mut("billing").expect("a group").lag = Some(4.0);
+    now.counters.received_bytes += 3 << 20;
+    now.counters.requests += 200;
+    now.counters.cpu_seconds += 0.5;
+    now.counters.produce_latency = produce_latency(10, 110);
+    now.counters.shard_cpu_seconds[1] += 0.42;
+    now.groups.get_mut("billing").expect("a group").lag = Some(4);
     let connection = |port: u16| Connection {
         peer: format!("127.0.0.1:{port}"),
         client: Some("rdkafka".to_string()),

@@ -173,14 +173,14 @@ mod tests {
         view.sampled(Ok(sample.clone()), start);
         view.is_paused = true;
         sample.at += Duration::from_secs(1);
-        sample.requests += 50.0;
+        sample.counters.requests += 50;
         view.sampled(Ok(sample.clone()), sample.at);
         view.connected(Ok(Connections::default()));
         let picture = view.picture.as_ref().expect("a picture");
         assert!(picture.overview.requests_per_s.is_none() && picture.connections.is_none());
         view.is_paused = false;
         sample.at += Duration::from_secs(1);
-        sample.requests += 7.0;
+        sample.counters.requests += 7;
         view.sampled(Ok(sample.clone()), sample.at);
         assert_eq!(view.picture.expect("a picture").overview.requests_per_s, Some(7.0));
     }
