@@ -2,6 +2,7 @@
 //! order of a start and a stop. It has no lock on the data directory, no probe of the host, and no admin server.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
@@ -21,12 +22,15 @@ use crate::node::restore::Restore;
 use crate::node::{lifecycle, steps};
 use crate::partitions::owner;
 use crate::peers::call::PeerCall;
-use crate::peers::calls::{LoadShare, StoreShare};
+use crate::peers::calls::{GetTopicsReport, LoadShare, StoreShare};
+use crate::peers::reports::{LogQuery, PartitionLog, TopicsReport};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
 use crate::services::comparisons::Replicas;
 use crate::services::moves::unclean_election;
+use crate::services::reports::logs::{self, LogSource};
+use crate::services::reports::scope::{Responses, Scope, gather};
 use crate::services::reports::shard::backlog;
 use crate::services::reports::survey::survey;
 use crate::shard::metadata_changes::propose;
@@ -241,6 +245,18 @@ impl SimulatedShard {
     pub fn health(&self) -> oneshot::Receiver<Health> {
         let state = Rc::clone(&self.0);
         self.spawn(async move { survey(&state, true).await.judge() })
+    }
+
+    /// Collects the report on topics from every shard of the cluster, as `/api/v1/cluster/topics` does.
+    pub fn topics_reports(&self) -> oneshot::Receiver<Responses<TopicsReport>> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { gather(&state, Scope::Cluster, GetTopicsReport {}).await })
+    }
+
+    /// Asks the leaders for the logs of partitions, as a coordinator does to compute lag.
+    pub fn leader_logs(&self, queries: Vec<LogQuery>) -> oneshot::Receiver<Vec<Option<PartitionLog>>> {
+        let state = Rc::clone(&self.0);
+        self.spawn(async move { logs::gather(&state, LogSource::Leader, &queries, &mut BTreeSet::new()).await })
     }
 
     /// Returns the reason why this shard keeps `/ready` at 503.

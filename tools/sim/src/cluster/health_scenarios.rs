@@ -1,13 +1,16 @@
 //! The verdict of an idle cluster under faults. Nothing is produced, so only a survey can find them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker::admin::LogQuery;
 use ouzel_protocol::native::Health;
+use ouzel_runtime::sync::oneshot;
 
-use super::ledger::Kind;
+use super::ledger::{Kind, Ledger};
 use super::nodes::{Cluster, NODE_COUNT};
-use super::scenarios::{create_topic, play};
+use super::scenarios::{create_topic, play, play_with_shards};
 
 /// The node that has the fault.
 const STRUCK: usize = 1;
@@ -42,6 +45,64 @@ fn no_node_says_that_the_cluster_is_healthy_from_the_first_moment_of_a_fault() {
                 cluster.start(STRUCK);
             }
         });
+    }
+}
+
+/// The third node relays the calls between the other two, so neither of them mistakes the other for dead. Whichever node
+/// leads the partition, two of the three cuts separate it from a node that asks.
+#[test]
+fn a_cut_link_is_a_problem_but_makes_no_partition_leaderless_and_hides_no_node() {
+    for (one, other, shards) in [(0, 1, [1, 1, 1]), (0, 2, [2, 2, 2]), (1, 2, [1, 2, 1])] {
+        play_with_shards(shards, |cluster| {
+            let ledger = create_topic(cluster, Kind::Plain);
+            let Ledger { topic_id, partition, .. } = *ledger.borrow();
+            await_healthy(cluster);
+
+            cluster.world.cut_link(cluster.machines[one], cluster.machines[other]);
+            cluster.world.cut_link(cluster.machines[other], cluster.machines[one]);
+            // This is long enough for both nodes to give up on the link.
+            cluster.world.run_for(Duration::from_secs(12));
+
+            for asked in 0..NODE_COUNT {
+                let health = ask(cluster, asked).expect("a running node gives its status");
+                assert_only_link_is_cut(&health, one, other);
+                assert_reports_are_complete(cluster, asked, &LogQuery { topic_id, partition, committed: None });
+            }
+
+            cluster.world.heal_links();
+            await_healthy(cluster);
+        });
+    }
+}
+
+#[track_caller]
+fn assert_only_link_is_cut(health: &Health, one: usize, other: usize) {
+    assert!(health.verdict.starts_with("unhealthy: 3 of 3 nodes are up"), "{health:?}");
+    assert_eq!(health.total(|topic| topic.leaderless), 0, "{health:?}");
+
+    let mut findings = health.problems.iter().chain(&health.warnings);
+    assert!(findings.all(|finding| !finding.advice.contains("rescue")), "{health:?}");
+
+    for (from, to) in [(one, other), (other, one)] {
+        let words = format!("node {from} cannot reach node {to}");
+        assert!(health.problems.iter().any(|problem| problem.what.starts_with(&words)), "{words}: {health:?}");
+    }
+}
+
+/// Checks that each shard of a node gets a report from every node, and the log of a partition from its leader.
+#[track_caller]
+fn assert_reports_are_complete(cluster: &mut Cluster, node: usize, query: &LogQuery) {
+    let shard_count = cluster.nodes.of(node).shards().len();
+    for shard in 0..shard_count {
+        let pending = cluster.nodes.of(node).shards()[shard].topics_reports();
+        let responses = await_response(cluster, pending).expect("the reports arrive in time");
+        let mut reporting = BTreeSet::new();
+        let silent = responses.read(|node, _| _ = reporting.insert(node));
+        assert_eq!((reporting.len(), silent), (NODE_COUNT, BTreeSet::new()), "node {node}, shard {shard}");
+
+        let pending = cluster.nodes.of(node).shards()[shard].leader_logs(vec![query.clone()]);
+        let logs = await_response(cluster, pending).expect("the logs arrive in time");
+        assert!(matches!(logs[..], [Some(_)]), "node {node}, shard {shard}: {logs:?}");
     }
 }
 
@@ -83,13 +144,17 @@ pub(super) fn await_finding(cluster: &mut Cluster, words: &str) {
 
 /// Returns the verdict of a node, unless it gives none in time.
 fn ask(cluster: &mut Cluster, node: usize) -> Option<Health> {
-    let mut response = cluster.nodes.of(node).shards().first()?.health();
-    let mut health = None;
+    let pending = cluster.nodes.of(node).shards().first()?.health();
+    await_response(cluster, pending)
+}
+
+fn await_response<T>(cluster: &mut Cluster, mut pending: oneshot::Receiver<T>) -> Option<T> {
+    let mut response = None;
     cluster.world.run_until(Duration::from_secs(2), || {
-        health = health.take().or_else(|| response.try_recv());
-        health.is_some()
+        response = response.take().or_else(|| pending.try_recv());
+        response.is_some()
     });
-    health
+    response
 }
 
 fn await_healthy(cluster: &mut Cluster) {

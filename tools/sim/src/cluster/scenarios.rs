@@ -312,9 +312,14 @@ fn during_fault<const N: usize>(shards: [u16; N], strike: impl FnOnce(&mut Clust
 
 /// Plays a scenario on a new cluster, and then checks that all replicas have all acknowledged records.
 pub(super) fn play(scenario: impl FnOnce(&mut Cluster)) {
+    play_with_shards([1; NODE_COUNT], scenario);
+}
+
+/// Does the same as [`play`], with this many shards on each node.
+pub(super) fn play_with_shards(shards: [u16; NODE_COUNT], scenario: impl FnOnce(&mut Cluster)) {
     let _log = tracing::subscriber::set_default(events::subscriber(false));
     let store = StoreConfig::for_shard(BrokerConfig::JOURNAL_BYTES_MIN, BrokerConfig::MEMORY_BYTES_MIN as usize);
-    let mut cluster = Cluster::found(1, [1; NODE_COUNT], store);
+    let mut cluster = Cluster::found(1, shards, store);
     cluster.settle();
     scenario(&mut cluster);
     cluster.finish();
