@@ -1,7 +1,8 @@
-//! Reads the admin port of a broker: requests over one connection that is kept open, and the status of the node.
-//! This module limits the time and the size of a response. `ouzel top` and `ouzel cluster status` use it too. On tokio.
+//! The client for a broker's admin port, on tokio. It keeps one connection open, and limits how long a response may
+//! take and how large it may be.
 //!
-//! Of several addresses, the client stays with one until it fails. It repeats a read elsewhere, but never a change.
+//! Given several addresses, it stays with one until that fails. It then retries a read at the next address, but never a
+//! change.
 
 use std::net::SocketAddr;
 use std::time::Duration;

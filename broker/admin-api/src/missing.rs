@@ -1,4 +1,4 @@
-//! The part of the cluster that a response lacks.
+//! The parts of the cluster that are missing from a response.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

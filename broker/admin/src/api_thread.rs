@@ -1,5 +1,5 @@
-//! The thread that runs the handlers under `/api`. Clients choose the size of their work, such as a search in records.
-//! The thread with the connections stays free for `/health`, `/ready` and `/metrics`.
+//! The thread that runs the handlers under `/api`. Clients decide how much work those do, for example when they search
+//! records, so they run apart from the thread that serves the connections, `/health`, `/ready` and `/metrics`.
 
 use std::io;
 use std::thread::JoinHandle;

@@ -1,5 +1,5 @@
-//! Backups on request, for `ouzel backup create`. A backup may take longer than a request may, so one request begins
-//! it, and further ones wait for its outcome. Shard 0 does the work.
+//! On-demand backups, for `ouzel backup create`. A backup can take longer than an HTTP request may, so one request
+//! starts it and later ones wait for the result. Shard 0 does the work.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,5 +1,5 @@
-//! Changes over HTTP: of topics, of their records and of groups. Commands about topics are proposed on
-//! shard 0. Records and groups go through a client (`remote.rs`), so the checks for all clients apply.
+//! Changes to topics, records and groups over HTTP. Topic changes are proposed on shard 0. Records and groups go
+//! through a client (`remote.rs`), so they get the same checks as for any other client.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

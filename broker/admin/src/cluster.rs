@@ -1,6 +1,6 @@
-//! The cluster and its shards as JSON. `ouzel cluster status` and the load generator read `/api/v1/cluster`.
-//! Its first node is the one that responds.
-//! `/api/v1/shards` adds the queue lengths of each shard and its use of journal and memory.
+//! The cluster and this node's shards as JSON. `/api/v1/cluster` lists the responding node first, and is what `ouzel
+//! cluster status` and the load generator read. `/api/v1/shards` adds each shard's queue lengths and its journal and
+//! memory usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The settings of the broker as JSON: their values at its start, or those of the cluster that hide them. Changes
-//! the settings of the cluster.
+//! Lists the broker's settings as JSON, and changes the cluster-wide ones. A setting shows its value at startup unless
+//! a cluster-wide value overrides it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The web console: pages and scripts that are compiled into the binary and use the JSON API. Owns the list of files,
-//! their content types and the limits for browsers: nothing from another host, nothing inline, no display in a frame.
+//! The web console, whose pages and scripts are compiled into the binary and use the JSON API. This module lists the
+//! files with their content types, and tells browsers to allow nothing from other hosts, nothing inline and no framing.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

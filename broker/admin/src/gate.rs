@@ -1,6 +1,6 @@
-//! The one gate of all requests. A route can only be added with its [`RequiredPermission`], and a handler runs only
-//! after the gate has checked that. The permissions are those of the same requests in Kafka's protocol. They are
-//! checked before the existence of a resource.
+//! The permission check that every request passes. A route cannot be added without a [`RequiredPermission`], and its
+//! handler only runs once that has been checked. The permissions match those of the equivalent Kafka requests, and are
+//! checked before we look at whether the resource exists.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

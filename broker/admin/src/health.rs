@@ -1,10 +1,13 @@
-//! `/health` and `/ready`. Healthy: every shard responds within a second to a probe that uses the same queue and the
-//! same memory as a client's request. A supervisor may restart a broker that is not healthy. Ready: the broker has
-//! recovered, its listeners are open, every shard runs, and it has caught up with its cluster once. A load balancer may
-//! then send clients here, and a rolling restart may go on. A shard can still read if its disk is full or its log is
-//! poisoned: the broker stays healthy and ready, and `/health` names the state of the shard.
+//! `/health` and `/ready`.
 //!
-//! A node catches up only with a majority. So a supervisor that starts one node after another asks `/ready?local`.
+//! A broker is healthy if every shard responds within a second to a probe that uses the same queue and memory as a
+//! client request. A supervisor may restart it otherwise. It is ready once it has recovered, opened its listeners and
+//! caught up with its cluster, and as long as every shard is running. A load balancer may then send it clients, and a
+//! rolling restart may continue.
+//!
+//! A shard can still serve reads when its disk is full or its log is poisoned, so the broker stays healthy and ready,
+//! and `/health` shows the shard's state. Catching up needs a majority, so a supervisor that starts nodes one at a time
+//! should use `/ready?local`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! The last hour of the lag of the cluster's groups. Every node keeps it in memory, so it outlasts a coordinator.
+//! The lag of the cluster's groups over the last hour. Every node keeps it in memory, so it survives a change of
+//! coordinator.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,10 +1,12 @@
-//! The admin server: metrics, health, JSON and the web console over HTTP, on a port and a thread of its own. Owns that
-//! thread and its tokio runtime, which never run the work of a shard. The server reaches the shards of its node through
-//! a [`BrokerHandle`] and waits for them for a limited time (`shards.rs`). It can hold up no shard. It reaches other
-//! nodes through those shards, or as a client (`remote.rs`). A child process decodes records (`schemas.rs`).
+//! The admin server, which serves metrics, health checks, a JSON API and the web console over HTTP.
 //!
-//! The server listens before recovery begins, so that monitoring sees a broker that starts and not one that is missing.
-//! It ends after the shards. A new endpoint is a new row in `routes.rs`, which names its permission.
+//! It has its own port, threads and tokio runtime, so it cannot hold up a shard. It reaches the shards of its node
+//! through a [`BrokerHandle`] and only waits for them for a limited time (`shards.rs`). It reaches other nodes through
+//! those shards, or as an ordinary client (`remote.rs`). Records with schemas are decoded in a child process
+//! (`schemas.rs`).
+//!
+//! The server starts listening before recovery begins, so that monitoring sees a starting broker rather than a missing
+//! one, and it stops after the shards. To add an endpoint, add a row with its permission to `routes.rs`.
 #![forbid(unsafe_code)]
 
 mod access;

@@ -1,5 +1,5 @@
-//! Every limit of the admin server, and the relations between them. Owns constants only. The broker has the limits of
-//! the work that shards do for this server.
+//! The admin server's limits, and the relations between them. The limits on the work that shards do for this server are
+//! defined in the broker.
 
 pub(crate) use ouzel_broker::admin::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,

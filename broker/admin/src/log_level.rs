@@ -1,5 +1,5 @@
-//! The level of this node's log, which can change while the node runs. The program owns the log, and lends its level to
-//! this module. A change lasts until the process ends.
+//! Changes this node's log level at runtime, until the process exits. The binary sets up logging, and gives this module
+//! a handle to the level.
 
 use std::sync::{Arc, OnceLock};
 

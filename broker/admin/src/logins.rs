@@ -1,6 +1,6 @@
-//! The authentications of the admin server: HTTP Basic for tools, and sessions in a cookie for the console. Owns the
-//! proofs that were accepted, each under a keyed hash, so that neither a password nor a cookie stays in memory.
-//! `gate.rs` decides what a client may do. Runs on the admin thread.
+//! Authentication for the admin server: HTTP Basic for tools, and session cookies for the console. Accepted credentials
+//! are remembered under a keyed hash, so that neither passwords nor cookies stay in memory. `gate.rs` decides what a
+//! client may do.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

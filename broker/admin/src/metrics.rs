@@ -1,13 +1,12 @@
-//! `/metrics`: asks the shards and writes their counters in Prometheus' text format. Owns the order of the questions
-//! and the last known counters of each shard. `table.rs` has the meaning of every metric. The files beside it write the
-//! metrics, one subject each.
+//! `/metrics`, which collects the shards' counters and writes them in Prometheus' text format. `table.rs` defines every
+//! metric, and the files next to it each write the metrics of one subject.
 //!
-//! The number of series is bounded. A thousand topics have series of their own. All others share
-//! `topic="(other)"`, which is no legal name of a topic. Groups and their partitions have series up to a limit, and a
-//! metric counts those left out.
+//! The number of series is bounded. A thousand topics get their own series, and the rest share `topic="(other)"`, which
+//! is not a legal topic name. Groups and their partitions also have a limit, and a metric counts those that were left
+//! out.
 //!
-//! Counters that are summed over shards must not fall because a shard did not respond. Its last response is used
-//! instead.
+//! A counter that is summed over shards must not fall because one shard did not respond, so that shard's last response
+//! is used instead.
 
 mod bounded_tables;
 mod bucket;

@@ -1,4 +1,4 @@
-//! Names the part of the cluster that a response lacks.
+//! Describes which parts of the cluster are missing from a response.
 
 use std::collections::BTreeSet;
 

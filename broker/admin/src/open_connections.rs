@@ -1,6 +1,5 @@
-//! The open connections of the admin server. Their number is bounded. If it is reached, a new connection replaces the
-//! oldest idle one of the host that has the most, so one host cannot keep other clients out. Owns the count and the
-//! order of age. Runs on the admin thread.
+//! Limits the admin server's open connections. At the limit, a new connection replaces the oldest idle one from the
+//! host that has the most, so that one host cannot lock everybody else out.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, VecDeque};

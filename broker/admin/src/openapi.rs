@@ -1,5 +1,5 @@
-//! The OpenAPI document. The signature of a handler names the types of its request and its response, and schemars
-//! derives their schemas. Knows no route.
+//! Generates the OpenAPI document. A handler's signature gives the types of its request and response, and schemars
+//! derives their schemas.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, Uri};

@@ -1,4 +1,4 @@
-//! The sets of ACLs that most clients need. `ouzel acl` and the console offer the same ones. Data alone.
+//! The sets of ACLs that most clients need. `ouzel acl` and the console both offer them.
 
 use ouzel_protocol::access::{AclBinding, CLUSTER_NAME, Operation, PatternType, ResourceType};
 

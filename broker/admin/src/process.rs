@@ -1,6 +1,5 @@
-//! Resources that the process uses, read from `/proc/self`: CPU time, resident memory, open files. Owns the parsing. A
-//! value that cannot be read is left out. Runs on any shard: the kernel creates these files in memory, so no read waits
-//! for a disk.
+//! Reads the process's CPU time, resident memory and open files from `/proc/self`, leaving out any value that cannot be
+//! read. The kernel generates these files in memory, so reading them never waits for a disk.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,7 +1,7 @@
-//! Records of one partition as JSON. Reads them part by part from the owner and decodes them here. Owns
-//! the limits for records and bytes of a response, and for the decompressed size of batches. Runs on the admin thread,
-//! so that no shard decompresses batches for the admin server. A search is a series of such bounded responses: the
-//! browser continues at `next_offset`, and merges the partitions.
+//! The records of one partition as JSON. They are read from the shard piece by piece and decoded here, so that no shard
+//! has to decompress batches for the admin server. A response is limited in its records, its bytes and the decompressed
+//! size of its batches. A search is a series of such responses: the browser continues at `next_offset` and merges the
+//! partitions.
 
 mod from_leader;
 mod query;

@@ -1,6 +1,6 @@
-//! The requests that the admin server sends as a client of the cluster. Owns their time limit. Each HTTP request has a
-//! client of its own, which connects on first use, so an idle admin server has no connections. The client
-//! is a superuser: check the permission of the person first.
+//! Requests that the admin server sends to the cluster as an ordinary client, with a time limit. Each HTTP request gets
+//! its own client, which connects on first use, so an idle admin server holds no connections. That client is a
+//! superuser, so check the caller's permissions first.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Bodies and responses of the JSON API: JSON, or an error with `what` failed and `why`. Owns the status codes of
-//! errors. Knows no route.
+//! Request bodies and responses of the JSON API. An error response says `what` failed and `why`, and this module picks
+//! its status code.
 
 use std::marker::PhantomData;
 

@@ -1,6 +1,6 @@
-//! Decodes keys and values in Confluent's wire format: a zero byte, a schema id of four bytes, and the payload. Owns
-//! the lookups of schemas. Any producer chooses payloads and ids, so their size and the number of lookups are limited.
-//! Runs on the admin thread or in `ouzel consume`, and leaves all parsing of schemas and payloads to a child process.
+//! Decodes keys and values in Confluent's wire format, which is a zero byte, a four-byte schema id and the payload. Any
+//! producer can choose the payloads and ids, so their size and the number of schema lookups are limited. This runs in
+//! the admin server and in `ouzel consume`, and leaves all parsing of schemas and payloads to a child process.
 
 mod avro;
 mod decoder;

@@ -1,5 +1,5 @@
-//! The security of all nodes as JSON, for `ouzel security status`, the step to enforcement, and the test of a new CA.
-//! Owns the conditions of both.
+//! The security status of all nodes as JSON, for `ouzel security status`. This module also checks whether it is safe to
+//! start enforcing security, or to test a new CA.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! The HTTP server of the admin port. Accepts connections, limits them, and passes requests to the router. Owns every
-//! limit: connections, concurrent requests, size and time of a header and of a body, time of a request, age of a
-//! connection. A request waits for its turn only after its body is read and its password is checked, so that neither
-//! delays another request. The turn ends when the response is written (`server/delivery.rs`). Runs on the admin thread.
+//! The HTTP server on the admin port. It limits the number and age of connections, the number of concurrent requests,
+//! the size of headers and bodies, and the time that each step may take.
+//!
+//! A request only queues for its turn after its body has been read and its password checked, so that neither can delay
+//! other requests. The turn ends once the response has been written (`server/delivery.rs`).
 
 mod delivery;
 mod opening;

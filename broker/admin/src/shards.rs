@@ -1,5 +1,4 @@
-//! Waits for the shards' responses, so that each call gets a response or an error within a bounded time. Runs on the
-//! admin thread.
+//! Waits for the shards' responses, so that every call ends with a response or an error within a bounded time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Comparisons of replicas over HTTP, for `ouzel cluster verify`. One request begins a verification, and further ones
-//! read its progress. Shard 0 does the work.
+//! Replica comparisons over HTTP, for `ouzel cluster verify`. One request starts a verification, and later ones poll
+//! its progress. Shard 0 does the work.
 
 use std::sync::Arc;
 

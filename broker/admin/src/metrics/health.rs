@@ -1,4 +1,4 @@
-//! The verdict on the cluster and the progress of its moves as metrics, and the free space of this node's disk.
+//! Metrics for the cluster's health, the progress of its moves, and the free space on this node's disk.
 
 use ouzel_broker::admin::Reports;
 use ouzel_protocol::NodeId;

@@ -1,5 +1,4 @@
-//! Prometheus' text format, version 0.0.4. Owns its bytes: headers, escaping, cumulative buckets. Knows the description
-//! of a metric, but no single metric.
+//! Writes Prometheus' text format, version 0.0.4, including its headers, escaping and cumulative buckets.
 
 use std::fmt::{Display, Write as _};
 

@@ -1,6 +1,5 @@
-//! Metrics of each topic, summed over the shards that own its partitions. If one of the other topics is deleted or gets
-//! series of its own, its counts stay in the sum of the others. Prometheus would take a counter that falls for one that
-//! started again.
+//! Per-topic metrics, summed over shards. When a topic that is counted under `(other)` is deleted or gets its own
+//! series, its counts stay in that sum, because Prometheus would mistake a falling counter for a restart.
 
 use std::sync::Arc;
 

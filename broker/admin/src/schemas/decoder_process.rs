@@ -1,6 +1,6 @@
-//! The child process that decodes payloads, as the admin thread sees it. Owns the process, its time limit and the list
-//! of the schemas that it has parsed. A panic, a loop or a huge allocation in a decoder ends only that process
-//! (`docs/design/tools.md`). `decoder.rs` is its program.
+//! Manages the child process that decodes payloads, including its time limit and the schemas that it has already
+//! parsed. A panic, an endless loop or a huge allocation in a decoder kills only that process (`docs/design/tools.md`).
+//! `decoder.rs` is the program that it runs.
 
 use std::collections::HashMap;
 use std::io;

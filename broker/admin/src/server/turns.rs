@@ -1,5 +1,6 @@
-//! The turns of the requests that the admin server handles at once. A request keeps its turn until its client has read
-//! the response. So some turns are reserved, and each holder gets only one of them. Runs on the admin thread.
+//! Limits how many requests the admin server handles concurrently. A request keeps its turn until the client has read
+//! the response, so a slow client could take them all. To prevent that, some turns are reserved, and each holder gets
+//! only one of those.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

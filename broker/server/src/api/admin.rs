@@ -1,5 +1,7 @@
-//! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
-//! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
+//! The broker as the admin server sees it from its own thread: the broker's phase, and a handle to each shard.
+//!
+//! This is the admin server's only way to the shards. It can send them a fixed set of calls and gets copies of their
+//! state back, so none of its code ever runs on a shard.
 
 pub(crate) mod parts;
 pub(crate) mod reading;
@@ -67,7 +69,7 @@ struct SharedState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum Phase {
-    /// The broker recovers.
+    /// The broker is recovering.
     Starting,
     /// The listeners of all shards are open.
     Serving,
@@ -91,7 +93,7 @@ impl BrokerHandle {
         self.0.admin_connections_max
     }
 
-    /// Returns the present phase.
+    /// Returns the current phase.
     pub fn phase(&self) -> Phase {
         if self.0.is_stopping.load(Ordering::Relaxed) {
             Phase::Stopping

@@ -48,8 +48,8 @@ fn no_node_says_that_the_cluster_is_healthy_from_the_first_moment_of_a_fault() {
     }
 }
 
-/// The third node relays the calls between the other two, so neither of them mistakes the other for dead. Whichever node
-/// leads the partition, two of the three cuts separate it from a node that asks.
+/// The third node relays the calls between the other two, so neither of them mistakes the other for dead. Each of the
+/// three links is cut in turn, because the partition may have any leader.
 #[test]
 fn a_cut_link_is_a_problem_but_makes_no_partition_leaderless_and_hides_no_node() {
     for (one, other, shards) in [(0, 1, [1, 1, 1]), (0, 2, [2, 2, 2]), (1, 2, [1, 2, 1])] {

@@ -1,7 +1,8 @@
-//! Reads records for the admin server, on the owner's side. Finds the first offset, reads as a fetch does, and counts
-//! the memory until the admin server has released the records. Never waits for memory and never parks: a shard without
-//! free memory refuses. Runs on every shard, each read in a task of its own. A follower reads too: its copy has only
-//! committed batches.
+//! Reads records for the admin server, on the shard that stores them. That may be a follower, since its replica holds
+//! only committed batches.
+//!
+//! The read works like a fetch, and its memory counts against the shard until the admin server has released the
+//! records. Unlike a fetch, it never waits for memory or for new records: a shard without free memory refuses it.
 
 use std::rc::Rc;
 

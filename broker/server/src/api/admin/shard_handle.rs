@@ -1,5 +1,11 @@
-//! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
-//! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
+//! The calls that the admin thread can send to one shard.
+//!
+//! Sending never blocks: a call either goes into the shard's admin queue immediately or is refused. The caller applies
+//! its own time limit, and gives up by dropping the receiver.
+//!
+//! The shard handles its queue one call at a time. A call that has to wait, for the disk or for other shards, gets its
+//! own task so that the queue cannot block or deadlock. The admin server's limit on concurrent requests bounds the
+//! number of these tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -74,7 +80,7 @@ pub enum NoResponse {
 }
 
 impl ShardHandle {
-    /// Returns whether the shard still runs.
+    /// Returns whether the shard is still running.
     pub fn is_running(&self) -> bool {
         !self.admin.is_closed()
     }
@@ -94,8 +100,8 @@ impl ShardHandle {
         ]
     }
 
-    /// Requests the shard's state after the same waits as a small request of a client. The result is `None` if those
-    /// take too long.
+    /// Requests the shard's state, after waiting for everything that a small client request would. The result is `None`
+    /// if that takes too long.
     pub fn probe(&self) -> PendingResponse<Option<ShardStatus>> {
         self.send(Call::<ShardParts>::in_task(async |here| here.services.reporter.probe().await))
     }
@@ -157,9 +163,9 @@ impl ShardHandle {
     }
 
     /// Requests the log of each partition, in the same order. Waits up to a second for other shards and nodes.
-    pub fn logs(&self, source: LogSource, rows: Vec<LogQuery>) -> PendingResponse<Vec<Option<PartitionLog>>> {
+    pub fn logs(&self, source: LogSource, queries: Vec<LogQuery>) -> PendingResponse<Vec<Option<PartitionLog>>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
-            logs::gather(&here.state, source, &rows, &mut BTreeSet::new()).await
+            logs::gather(&here.state, source, &queries, &mut BTreeSet::new()).await
         }))
     }
 
@@ -209,8 +215,7 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::catch_up(&here.state).await))
     }
 
-    /// Requests the report of each node on its security. Unless `ca_test_s` is 0, each node first begins a test of the
-    /// new CA. Only shard 0 has links to all nodes.
+    /// Requests each node's security report. Unless `ca_test_s` is 0, each node first starts a test of the new CA.
     pub fn security_reports(&self, ca_test_s: u32) -> PendingResponse<security::SecurityReports> {
         self.send(Call::<ShardParts>::in_task(async move |here| security::reports(&here.state, ca_test_s).await))
     }

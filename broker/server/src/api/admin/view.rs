@@ -1,4 +1,4 @@
-//! The cluster as this node sees it: the metadata, with the leaders and running nodes that it has heard of.
+//! The cluster as this node sees it: the metadata, plus what the node has heard about leaders and running nodes.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use ouzel_protocol::{NodeId, ShardIndex};
 use crate::shard::leaders::Leaders;
 use crate::shard::state::ShardState;
 
-/// The knowledge of one shard at one moment.
+/// What one shard knows about the cluster at one moment.
 #[derive(Debug)]
 pub struct View {
     /// The metadata.
     pub image: Arc<MetadataImage>,
-    /// The leaders of the replica sets, and the nodes that run.
+    /// The leaders of the replica sets, and the nodes that are running.
     pub leaders: Arc<Leaders>,
     /// This node.
     pub node: NodeId,
-    /// The shard that has this knowledge.
+    /// The shard that the view came from.
     pub shard: ShardIndex,
     shards: u16,
 }
@@ -34,7 +34,7 @@ impl View {
         }
     }
 
-    /// Returns a partition with its present leader, the leader's shard, and the leader epoch.
+    /// Returns a partition with its current leader, the leader's shard, and the leader epoch.
     pub fn resolve(&self, partition: &Partition) -> Partition {
         self.leaders.resolve(&self.image, partition)
     }

@@ -31,8 +31,8 @@ impl<T> Default for ReportCache<T> {
 impl<T: Clone + 'static> ReportCache<T> {
     /// Returns the cached report, or else that of `build`, which reads `row_count` rows.
     ///
-    /// The cache is filled in a separate task that outlives a caller who gives up. Otherwise, a report that takes longer
-    /// than its callers wait would be started again and again, and never finish.
+    /// The cache is filled in a separate task that outlives a caller who gives up. Otherwise, a report that takes
+    /// longer than its callers wait would be started again and again, and never finish.
     pub(super) async fn get(
         self: &Rc<Self>,
         shard: &Shard,

@@ -23,7 +23,7 @@ use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 use crate::shard::status;
 
-/// How long to wait for a leader. It is short enough that a coordinator can give up and still report its groups in time.
+/// How long to wait for a leader. A coordinator that gives up after this can still report its groups in time.
 pub(super) const LEADER_WAIT: Duration = Duration::from_secs(1);
 /// How long one call may wait for the disk.
 const DISK_WAIT: Duration = Duration::from_millis(300);

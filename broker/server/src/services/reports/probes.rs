@@ -1,5 +1,6 @@
-//! Probes of the disk and of the peer ports of other nodes. An idle node would notice neither a disk that hangs nor a
-//! port that no link uses yet. A probe runs only for a report, so an idle cluster stays quiet. Lives on every shard.
+//! Probes of the local disk and of other nodes' peer ports. Without them, an idle node would not notice a hanging disk,
+//! or a blocked port that no link uses yet. Probes only run when somebody asks for a report, so an idle cluster stays
+//! quiet.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,26 +18,26 @@ use crate::peers::links::Peer;
 use crate::peers::proof;
 use crate::startup::data_dir;
 
-/// Time in which a probe must succeed.
+/// How long a probe may take.
 pub(super) const PROBE_WAIT: Duration = Duration::from_secs(1);
 /// Free space below which a disk counts as full. A file system refuses large writes before its last blocks are used.
 const FREE_BYTES_MIN: u64 = 4 * 1024 * 1024;
-/// Connections that the probes of one shard have at once.
+/// The number of ports that one shard probes concurrently.
 const CONNECT_COUNT_MAX: usize = 32;
 
 /// The results of a shard's probes.
 pub(super) struct Probes {
     shard: Shard,
-    /// The start of the probe of the disk that runs now.
+    /// When the running disk probe started, if there is one.
     disk_probed_since: Cell<Option<Instant>>,
     disk_probed: Notify,
-    /// The start of the last write that has succeeded.
+    /// When the last successful write started.
     written_at: Cell<Instant>,
-    /// The file of that write. Its block is written again, which is as cheap as a commit of the journal.
+    /// The file of that write. Overwriting its block is as cheap as a journal commit.
     file: Cell<Option<File>>,
     space: Cell<Option<DiskSpace>>,
     disk_fault: RefCell<Option<Fault>>,
-    /// The time at which each port has last accepted a connection.
+    /// When each port last accepted a connection.
     open_at: RefCell<BTreeMap<Peer, Instant>>,
     connects: Semaphore,
 }
@@ -57,8 +58,9 @@ impl Probes {
         })
     }
 
-    /// Returns the space of the disk and its fault. Writes a block if the last write is older than `age_max`, and never
-    /// without an age. Only one probe runs at a time, because a disk that hangs keeps it. Cancel-safe.
+    /// Returns the disk's space, and its fault if it has one. Writes a test block if `age_max` is given and the last
+    /// write is older than that. Only one probe runs at a time, because they would pile up on a hanging disk.
+    /// Cancel-safe.
     pub(super) async fn disk(
         self: &Rc<Self>,
         data_dir: &Path,
@@ -117,8 +119,12 @@ impl Probes {
             proof::connect(&self.shard, host, port).await.is_ok()
         };
         let is_open = timeout_at(&self.shard, now + PROBE_WAIT, connect).await.unwrap_or(false);
-        let mut open_at = self.open_at.borrow_mut();
-        _ = if is_open { open_at.insert(peer, now) } else { open_at.remove(&peer) };
+
+        if is_open {
+            self.open_at.borrow_mut().insert(peer, now);
+        } else {
+            self.open_at.borrow_mut().remove(&peer);
+        }
         is_open
     }
 }

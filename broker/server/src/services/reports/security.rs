@@ -1,4 +1,4 @@
-//! Gathers the reports of all nodes on their security.
+//! Each node's report on its security, for `ouzel security status`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ impl Reporter {
     }
 }
 
-/// Returns the digest by which the status finds users and ACLs that a stranger has sent to only one node.
+/// Hashes the users and ACLs, so that the status can tell if an intruder has changed them on only one node.
 async fn access_digest(state: &ShardState) -> String {
     let access = Arc::clone(state.topics.image().access());
     if access.is_enforced() || state.security.keys().is_none() {

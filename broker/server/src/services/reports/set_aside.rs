@@ -1,4 +1,4 @@
-//! The warnings about the directories that a node has set aside.
+//! The warnings about directories that a node has set aside instead of deleting them.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ const KEPT_ADVICE: &str = "these files may contain records that no other node ha
     `ouzel inspect DIR` on the data directory, read one with `ouzel inspect --records DIR`, and delete the kept-* \
     directories when you are done";
 
-/// Returns one warning for each prefix that these directories have.
+/// Returns one warning for the directories that are kept for good, and one for those that await deletion.
 pub(super) fn warnings(node: NodeId, sizes: Vec<(PathBuf, u64)>) -> impl Iterator<Item = Finding> {
     let (kept, waiting): (Vec<_>, Vec<_>) = sizes.into_iter().partition(|(path, _)| is_kept(path));
     [(kept, KEPT_ADVICE), (waiting, WAITING_ADVICE)].into_iter().filter_map(move |(sizes, advice)| {

@@ -1,4 +1,4 @@
-//! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
+//! One shard's part of the node's health report: the state of its log, replicas, links and partitions.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -50,7 +50,7 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     }
 }
 
-/// Returns whether an fsync of this shard's journal has just ended. The disk works then.
+/// Returns whether an fsync of this shard's journal has just finished, which proves that the disk works.
 pub(super) fn has_synced(state: &ShardState) -> bool {
     state.store.stats().synced_at.is_some_and(|at| state.shard.now() < at + PROBE_WAIT)
 }
@@ -76,7 +76,7 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     (behind > 0).then(|| format!("shard {} is behind in {}", state.index, counted(behind, "replica set")))
 }
 
-/// Returns the faults that this shard knows without a probe. Those of partitions come last, because they may be many.
+/// Returns the faults that this shard knows without a probe. Partition faults come last, since there can be many.
 fn faults(state: &ShardState) -> Vec<Fault> {
     let image = state.topics.image();
     let mut faults = Vec::new();
@@ -105,12 +105,12 @@ fn sets_here<'a>(state: &ShardState, image: &'a MetadataImage) -> impl Iterator<
     image.sets().filter(move |(_, set)| set.nodes.contains(&state.node) && set.shard(shards) == state.index)
 }
 
-/// Returns whether this node should vote in a set. Further nodes follow the metadata without a vote.
+/// Returns whether this node should vote in a set. Other nodes follow the metadata without a vote.
 fn votes(state: &ShardState, image: &MetadataImage, set: SetId) -> bool {
     image.plan(set).voters.iter().any(|voter| voter.node() == state.node)
 }
 
-/// Returns the fault of a replica that should vote. Its leader's news may still be about an earlier disk of this node.
+/// Checks a replica that should vote. We cannot rely on its leader, which may not know yet that the disk was replaced.
 fn replica_fault(state: &ShardState, set: SetId) -> Option<Fault> {
     let Some(local) = state.replica(set) else { return Some(Fault::ReplicaBehind(set)) };
     let replica = local.state();
@@ -138,8 +138,8 @@ fn led(state: &ShardState) -> Vec<SetStatus> {
     statuses.filter(|status| status.leader == Some(state.node)).cloned().collect()
 }
 
-/// Probes this shard's share of the peer ports of all nodes that run. A link proves nothing about a port, because
-/// either side may have dialed.
+/// Probes this shard's share of the peer ports of all running nodes. A working link does not prove that a port is
+/// open, because either side may have dialed.
 async fn closed_ports(state: &ShardState, probes: &Probes, age_max: Duration) -> Vec<Fault> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();

@@ -1,5 +1,5 @@
-//! The sums over the stored state of a share partition. With the offsets of the log, they give the jobs of a queue,
-//! also while it has no workers. A sum reads up to 4,000 runs, so a shard may have to yield after each. Pure.
+//! Counts jobs in the stored state of a share partition. Together with the log's offsets, that gives the size of a
+//! queue even while it has no workers. One count reads up to 4,000 runs, so a shard may have to yield after each.
 
 use std::ops::Range;
 use std::sync::Arc;

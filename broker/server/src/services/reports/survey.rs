@@ -1,4 +1,8 @@
-//! Gathers the reports of all nodes, and passes them to the verdict.
+//! Finds out whether the cluster is healthy, by collecting a report from every node for `ouzel_broker_core::health` to
+//! judge. Nothing is remembered between surveys, so the result never rests on stale information.
+//!
+//! Each level waits a little longer than the one below it (probe, shard, node), so that a timeout is blamed on the part
+//! that is actually slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,33 +25,35 @@ use crate::shard::leaders::Leaders;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
-/// Time in which another node must report.
+/// How long to wait for another node's report.
 const NODE_WAIT: Duration = GetReport::TIME_LIMIT;
 const _: () = assert!(SHARD_WAIT.as_millis() < NODE_WAIT.as_millis());
-/// Time in which this node must get the metadata that another node has reported.
+/// How long to wait for this node to get the newest metadata that another node has reported.
 const METADATA_WAIT: Duration = Duration::from_millis(200);
 
-/// The age up to which a successful probe counts in a thorough survey, and in any other one.
-const PROBE_AGE_MS_MAX: (u64, u64) = (500, 60_000);
+/// How long a successful probe stays valid.
+const PROBE_AGE_MS_MAX: u64 = 60_000;
+/// The same for a thorough survey.
+const THOROUGH_PROBE_AGE_MS_MAX: u64 = 500;
 
-/// The reports of a cluster, and the knowledge of the asked node behind them.
+/// The reports of all nodes, together with what the surveying node knew at the time.
 #[derive(Debug)]
 pub struct Reports {
     node: NodeId,
     image: Arc<MetadataImage>,
     leaders: Arc<Leaders>,
-    /// The nodes that could be reached at the start or at the end of the survey. The link of a frozen node ends meanwhile.
+    /// The nodes that were reachable at the start or the end of the survey. A frozen node's link may close in between.
     linked: BTreeSet<NodeId>,
     reports: BTreeMap<NodeId, NodeReport>,
     node_warnings: Vec<Finding>,
     /// The tables of the nodes that have reported.
     pub tables: BTreeMap<NodeId, Vec<TableReport>>,
-    /// The progress of the moves, if there are any and the leader of the metadata has reported it.
+    /// The progress of the moves, if there are any and the metadata leader has reported it.
     pub estimate: Option<MoveEstimate>,
 }
 
 impl Reports {
-    /// Returns the health of the cluster. The work grows with the partitions, so any thread can do it.
+    /// Returns the health of the cluster. The work grows with the number of partitions, so it is left to the caller.
     pub fn judge(&self) -> Health {
         let Self { node, image, leaders, linked, reports, node_warnings, estimate, .. } = self;
         let estimate = estimate.as_ref();
@@ -57,8 +63,7 @@ impl Reports {
 
 /// Asks all nodes for their reports. Ends within [`NODE_WAIT`] and [`METADATA_WAIT`].
 pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
-    let (thorough_ms, usual_ms) = PROBE_AGE_MS_MAX;
-    let probe_age_ms_max = if is_thorough { thorough_ms } else { usual_ms };
+    let probe_age_ms_max = if is_thorough { THOROUGH_PROBE_AGE_MS_MAX } else { PROBE_AGE_MS_MAX };
     let request = ReportRequest { version: state.topics.version(), probe_age_ms_max };
     let reached = state.topics.leaders().reached().copied().collect();
     let (responses, estimate) = join(state.rpc().call_all_nodes(GetReport { request }), estimate(state)).await;
@@ -66,7 +71,7 @@ pub(crate) async fn survey(state: &ShardState, is_thorough: bool) -> Reports {
         responses.into_iter().filter_map(|(node, response)| Some((node, response.ok()?))).collect();
 
     let newest = reports.values().map(|full| full.report.version).max().unwrap_or_default();
-    // The verdict notices if the metadata does not arrive.
+    // If the metadata does not arrive, `judge` reports that as a problem.
     let _ = timeout_at(&state.shard, state.shard.now() + METADATA_WAIT, state.topics.reached(newest)).await;
     Reports { estimate, ..with_view(state, reached, reports) }
 }

@@ -1,4 +1,4 @@
-//! Reads the use of the bounded tables, for the status and the metrics. Runs on every shard.
+//! Reads how full the bounded tables are, for the status and the metrics.
 
 use ouzel_broker_core::StateKind;
 use ouzel_broker_core::allowance::NEWCOMER_QUARTERS;
@@ -7,7 +7,7 @@ use ouzel_protocol::ShardIndex;
 
 use crate::shard::state::ShardState;
 
-/// Returns this shard's part for [`TableUsage::of_node`]. Shard 0 adds the tables whose refusals the node counts.
+/// Returns this shard's part for [`TableUsage::of_node`]. Shard 0 adds the tables that the whole node shares.
 pub(super) fn of_shard(state: &ShardState) -> Vec<TableUsage> {
     let mut tables = vec![producers(state), connections(state)];
     if state.index == ShardIndex(0) {

@@ -1,6 +1,7 @@
-//! The lag in time: the age of the first batch that a group has not read. The timestamp is that of the log, so it is
-//! the same after a restart and at a new leader. Reads from disk have a budget, and their results are kept, so a group
-//! that has stopped costs one read for each partition.
+//! Lag in time, which is the age of the first batch that a group has not read.
+//!
+//! The timestamp comes from the log, so it stays the same across restarts and leader changes. Disk reads have a budget
+//! and their results are cached, so a group that has stopped costs only one read per partition.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,13 +19,13 @@ use crate::shard::state::ShardState;
 /// Bytes that a shard may read from disk in one period.
 const BUDGET_BYTES: usize = 32 * 1024 * 1024;
 const BUDGET_PERIOD: Duration = Duration::from_secs(10);
-/// The least cost of a read.
+/// The minimum that a read is charged.
 const READ_BYTES_MIN: usize = 64 * 1024;
-/// Batches in each of the two generations that are kept.
+/// The number of batches in each of the cache's two generations.
 const KEPT_COUNT_MAX: usize = 8_192;
-/// Batches in a row that are searched for one with records.
+/// How many consecutive batches to search for one that contains records.
 const SEARCH_COUNT_MAX: usize = 16;
-/// The lead of a producer's clock up to which its batches count as new.
+/// How far ahead a producer's clock may be for its batches to still count as new.
 const CLOCK_SKEW_MS_MAX: i64 = 5_000;
 
 /// A position in a log. After a rescue, an offset may have another record, but only in a new leader epoch.
@@ -84,11 +85,11 @@ impl Timestamps {
         let peeked = PartitionLog::new(state, id).peek_header(state, offset, deadline, admits_read).await?;
         self.spent_bytes.update(|spent| spent + peeked.unannounced_bytes.saturating_sub(READ_BYTES_MIN));
 
-        let batch = Batch::of(&peeked.header);
+        let batch = Batch::from_header(&peeked.header);
         Some(if peeked.is_recent { batch } else { self.keep(at, batch) })
     }
 
-    /// Takes the least cost of a read from the budget, if any is left.
+    /// Charges a read to the budget, and returns whether any budget was left for it.
     fn admits_read(&self, now: Instant, bytes: usize) -> bool {
         if self.period_end.get().is_none_or(|end| now >= end) {
             self.period_end.set(Some(now + BUDGET_PERIOD));
@@ -107,7 +108,7 @@ impl Timestamps {
 }
 
 impl Batch {
-    fn of(header: &BatchHeader) -> Self {
+    fn from_header(header: &BatchHeader) -> Self {
         if header.is_control() || header.record_count == 0 {
             Self::Skipped { end: header.end_offset() }
         } else {

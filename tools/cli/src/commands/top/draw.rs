@@ -1,5 +1,5 @@
-//! Draws the screen: facts about the node, the names of the four lists, one list, and a line of help. This module owns
-//! positions and styles, and never decides on the contents.
+//! Draws the screen: facts about the node, the names of the four lists, the selected list, and a line of help. Only
+//! layout and styles are decided here.
 
 use std::time::Instant;
 

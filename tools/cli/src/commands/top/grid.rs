@@ -1,5 +1,4 @@
-//! A table that does not depend on the width of the screen. This module owns the cells, their order and the filter, and
-//! chooses the columns to leave out if there is no room. Knows neither brokers nor terminals. Pure.
+//! A table that can be sorted and filtered, and that drops its least important columns when the screen is too narrow.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Applies keys to the view. This module owns the keys and the help about them. Pure.
+//! The key bindings of the live view, and their help text.
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 

@@ -1,6 +1,5 @@
-//! The live view: draws the screen after each key, sample or signal. This module owns the loop and its two sources: a
-//! task that asks the broker, and a thread that reads keys. Neither ever waits for the other. Runs on the CLI's main
-//! thread and its tokio runtime.
+//! The loop of the live view, which redraws the screen after each key, sample or signal. A task polls the broker and a
+//! thread reads the keyboard, so that neither has to wait for the other.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The values to show: numbers of the last sample, and rates since the sample before. `--json` prints the same values.
-//! Knows no screen.
+//! The values that `ouzel top` shows: the numbers in the latest sample, and the rates since the previous one. `--json`
+//! prints these structs.
 
 use ouzel_admin_api::{Bucket, Connection, Jobs};
 use serde::Serialize;

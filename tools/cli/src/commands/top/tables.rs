@@ -1,5 +1,4 @@
-//! The four lists: their columns, the order of these, and the format of the numbers. This module owns the column names,
-//! and knows neither the screen nor the source of the numbers. Pure.
+//! The columns of the four lists, and how their numbers are formatted.
 
 use ouzel_admin_api::{Connection, Jobs};
 

@@ -1,9 +1,9 @@
-//! The ways in which the settings of a share group do not suit one of its topics. Pure functions.
+//! Finds settings of a share group that do not go well with one of its topics.
 
 use ouzel_broker_core::{GroupRules, Topic};
 use ouzel_protocol::native::Finding;
 
-/// Time by which the clock of a producer may be ahead without a warning, in ms.
+/// How far ahead a producer's clock may be without causing a warning.
 const CLOCK_LEAD_MS_MAX: i64 = 60_000;
 
 /// A reason for a warning. The most harmful one is first.
