@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{GroupLag, GroupsReport, NoResponse, Scope, View};
+use ouzel_broker::admin::{GroupLag, NoResponse, Scope, View};
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_protocol::{NodeId, TopicId};
 
@@ -31,7 +31,7 @@ pub(super) struct ReportedGroups {
 impl ReportedGroups {
     pub(super) async fn gather(admin: &Admin, view: &View, scope: Scope) -> Result<Self, NoResponse> {
         let Some(topic) = view.image.topic_named(OFFSETS_TOPIC) else { return Ok(Self::default()) };
-        let responses = admin.calls().reports::<GroupsReport>(view, scope).await?;
+        let responses = admin.calls().reports(view, |shard| shard.groups_reports(scope)).await?;
 
         let mut found = Self { absent: topic.indexed().map(|(index, _)| index.0).collect(), ..Self::default() };
         found.silent = responses.read(|_, report| {
@@ -114,13 +114,11 @@ fn summary(
     let lag = group.lag(counts);
 
     api::GroupSummary {
-        listed: api::ListedGroup {
-            group: group.group_id.clone(),
-            kind: group.kind.clone(),
-            state: group.state.clone(),
-            protocol_type: group.protocol_type.clone(),
-            members: group.members,
-        },
+        group: group.group_id.clone(),
+        kind: group.kind.clone(),
+        state: group.state.clone(),
+        protocol_type: group.protocol_type.clone(),
+        members: group.members,
         topics: topics.iter().take(TOPIC_COUNT_MAX).map(ToString::to_string).collect(),
         topics_left_out: topics.len().saturating_sub(TOPIC_COUNT_MAX),
         lag: lag.records(),

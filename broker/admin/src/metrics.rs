@@ -1,13 +1,12 @@
-//! `/metrics`: asks the shards and writes their counters in Prometheus' text format. Owns the order of the questions
-//! and the last known counters of each shard. `table.rs` has the meaning of every metric. The files beside it write the
-//! metrics, one subject each.
+//! `/metrics`, which collects the shards' counters and writes them in Prometheus' text format. `table.rs` defines every
+//! metric, and the files next to it each write the metrics of one subject.
 //!
-//! The number of series is bounded. A thousand topics have series of their own. All others share
-//! `topic="(other)"`, which is no legal name of a topic. Groups and their partitions have series up to a limit, and a
-//! metric counts those left out.
+//! The number of series is bounded. A thousand topics get their own series, and the rest share `topic="(other)"`, which
+//! is not a legal topic name. Groups and their partitions also have a limit, and a metric counts those that were left
+//! out.
 //!
-//! Counters that are summed over shards must not fall because a shard did not respond. Its last response is used
-//! instead.
+//! A counter that is summed over shards must not fall because one shard did not respond, so that shard's last response
+//! is used instead.
 
 mod bounded_tables;
 mod bucket;
@@ -42,15 +41,24 @@ use super::shards::ShardCalls;
 use crate::limits;
 use text::Text;
 
-/// The last response of each shard, by index. Only the admin thread locks it.
+/// The last response of each shard, by index.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotCache {
     shards: Mutex<BTreeMap<usize, Arc<ShardSnapshot>>>,
     topics: Mutex<BTreeMap<usize, Arc<TopicsSnapshot>>>,
 }
 
-/// Stores the new responses. Returns the last response of each shard.
-fn noted<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
+impl SnapshotCache {
+    /// Stores the new snapshots, and returns the latest one of every shard that has ever responded.
+    pub(super) fn remember_shards(
+        &self,
+        responses: &[Result<Arc<ShardSnapshot>, NoResponse>],
+    ) -> Vec<Arc<ShardSnapshot>> {
+        remember(&self.shards, responses)
+    }
+}
+
+fn remember<T>(known: &Mutex<BTreeMap<usize, Arc<T>>>, responses: &[Result<Arc<T>, NoResponse>]) -> Vec<Arc<T>> {
     let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
     for (shard, response) in responses.iter().enumerate() {
         if let Ok(response) = response {
@@ -85,7 +93,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
     security::write(&mut text, admin.broker.security().metrics());
     let responses = calls.all(ShardHandle::snapshot).await;
     let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::from)).collect();
-    let known = noted(&admin.snapshot_cache.shards, &responses);
+    let known = admin.snapshot_cache.remember_shards(&responses);
     shards::write(&mut text, &responses, admin.broker.shards());
     requests::write(&mut text, &known);
     bounded_tables::write(&mut text, &known, view);
@@ -98,7 +106,7 @@ async fn of_node(admin: &Admin, client: &HttpClient, mut calls: ShardCalls<'_>, 
         let kept = Arc::new(kept_topics(&view.image));
         let responses = calls.all(|shard| shard.topics(Arc::clone(&kept))).await;
         let responses: Vec<_> = responses.into_iter().map(|response| response.map(Arc::new)).collect();
-        topics::write(&mut text, client, &kept, &noted(&admin.snapshot_cache.topics, &responses));
+        topics::write(&mut text, client, &kept, &remember(&admin.snapshot_cache.topics, &responses));
     }
     text
 }

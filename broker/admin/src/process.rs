@@ -1,6 +1,5 @@
-//! Resources that the process uses, read from `/proc/self`: CPU time, resident memory, open files. Owns the parsing. A
-//! value that cannot be read is left out. Runs on any shard: the kernel creates these files in memory, so no read waits
-//! for a disk.
+//! Reads the process's CPU time, resident memory and open files from `/proc/self`, leaving out any value that cannot be
+//! read. The kernel generates these files in memory, so reading them never waits for a disk.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,6 +20,12 @@ pub(crate) fn counters() -> BTreeMap<&'static str, u64> {
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
         .collect()
+}
+
+/// Returns the user and system time in the result of [`counters()`], added up.
+pub(crate) fn cpu_seconds(known: &BTreeMap<&'static str, u64>) -> Option<f64> {
+    let total_us = known.get(counters::CPU_USER_US)? + known.get(counters::CPU_SYSTEM_US)?;
+    Some(total_us as f64 / 1e6)
 }
 
 pub(crate) fn open_files() -> Option<usize> {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
-use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_protocol::{Offset, PartitionIndex, ShardIndex};
 
 use self::backups::Backups;
 use self::comparisons::Comparisons;
@@ -29,11 +29,12 @@ use self::groups::Groups;
 use self::moves::Moves;
 use self::queues::Queues;
 use self::repair::Repair;
-use self::reports::Reporter;
+use self::reports::{Reporter, Sources};
 use self::tiers::Tiers;
 use self::transactions::Transactions;
 use crate::cluster::member::ShardPeers;
 use crate::config::setup::ShardSetup;
+use crate::connection::connections::Connections;
 use crate::partitions::InternalTopics;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
@@ -56,6 +57,7 @@ impl Services {
         state: &Rc<ShardState>,
         setup: &ShardSetup,
         member: Option<&Rc<ShardPeers>>,
+        connections: &Rc<Connections>,
         group_mailboxes: Mailboxes<Groups>,
         transaction_mailboxes: Mailboxes<Transactions>,
         tasks: &mut Tasks,
@@ -75,7 +77,17 @@ impl Services {
             state.shard.spawn(coordinators::remove_stray_snapshots(Rc::clone(state)));
         }
 
-        let reporter = Reporter::start(state, &comparisons, &repair, &tiers, &backups, &queues);
+        let sources = Sources {
+            connections,
+            comparisons: &comparisons,
+            repair: &repair,
+            tiers: &tiers,
+            backups: &backups,
+            queues: &queues,
+            groups: &groups,
+            transactions: &transactions,
+        };
+        let reporter = Reporter::start(state, sources);
         Rc::new(Self { comparisons, moves, tiers, backups, queues, groups, transactions, reporter })
     }
 

@@ -1,37 +1,29 @@
-//! The broker as another thread sees it: its phase, and a handle to each shard. The admin server has no other way to
-//! the shards. It sends them fixed kinds of calls and gets copies of their state, so none of its code runs on a shard.
+//! The broker as the admin server sees it from its own thread: the broker's phase, and a handle to each shard.
+//!
+//! This is the admin server's only way to the shards. It can send them a fixed set of calls and gets copies of their
+//! state back, so none of its code ever runs on a shard.
 
-pub(crate) mod queries;
+pub(crate) mod parts;
 pub(crate) mod reading;
 pub(crate) mod shard_handle;
-mod share_progress;
-pub(crate) mod snapshots;
 pub(crate) mod view;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-pub use crate::services::transactions::TransactionStats;
-pub use queries::logs::LogSource;
-pub use queries::reports::{
-    ClientTraffic, ClientsReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery, PartitionLog,
-    QueuesReport, Report, RequestsReport, TopicLag, TopicPart, TopicsReport,
-};
-pub use queries::{Responses, Scope};
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
-pub use share_progress::ShareProgress;
-pub use snapshots::{
-    BucketSnapshot, ConnectionSnapshot, ConnectionsSnapshot, GroupDetail, GroupSnapshot, GroupsSnapshot, KeptTopics,
-    PartitionCommit, ShardSnapshot, TopicTotals, TopicsSnapshot,
-};
-pub use view::{SetSummary, View};
+pub use view::View;
 
 pub use crate::limits::{
     ACCEPT_RETRY_MS, ADMIN_QUEUE_COUNT_MAX, ADMIN_READ_BYTES_MAX, ADMIN_RESPONSE_MS_MAX, ADMIN_ROW_COUNT_MAX,
 };
 pub use crate::memory::state_memory::StateUsage;
 pub use crate::peers::calls::MadeBackup;
+pub use crate::peers::reports::{
+    ClientTraffic, ClientsReport, FullSecurityReport, GroupLag, GroupsReport, JobCounts, Lag, LocksReport, LogQuery,
+    PartitionLog, QueuesReport, RequestsReport, TopicLag, TopicPart, TopicsReport,
+};
 pub use crate::requests::change_log::Requester;
 pub use crate::requests::partition_requests::{PartitionRef, PartitionStatus};
 pub use crate::requests::wire_protocol::{RequestKind, WireProtocol};
@@ -42,8 +34,16 @@ pub use crate::security::node_security::{Security, SecurityMetrics, SecurityMode
 pub use crate::security::violations::MissingSecurity;
 pub use crate::services::comparisons::{NodeDifference, VerificationOptions, VerificationReport};
 pub use crate::services::coordinators::{CoordinatorError, partition_of};
+pub use crate::services::reports::connections::{ConnectionSnapshot, ConnectionsSnapshot};
+pub use crate::services::reports::counters::{BucketSnapshot, ShardSnapshot};
+pub use crate::services::reports::groups::{GroupDetail, GroupSnapshot, GroupsSnapshot, PartitionCommit};
+pub use crate::services::reports::logs::LogSource;
+pub use crate::services::reports::scope::{Responses, Scope};
 pub use crate::services::reports::security::SecurityReports;
+pub use crate::services::reports::share_progress::ShareProgress;
 pub use crate::services::reports::survey::Reports;
+pub use crate::services::reports::topics::{KeptTopics, TopicTotals, TopicsSnapshot};
+pub use crate::services::transactions::TransactionStats;
 pub use crate::shard::leaders::Leaders;
 pub use crate::shard::meter::RATE_WINDOW_S;
 pub use crate::shard::metrics::{MetricsSnapshot, ProtocolMetrics, Stage};
@@ -68,7 +68,7 @@ struct SharedState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
 pub enum Phase {
-    /// The broker recovers.
+    /// The broker is recovering.
     Starting,
     /// The listeners of all shards are open.
     Serving,
@@ -92,7 +92,7 @@ impl BrokerHandle {
         self.0.admin_connections_max
     }
 
-    /// Returns the present phase.
+    /// Returns the current phase.
     pub fn phase(&self) -> Phase {
         if self.0.is_stopping.load(Ordering::Relaxed) {
             Phase::Stopping

@@ -15,9 +15,8 @@ use ouzel_runtime::sync::Event;
 use ouzel_runtime::{BoundListener, Inbox, Listener, Mailbox, Shard, timeout_at};
 use ouzel_storage::{HistoryFile, NodeStateFile, RecoveredShard, RecoveryProgress, StorageError, Store};
 
-use crate::api::admin::queries::Queries;
+use crate::api::admin::parts::ShardParts;
 use crate::api::admin::shard_handle::ShardHandle;
-use crate::api::admin::snapshots::ShardParts;
 use crate::cluster::{self, history, member::ShardPeers};
 use crate::config::setup::ShardSetup;
 use crate::connection::connections::{self, Connections};
@@ -329,7 +328,8 @@ impl Lifecycle {
 
         let groups = Mailboxes { inbox: inboxes.groups, senders: serving.groups };
         let transactions = Mailboxes { inbox: inboxes.transactions, senders: serving.transactions };
-        let services = Services::start(&state, &self.setup, self.member.as_ref(), groups, transactions, &mut tasks);
+        let services =
+            Services::start(&state, &self.setup, self.member.as_ref(), &connections, groups, transactions, &mut tasks);
         partitions::start(&state, produce, &services, &mut tasks);
         if self.member.is_some() {
             let unhandled = state.routes.unhandled();
@@ -343,14 +343,7 @@ impl Lifecycle {
         let publishing = serve_publish_queue(Rc::clone(&state), Rc::clone(&services), Rc::clone(&connections), publish);
         tasks.spawn_vital("publish queue", publishing);
 
-        let parts = ShardParts {
-            state: Rc::clone(&state),
-            services: Rc::clone(&services),
-            groups: Rc::clone(&services.groups),
-            transactions: Rc::clone(&services.transactions),
-            connections: Rc::clone(&connections),
-            _queries: Queries::start(&services.groups, &services.queues, &connections),
-        };
+        let parts = ShardParts { state: Rc::clone(&state), services: Rc::clone(&services) };
         tasks.spawn_vital("admin queue", calls::serve(Rc::new(parts), inboxes.admin));
 
         self.running = Some(Running { state, services, connections, tasks });

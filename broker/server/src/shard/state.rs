@@ -2,11 +2,11 @@
 //! other shards and nodes, and the memory budgets. All tasks of a shard run on one thread, so they share it through an
 //! `Rc` and need no locks for it.
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,7 +25,6 @@ use crate::peers::links::PeerLinks;
 use crate::peers::routes::Routes;
 use crate::replication::local::LocalReplica;
 use crate::requests::partition_requests::PartitionRef;
-use crate::requests::query_service::QueryService;
 use crate::security::node_security::Security;
 use crate::shard::bucket::{ShardBucket, SharedLedger};
 use crate::shard::calls::Callee;
@@ -34,7 +33,6 @@ use crate::shard::declared_topics::DeclaredTopics;
 use crate::shard::memory::ShardMemory;
 use crate::shard::metrics::Metrics;
 use crate::shard::partition_state::PartitionState;
-use crate::shard::probes::Probes;
 use crate::shard::queues::{ShardAddress, ShardLink};
 use crate::shard::requests_in_flight::RequestsInFlight;
 use crate::shard::topic_table::TopicTable;
@@ -67,8 +65,6 @@ pub(crate) struct ShardState {
     pub(crate) security: Arc<Security>,
     /// What this shard remembers about partitions besides their logs.
     pub(crate) partitions: PartitionState,
-    /// The handler of queries for the admin server, which needs the coordinators too.
-    pub(crate) query_service: OnceCell<Weak<dyn QueryService>>,
     /// Limits after which connections are refused or closed.
     pub(crate) connection_limits: ConnectionLimits,
     /// The number of nodes that `--join` promises, this one included.
@@ -82,7 +78,6 @@ pub(crate) struct ShardState {
     pub(crate) serving_since: Instant,
     /// Counters since `serving_since`.
     pub(crate) metrics: Metrics,
-    pub(crate) probes: Rc<Probes>,
     pub(crate) requests_in_flight: RequestsInFlight,
     /// Limits the log lines about single connections.
     pub(crate) lines: ConnectionLines,
@@ -111,12 +106,10 @@ impl ShardState {
             security: Arc::clone(&setup.security),
             declared_topics: DeclaredTopics::new(setup),
             partitions: PartitionState::new(setup.store.producers_max),
-            query_service: OnceCell::new(),
             connection_limits: ConnectionLimits::new(setup),
             stopping: Event::new(),
             serving_since: shard.now(),
             metrics: Metrics::default(),
-            probes: Probes::new(shard),
             requests_in_flight: RequestsInFlight::new(),
             lines: ConnectionLines::default(),
         })

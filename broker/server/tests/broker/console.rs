@@ -163,14 +163,14 @@ fn pages_of_other_sites_change_nothing_and_see_no_record() {
     let from_other_site = [own[0], ("Sec-Fetch-Site", "cross-site")];
     for path in [
         "cluster",
+        "counters",
         "shards",
         "topics",
         "topics/orders",
         "topics/orders/partitions/0/records",
-        "groups",
         "groups/readers",
         "cluster/groups",
-        "history",
+        "cluster/history",
         "topics/orders/settings",
         "topics/orders/groups",
         "connections",

@@ -1,7 +1,8 @@
-//! Reads records for the admin server, on the owner's side. Finds the first offset, reads as a fetch does, and counts
-//! the memory until the admin server has released the records. Never waits for memory and never parks: a shard without
-//! free memory refuses. Runs on every shard, each read in a task of its own. A follower reads too: its copy has only
-//! committed batches.
+//! Reads records for the admin server, on the shard that stores them. That may be a follower, since its replica holds
+//! only committed batches.
+//!
+//! The read works like a fetch, and its memory counts against the shard until the admin server has released the
+//! records. Unlike a fetch, it never waits for memory or for new records: a shard without free memory refuses it.
 
 use std::rc::Rc;
 
@@ -10,7 +11,7 @@ use ouzel_protocol::{AbortedRange, ErrorCode, IsolationLevel, Offset, OffsetSpec
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_storage::LogOffsets;
 
-use super::snapshots::ShardParts;
+use crate::api::admin::parts::ShardParts;
 use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::log::{PartitionLog, Records};
 use crate::requests::error_map;

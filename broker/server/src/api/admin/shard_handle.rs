@@ -1,5 +1,11 @@
-//! The calls that another thread can send to one shard. Each goes into the shard's admin queue at once, or is refused.
-//! No call blocks. The caller sets its own time limit, and gives a call up by dropping the receiver.
+//! The calls that the admin thread can send to one shard.
+//!
+//! Sending never blocks: a call either goes into the shard's admin queue immediately or is refused. The caller applies
+//! its own time limit, and gives up by dropping the receiver.
+//!
+//! The shard handles its queue one call at a time. A call that has to wait, for the disk or for other shards, gets its
+//! own task so that the queue cannot block or deadlock. The admin server's limit on concurrent requests bounds the
+//! number of these tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,16 +20,18 @@ use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
-use crate::api::admin::queries::logs::{self, LogSource};
-use crate::api::admin::queries::reports::{LogQuery, PartitionLog, Report};
-use crate::api::admin::queries::{self, Responses, Scope};
+use crate::api::admin::parts::ShardParts;
 use crate::api::admin::reading::{self, ReadPart, ReadStart};
-use crate::api::admin::snapshots::{
-    self, ConnectionsSnapshot, GroupDetail, GroupsSnapshot, KeptTopics, ShardParts, ShardSnapshot, TopicsSnapshot,
-};
 use crate::api::admin::view::View;
 use crate::limits;
-use crate::peers::calls::MadeBackup;
+use crate::peers::call::{PeerCall, ShardCall};
+use crate::peers::calls::{
+    GetClientsReport, GetGroupsReport, GetLocksReport, GetQueuesReport, GetRequestsReport, GetTopicsReport, MadeBackup,
+};
+use crate::peers::encoded::Encoded;
+use crate::peers::reports::{
+    ClientsReport, GroupsReport, LocksReport, LogQuery, PartitionLog, QueuesReport, RequestsReport, TopicsReport,
+};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
@@ -31,9 +39,15 @@ use crate::services::comparisons::{VerificationOptions, VerificationReport};
 use crate::services::coordinators::CoordinatorError;
 use crate::services::groups::Groups;
 use crate::services::moves;
+use crate::services::reports::connections::{ConnectionsSnapshot, GetConnectionsSnapshot};
+use crate::services::reports::counters::{GetShardSnapshot, ShardSnapshot};
+use crate::services::reports::groups::{GetGroupDetail, GetGroupsSnapshot, GroupDetail, GroupsSnapshot};
+use crate::services::reports::logs::{self, LogSource};
+use crate::services::reports::scope::{Responses, Scope, gather};
 use crate::services::reports::security;
 use crate::services::reports::shard::backlog;
 use crate::services::reports::survey::{Reports, estimate, survey};
+use crate::services::reports::topics::{GetTopicsSnapshot, KeptTopics, TopicsSnapshot};
 use crate::services::tiers::switch_off;
 use crate::services::transactions::Transactions;
 use crate::shard::calls::{Call, PreparedCall};
@@ -66,7 +80,7 @@ pub enum NoResponse {
 }
 
 impl ShardHandle {
-    /// Returns whether the shard still runs.
+    /// Returns whether the shard is still running.
     pub fn is_running(&self) -> bool {
         !self.admin.is_closed()
     }
@@ -86,15 +100,15 @@ impl ShardHandle {
         ]
     }
 
-    /// Requests the shard's state after the same waits as a small request of a client. The result is `None` if those
-    /// take too long.
+    /// Requests the shard's state, after waiting for everything that a small client request would. The result is `None`
+    /// if that takes too long.
     pub fn probe(&self) -> PendingResponse<Option<ShardStatus>> {
-        self.send(Call::in_task(snapshots::probe))
+        self.send(Call::<ShardParts>::in_task(async |here| here.services.reporter.probe().await))
     }
 
     /// Requests the metadata, with the leaders and running nodes that the shard has heard of.
     pub fn view(&self) -> PendingResponse<View> {
-        self.send(Call::<ShardParts>::in_turn(async |here| View::of(&here.state)))
+        self.send(Call::<ShardParts>::in_turn(async |here| View::new(&here.state)))
     }
 
     /// Requests the reports of all nodes. Takes up to two seconds. If `is_thorough`, every node probes its disk and the
@@ -110,41 +124,64 @@ impl ShardHandle {
 
     /// Requests all counters of the shard, except those by topic.
     pub fn snapshot(&self) -> PendingResponse<Box<ShardSnapshot>> {
-        self.send(Call::in_turn(snapshots::shard))
+        self.call_in_turn(GetShardSnapshot)
     }
 
-    /// Requests a report from each shard of a scope. Takes up to two seconds.
-    pub fn reports<R: Report>(&self, scope: Scope) -> PendingResponse<Responses<R>> {
-        self.send(Call::<ShardParts>::in_task(async move |here| queries::gather(&here.state, scope).await))
+    /// Requests the request counters from each shard in a scope. Takes up to two seconds.
+    pub fn requests_reports(&self, scope: Scope) -> PendingResponse<Responses<RequestsReport>> {
+        self.gather(scope, GetRequestsReport {})
+    }
+
+    /// Requests the busiest clients from each shard in a scope. Takes up to two seconds.
+    pub fn clients_reports(&self, scope: Scope) -> PendingResponse<Responses<ClientsReport>> {
+        self.gather(scope, GetClientsReport {})
+    }
+
+    /// Requests the size and traffic of topics from each shard in a scope. Takes up to two seconds.
+    pub fn topics_reports(&self, scope: Scope) -> PendingResponse<Responses<TopicsReport>> {
+        self.gather(scope, GetTopicsReport {})
+    }
+
+    /// Requests the groups and their lag from each shard in a scope. Takes up to two seconds.
+    pub fn groups_reports(&self, scope: Scope) -> PendingResponse<Responses<GroupsReport>> {
+        self.gather(scope, GetGroupsReport {})
+    }
+
+    /// Requests the jobs of share groups from each shard in a scope. Takes up to two seconds.
+    pub fn queues_reports(&self, scope: Scope) -> PendingResponse<Responses<QueuesReport>> {
+        self.gather(scope, GetQueuesReport {})
+    }
+
+    /// Requests the locked jobs of share groups from each shard in a scope. Takes up to two seconds.
+    pub fn locks_reports(&self, scope: Scope) -> PendingResponse<Responses<LocksReport>> {
+        self.gather(scope, GetLocksReport {})
     }
 
     /// Requests traffic and size for each topic of `kept`, and one sum for all other topics.
     pub fn topics(&self, kept: Arc<KeptTopics>) -> PendingResponse<TopicsSnapshot> {
-        self.send(Call::in_turn(|here| snapshots::topics(here, kept)))
+        self.call_in_turn(GetTopicsSnapshot { kept })
     }
 
     /// Requests the log of each partition, in the same order. Waits up to a second for other shards and nodes.
-    pub fn logs(&self, source: LogSource, rows: Vec<LogQuery>) -> PendingResponse<Vec<Option<PartitionLog>>> {
+    pub fn logs(&self, source: LogSource, queries: Vec<LogQuery>) -> PendingResponse<Vec<Option<PartitionLog>>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
-            logs::gather(&here.state, source, &rows, &mut BTreeSet::new()).await
+            logs::gather(&here.state, source, &queries, &mut BTreeSet::new()).await
         }))
     }
 
     /// Requests the shard's groups and their committed offsets, up to these numbers.
     pub fn groups(&self, count_max: usize, offset_count_max: usize) -> PendingResponse<GroupsSnapshot> {
-        self.send(Call::<ShardParts>::in_turn(async move |here| {
-            snapshots::all_groups(&here.groups, count_max, offset_count_max).await
-        }))
+        self.call_in_turn(GetGroupsSnapshot { count_max, offset_count_max })
     }
 
     /// Requests one group from the shard that coordinates it. The result is `None` if no group has this name.
     pub fn group(&self, group_id: String) -> PendingResponse<Result<Option<Box<GroupDetail>>, CoordinatorError>> {
-        self.send(Call::in_task(|here| snapshots::group(here, group_id)))
+        self.send(Call::<ShardParts>::in_task(|here| here.call(GetGroupDetail { group_id })))
     }
 
     /// Requests up to `count_max` connections of the shard.
     pub fn connections(&self, count_max: usize) -> PendingResponse<ConnectionsSnapshot> {
-        self.send(Call::in_turn(move |here| snapshots::some_connections(here, count_max)))
+        self.call_in_turn(GetConnectionsSnapshot { count_max })
     }
 
     /// Requests whole batches of a partition that the shard stores. May wait for the disk. The shard counts the memory
@@ -178,8 +215,7 @@ impl ShardHandle {
         self.send(Call::<ShardParts>::in_task(async |here| metadata_changes::catch_up(&here.state).await))
     }
 
-    /// Requests the report of each node on its security. Unless `ca_test_s` is 0, each node first begins a test of the
-    /// new CA. Only shard 0 has links to all nodes.
+    /// Requests each node's security report. Unless `ca_test_s` is 0, each node first starts a test of the new CA.
     pub fn security_reports(&self, ca_test_s: u32) -> PendingResponse<security::SecurityReports> {
         self.send(Call::<ShardParts>::in_task(async move |here| security::reports(&here.state, ca_test_s).await))
     }
@@ -231,7 +267,23 @@ impl ShardHandle {
         }))
     }
 
-    fn send<R: Send>(&self, (call, response): PreparedCall<ShardParts, R>) -> PendingResponse<R> {
+    /// Sends a call whose handler only reads this shard and never waits. Such calls run one at a time, and cost nothing
+    /// if the caller has already given up.
+    fn call_in_turn<C: ShardCall>(&self, call: C) -> PendingResponse<C::Output> {
+        self.send(Call::<ShardParts>::in_turn(|here| here.call(call)))
+    }
+
+    /// Has this shard send a call to every shard in a scope.
+    fn gather<C, R>(&self, scope: Scope, call: C) -> PendingResponse<Responses<R>>
+    where
+        C: PeerCall<Response = Encoded<R>>,
+        R: Send + 'static,
+    {
+        self.send(Call::<ShardParts>::in_task(async move |here| gather(&here.state, scope, call).await))
+    }
+
+    fn send<R: Send>(&self, prepared: PreparedCall<ShardParts, R>) -> PendingResponse<R> {
+        let (call, response) = prepared;
         match self.admin.send(call) {
             Ok(()) => Ok(response),
             Err(SendError::Full(_)) => Err(NoResponse::Busy),

@@ -76,7 +76,7 @@ impl Moves {
 
         let responses = join_all(image.staying().map(async |node| {
             let response = rpc.call_within(Target::Node(node), GetReport { request }, MOVE_REPORT_WAIT).await;
-            Some((node, response.ok()?.0))
+            Some((node, response.ok()?.report))
         }));
         responses.await.into_iter().flatten().collect()
     }

@@ -1,25 +1,24 @@
-//! The part of a report that one shard knows: its log, its replicas, its links and its partitions. Runs on every shard.
+//! One shard's part of the node's health report: the state of its log, replicas, links and partitions.
 
 use std::collections::BTreeSet;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
 use ouzel_broker_core::replica::Role;
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
-use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::{Caller, Fault, Reason, ReportRequest, SetStatus};
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{NodeId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
 
+use super::probes::{PROBE_WAIT, Probes};
 use super::reporter::Reporter;
 use super::{tables, waits};
 use crate::partitions::log::unreadable_chunks;
 use crate::peers::call::{Queue, ShardCall};
 use crate::peers::links::Peer;
 use crate::shard::forming;
-use crate::shard::probes::PROBE_WAIT;
 use crate::shard::report::ShardReport;
 use crate::shard::state::ShardState;
 
@@ -37,8 +36,8 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     let state = Rc::clone(&reporter.state);
     let request = call.0;
     let reached = timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, state.topics.reached(request.version));
-    let closed = closed_ports(&state, Duration::from_millis(request.probe_age_ms_max));
-    let (reached, closed, queried) = join3(reached, closed, queried_warnings(&state)).await;
+    let closed = closed_ports(&state, &reporter.probes, Duration::from_millis(request.probe_age_ms_max));
+    let (reached, closed, queue_warnings) = join3(reached, closed, reporter.queue_warnings()).await;
     let behind = reached.is_err().then_some(Fault::MetadataBehind);
     let faults = behind.into_iter().chain(closed).chain(faults(&state)).collect();
     let mut report = ShardReport {
@@ -55,17 +54,11 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     reporter.queues.report(&mut report);
     reporter.backups.report(&mut report);
     reporter.tiers.report(&mut report);
-    report.warnings.extend(queried);
+    report.warnings.extend(queue_warnings);
     report
 }
 
-/// Returns the warnings about share groups, unless their leaders are late.
-async fn queried_warnings(state: &ShardState) -> Vec<Finding> {
-    let Some(service) = state.query_service.get().and_then(Weak::upgrade) else { return Vec::new() };
-    timeout_at(&state.shard, state.shard.now() + PROBE_WAIT, service.warnings()).await.unwrap_or_default()
-}
-
-/// Returns whether an fsync of this shard's journal has just ended. The disk works then.
+/// Returns whether an fsync of this shard's journal has just finished, which proves that the disk works.
 pub(super) fn has_synced(state: &ShardState) -> bool {
     state.store.stats().synced_at.is_some_and(|at| state.shard.now() < at + PROBE_WAIT)
 }
@@ -91,7 +84,7 @@ pub(crate) fn backlog(state: &ShardState) -> Option<String> {
     (behind > 0).then(|| format!("shard {} is behind in {}", state.index, counted(behind, "replica set")))
 }
 
-/// Returns the faults that this shard knows without a probe. Those of partitions come last, because they may be many.
+/// Returns the faults that this shard knows without a probe. Partition faults come last, since there can be many.
 fn faults(state: &ShardState) -> Vec<Fault> {
     let image = state.topics.image();
     let mut faults = Vec::new();
@@ -119,12 +112,12 @@ fn sets_here<'a>(state: &ShardState, image: &'a MetadataImage) -> impl Iterator<
     image.sets().filter(move |(_, set)| set.nodes.contains(&state.node) && set.shard(shards) == state.index)
 }
 
-/// Returns whether this node should vote in a set. Further nodes follow the metadata without a vote.
+/// Returns whether this node should vote in a set. Other nodes follow the metadata without a vote.
 fn votes(state: &ShardState, image: &MetadataImage, set: SetId) -> bool {
     image.plan(set).voters.iter().any(|voter| voter.node() == state.node)
 }
 
-/// Returns the fault of a replica that should vote. Its leader's news may still be about an earlier disk of this node.
+/// Checks a replica that should vote. We cannot rely on its leader, which may not know yet that the disk was replaced.
 fn replica_fault(state: &ShardState, set: SetId) -> Option<Fault> {
     let Some(local) = state.replica(set) else { return Some(Fault::ReplicaBehind(set)) };
     let replica = local.state();
@@ -152,19 +145,19 @@ fn led(state: &ShardState) -> Vec<SetStatus> {
     statuses.filter(|status| status.leader == Some(state.node)).cloned().collect()
 }
 
-/// Probes this shard's share of the peer ports of all nodes that run. A link proves nothing about a port, because
-/// either side may have dialed.
-async fn closed_ports(state: &ShardState, age_max: Duration) -> Vec<Fault> {
+/// Probes this shard's share of the peer ports of all running nodes. A working link does not prove that a port is
+/// open, because either side may have dialed.
+async fn closed_ports(state: &ShardState, probes: &Probes, age_max: Duration) -> Vec<Fault> {
     let image = state.topics.image();
     let leaders = state.topics.leaders();
     let others = image.members().iter().filter(|(node, _)| **node != state.node && leaders.is_live(**node));
-    let probes = others.flat_map(|(node, member)| {
+    let checks = others.flat_map(|(node, member)| {
         let (host, ports) = member.registration.peer_address();
         let share = (0..).map(ShardIndex).zip(ports).skip(state.index.0.into()).step_by(state.links.len());
         share.map(move |(shard, port)| async move {
-            let is_open = state.probes.is_open((*node, shard), (host, *port), age_max).await;
+            let is_open = probes.is_open(Peer { node: *node, shard }, host, *port, age_max).await;
             (!is_open).then_some(Fault::Unreachable((*node, shard)))
         })
     });
-    join_all(probes).await.into_iter().flatten().collect()
+    join_all(checks).await.into_iter().flatten().collect()
 }
