@@ -43,11 +43,10 @@ use crate::shard::tasks::Tasks;
 pub(crate) struct Services {
     pub(crate) comparisons: Rc<Comparisons>,
     pub(crate) moves: Rc<Moves>,
-    pub(crate) tiers: Rc<Tiers>,
-    pub(crate) backups: Rc<Backups>,
     pub(crate) queues: Rc<Queues>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) transactions: Rc<Transactions>,
+    /// Also keeps the remaining services alive, which are only reached through calls.
     pub(crate) reporter: Rc<Reporter>,
 }
 
@@ -66,7 +65,6 @@ impl Services {
         let moves = Moves::start(state, member);
         let repair = Repair::start(state, member);
 
-        // Tiered storage and backups.
         let tiers = Tiers::start(state, tasks);
         let backups = Backups::start(state, &tiers, tasks);
 
@@ -88,7 +86,7 @@ impl Services {
             transactions: &transactions,
         };
         let reporter = Reporter::start(state, sources);
-        Rc::new(Self { comparisons, moves, tiers, backups, queues, groups, transactions, reporter })
+        Rc::new(Self { comparisons, moves, queues, groups, transactions, reporter })
     }
 
     /// Tells the services that the shard has applied new metadata, in which the topics in `deleted` no longer exist.
