@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::{LocalBoxFuture, join_all, ready};
 use ouzel_protocol::peer::{Caller, Destination, Hop, Payload, Request};
 use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, PartitionId, SetId, ShardIndex};
 use ouzel_runtime::timeout_at;
@@ -210,7 +210,7 @@ impl Rpc<'_> {
     async fn relay(self, call: Outgoing, caller: Caller) -> Result<Bytes, RpcError> {
         let state = self.state;
         if call.path == Path::Direct {
-            return Err(CallError::new(ErrorCode::InvalidRequest, "this call cannot be relayed").into());
+            return Err(not_relayable());
         }
         let Some(link) = state.peer_links.connected(call.to) else {
             let message = format!("node {} is not connected to node {}", state.node, call.to.node);
@@ -314,6 +314,10 @@ impl<'a> CallVisitor for Received<'a> {
         let body = body.bytes().clone();
         let caller = match hop {
             Hop::Direct => sender,
+            // Handlers rely on the caller of a direct call being the other end of the link, and no node relays to itself.
+            Hop::FromRelay(caller) if C::PATH == Path::Direct || caller.node == rpc.state.node => {
+                return ready(Err(not_relayable())).boxed_local();
+            }
             // A relay must not make a call from a plain link look authenticated.
             Hop::FromRelay(caller) => Caller { node: caller.node, is_plain: caller.is_plain || sender.is_plain },
             Hop::ToRelay(node) => {
@@ -322,6 +326,10 @@ impl<'a> CallVisitor for Received<'a> {
         };
         Box::pin(async move { Ok(rpc.dispatch(destination, C::decode(body)?, caller).await?.encode()) })
     }
+}
+
+fn not_relayable() -> RpcError {
+    CallError::new(ErrorCode::InvalidRequest, "this call cannot be relayed").into()
 }
 
 impl From<ShardGone> for CallError {

@@ -7,9 +7,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use ouzel_broker::StartError;
 use ouzel_broker_core::history::History;
 use ouzel_protocol::peer::{
-    Destination, Hello, Hop, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame, encode_frame,
+    Caller, Destination, Hello, Hop, Message, PEER_HEADER_BYTES, Payload, PeerHeader, Request, decode_frame,
+    encode_frame,
 };
-use ouzel_protocol::{FeatureLevel, MetadataVersion, NodeId, ReplicaId, ShardIndex};
+use ouzel_protocol::{ErrorCode, FeatureLevel, MetadataVersion, NodeId, ReplicaId, ShardIndex};
 
 use crate::nodes::Nodes;
 use crate::support;
@@ -53,6 +54,48 @@ fn a_lane_ends_if_the_other_one_does_not_come() {
         let _ = stream.write_all(&frames([Message::Ping]));
     }
     assert!(pings > 0, "the node took the lane");
+}
+
+#[test]
+fn a_request_with_an_impossible_route_gets_an_error() {
+    // Rows of `peers/calls.rs`. The first may be relayed, and the second may not.
+    const GET_MOVE_PROGRESS: u8 = 31;
+    const GET_METADATA: u8 = 3;
+    /// A length and a version. `GetMoveProgress` has no fields, so it skips them.
+    const BODY: &[u8] = &[8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+
+    let mut nodes = Nodes::new([1; 3]);
+    nodes.settle();
+    nodes.stop(1);
+    nodes.settle();
+    let address = nodes.broker(0).addresses().peer().expect("a peer port");
+    let relayed_from = |node| Hop::FromRelay(Caller { node: NodeId(node), is_plain: true });
+
+    for (call, shard, hop, expected) in [
+        (GET_MOVE_PROGRESS, 0, Hop::Direct, ErrorCode::None),
+        (GET_MOVE_PROGRESS, 0, Hop::ToRelay(NodeId(2)), ErrorCode::None),
+        (GET_MOVE_PROGRESS, 0, relayed_from(2), ErrorCode::None),
+        (GET_METADATA, 0, Hop::Direct, ErrorCode::None),
+        (u8::MAX, 0, Hop::Direct, ErrorCode::InvalidRequest),
+        (GET_MOVE_PROGRESS, 77, Hop::Direct, ErrorCode::ShardUnavailable),
+        (GET_MOVE_PROGRESS, 0, Hop::ToRelay(NodeId(77)), ErrorCode::RequestTimedOut),
+        (GET_MOVE_PROGRESS, 0, relayed_from(0), ErrorCode::InvalidRequest),
+        (GET_METADATA, 0, Hop::ToRelay(NodeId(2)), ErrorCode::InvalidRequest),
+        (GET_METADATA, 0, relayed_from(2), ErrorCode::InvalidRequest),
+    ] {
+        let id = ReplicaId::first(NodeId(1));
+        let hello = Message::Hello(Hello { replica: Some(id), ..hello_for(address) });
+        let destination = Destination::Shard(ShardIndex(shard));
+        let request = Message::Request(Request { id: 1, call, destination, hop, body: Payload::new(BODY) });
+        let mut stream = support::raw(address);
+        send(&mut stream, [hello, testimony(id), Message::Ping, request]);
+
+        let error = std::iter::from_fn(|| receive(&mut stream)).find_map(|message| match message {
+            Message::Response(response) => Some(response.error),
+            _ => None,
+        });
+        assert_eq!(error, Some(expected), "call {call} to shard {shard} as {hop:?}");
+    }
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, PartitionIndex, Topic
 use ouzel_runtime::timeout_at;
 
 use super::service::Moves;
-use crate::peers::call::{CallResult, Queue, ShardCall};
+use crate::peers::call::{CallResult, PeerCall, Queue, ShardCall};
 use crate::peers::calls::{GetDiskUse, GetReport, MOVE_REPORT_WAIT};
 use crate::requests::paced::offload_if;
 use crate::shard::calls::ShardGone;
@@ -75,7 +75,9 @@ impl Moves {
         let request = ReportRequest { version: MetadataVersion(0), probe_age_ms_max: u64::MAX };
 
         let responses = join_all(image.staying().map(async |node| {
-            let response = rpc.call_within(Target::Node(node), GetReport { request }, MOVE_REPORT_WAIT).await;
+            // This node is known to be running, so its own report is worth waiting for.
+            let limit = if node == self.state.node { GetReport::TIME_LIMIT } else { MOVE_REPORT_WAIT };
+            let response = rpc.call_within(Target::Node(node), GetReport { request }, limit).await;
             Some((node, response.ok()?.report))
         }));
         responses.await.into_iter().flatten().collect()

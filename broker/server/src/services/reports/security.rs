@@ -21,9 +21,11 @@ use crate::shard::state::ShardState;
 /// The security report of each node, or `None` for a node that did not respond.
 pub type SecurityReports = BTreeMap<NodeId, Option<FullSecurityReport>>;
 
-/// Collects the reports of all nodes. Unless `ca_test_s` is 0, each node first starts a test of the new CA.
+/// Collects the reports of all members. Unless `ca_test_s` is 0, each node first starts a test of the new CA.
 pub(crate) async fn reports(state: &ShardState, ca_test_s: u32) -> SecurityReports {
-    let responses = state.rpc().call_all_nodes(GetSecurityReport { ca_test_s }).await;
+    let mut responses = state.rpc().call_all_nodes(GetSecurityReport { ca_test_s }).await;
+    let image = state.topics.image();
+    responses.retain(|node, _| *node == state.node || image.members().contains_key(node));
     responses.into_iter().map(|(node, response)| (node, response.ok())).collect()
 }
 
