@@ -1,8 +1,8 @@
 //! The features of the broker, one folder for each.
 //!
 //! A service is a plain struct that owns the state of its feature on one shard. Its `start` function registers its call
-//! handlers and starts its background tasks, and [`Services::start`] starts all of them in order. A service imports only
-//! from the services below it, which `ci/deps` checks.
+//! handlers and starts its background tasks, and [`Services::start`] starts all of them in order. A service imports
+//! only from the services below it, which `ci/deps` checks.
 
 pub(crate) mod backups;
 pub(crate) mod comparisons;

@@ -18,7 +18,7 @@ structures! {
         violations: Vec<Violation>;
     }
 
-    /// The facts that a binary with feature level 7 adds to its report.
+    /// What a node knows about the progress of securing the cluster and of rotating its token.
     #[derive(Default)]
     SecurityDetails: extensible {
         /// The fingerprint of the token whose CA the node shows to clients. Empty if it has no token.

@@ -1,5 +1,5 @@
 //! The table of group settings: those of Kafka 4.4 for consumer groups and share groups, and ouzel's own. A new setting
-//! takes one row here, its rule in `rules.rs`, and a feature level. Constants only.
+//! takes one row here, its rule in `rules.rs`, and, after the first release, a feature level.
 
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::share::UNFINISHED_COUNT_MAX;

@@ -1,7 +1,7 @@
 //! Picks a third node to relay for each node whose link is down, so that one cut link does not split the cluster.
 //!
 //! Gossip and the metadata's Raft messages travel through the relay here, and `shard/rpc.rs` sends calls the same way.
-//! Records are never relayed, and a route never has more than one relay. Runs on shard 0.
+//! The replication of records is never relayed, and a route never has more than one relay. Runs on shard 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! What a call is: a typed request, the queue that carries it between shards, and the ways in which it can fail.
 //!
-//! A [`ShardCall`] stays on this node, so it needs no encoding and is defined next to its handler. A [`PeerCall`] can also
-//! go to another node, which makes it part of the wire protocol, so all of them are listed in `calls.rs`.
+//! A [`ShardCall`] stays on this node, so it needs no encoding and is defined next to its handler. A [`PeerCall`] can
+//! also go to another node, which makes it part of the wire protocol, so all of them are listed in `calls.rs`.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -32,8 +32,8 @@ pub(crate) trait PeerCall: ShardCall<Output = CallResult<Self::Response>> + Body
     const TIME_LIMIT: Duration;
 }
 
-/// The queue that carries a call between two shards. Each queue has its own credits, so that calls which wait for a long
-/// time, or for each other, cannot block the rest (rule T2).
+/// The queue that carries a call between two shards. Each queue has its own credits, so that calls which wait for a
+/// long time, or for each other, cannot block the rest (rule T2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Queue {
     /// Calls that finish soon.
@@ -49,8 +49,8 @@ pub(crate) enum Queue {
 /// The links that a call may use to reach another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Path {
-    /// Only this shard's own link to the target shard. Records go this way, because they would crowd out the traffic of
-    /// any shard or node that they passed through.
+    /// Only this shard's own link to the target shard. Copies of a replica's records go this way, because they would
+    /// crowd out the traffic of any shard or node that they passed through.
     Direct,
     /// Any link to the target node, or a relay through a third node if there is none.
     Any,

@@ -1,7 +1,7 @@
 //! The table of all calls between nodes.
 //!
-//! To add a call, add a row here and register its handler when your service starts. A node refuses to start if a row has
-//! no handler. `shard/rpc.rs` carries the calls, and `call.rs` explains the columns.
+//! To add a call, add a row here and register its handler when your service starts. A node refuses to start if a row
+//! has no handler. `shard/rpc.rs` carries the calls, and `call.rs` explains the columns.
 
 use std::time::Duration;
 

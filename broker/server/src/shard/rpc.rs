@@ -10,8 +10,8 @@
 //! 3. the links of shard 0, which is connected to every node;
 //! 4. a relay through a third node, so that one cut link does not make a running node look dead.
 //!
-//! Calls that carry records only take the first way (see [`Path`]). Produce batches, fetches and Raft messages do not
-//! come through here at all, because they are the hot path.
+//! Calls that copy a replica's records only take the first way (see [`Path`]). Produce batches, fetches and Raft
+//! messages do not come through here at all, because they are the hot path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -314,7 +314,8 @@ impl<'a> CallVisitor for Received<'a> {
         let body = body.bytes().clone();
         let caller = match hop {
             Hop::Direct => sender,
-            // Handlers rely on the caller of a direct call being the other end of the link, and no node relays to itself.
+            // Handlers rely on the caller of a direct call being the other end of the link, and no node relays to
+            // itself.
             Hop::FromRelay(caller) if C::PATH == Path::Direct || caller.node == rpc.state.node => {
                 return ready(Err(not_relayable())).boxed_local();
             }

@@ -138,7 +138,10 @@ fn testimony(id: ReplicaId) -> Message {
 
 fn frames(messages: impl IntoIterator<Item = Message>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    messages.into_iter().for_each(|mut message| encode_frame(&mut message, &mut bytes));
+    for mut message in messages {
+        encode_frame(&mut message, &mut bytes);
+        message.payloads().for_each(|payload| bytes.extend_from_slice(payload.bytes()));
+    }
     bytes
 }
 

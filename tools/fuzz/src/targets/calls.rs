@@ -1,5 +1,5 @@
-//! The bodies of the calls about transactions and share groups. Each type puts several bodies one after another, so that
-//! one target covers all their decoders.
+//! The bodies of the calls about transactions and share groups. Each type puts several bodies one after another, so
+//! that one target covers all their decoders.
 
 use ouzel_protocol::peer::{
     DeadLetterBatch, FoundOffset, LoadShareRequest, LoadedShare, MarkersRequest, ResolveRequest, StoreShareRequest,
