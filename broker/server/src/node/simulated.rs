@@ -28,7 +28,7 @@ use crate::peers::reports::{LogQuery, PartitionLog, TopicsReport};
 use crate::requests::change_log::Requester;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::backups;
-use crate::services::comparisons::Replicas;
+use crate::services::comparisons::replicas::Replicas;
 use crate::services::moves::unclean_election;
 use crate::services::reports::logs::{self, LogSource};
 use crate::services::reports::scope::{Responses, Scope, gather};

@@ -7,14 +7,14 @@
 mod background;
 mod handlers;
 pub(crate) mod remaining;
-mod replicas;
+pub(crate) mod replicas;
 mod service;
 mod verification_report;
 mod verifications;
 
 use std::rc::Rc;
 
-pub(crate) use self::replicas::{Replicas, StopReason};
+pub(crate) use self::replicas::StopReason;
 pub(crate) use self::service::Comparisons;
 pub use self::verification_report::{NodeDifference, VerificationReport};
 pub use self::verifications::VerificationOptions;
