@@ -16,6 +16,8 @@ NODE_FAULTS = "--rounds 5 --node-faults kill,stop,term,power-cut,blackout"
 # The modules of ci/tests/security that have a step of their own. The timed ones judge a rate or a deadline.
 TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
 SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
+# This test switches on a mutation, which only the dev build has.
+TIER_MUTATION = "a_log_start_that_no_tier_covers"
 ECOSYSTEM = {
     **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry")},
     **{tool: f"test_counting.py -k {tool}" for tool in ("faust", "quix")},
@@ -98,7 +100,8 @@ WAITING = [
     on_release("backup-rounds", 90, "ci/pytest ci/tests/backups/test_rounds.py -m slow"),
     on_release("restore", 90, "ci/pytest ci/tests/backups/test_restore.py ci/tests/backups/test_disaster.py -m 'slow or full'"),
     on_release("bucket", 200, "ci/pytest ci/tests/bucket -m 'slow or full'"),
-    on_release("tiers", 120, "ci/pytest ci/tests/tiers -m 'slow or full'"),
+    on_release("tiers", 120, f"ci/pytest ci/tests/tiers -m 'slow or full' -k 'not {TIER_MUTATION}'"),
+    on_dev("tiers-mutation", 40, f"ci/pytest ci/tests/tiers -k {TIER_MUTATION}"),
     on_release("log-life", 60, f"ci/pytest ci/tests/test_log_life.py {UNTIMED}"),
     on_release("outage", 120, "ci/pytest ci/tests/outage -n 2"),
     on_release("shortage", 250, "ci/pytest ci/tests/shortage"),
