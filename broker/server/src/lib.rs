@@ -1,8 +1,8 @@
 //! The broker: its shards, and the path of a request from a socket to storage and to other nodes.
 //!
-//! One shard is one thread with one ring. Shards share no partition and send each other messages. Rules that need no
-//! I/O belong to `ouzel_broker_core`, `ouzel_groups` and `ouzel_transactions`, files to `ouzel_storage`, and HTTP to
-//! `ouzel_admin`.
+//! A shard is one thread with its own io_uring. Each partition belongs to a single shard, so shards send each other
+//! messages instead of taking locks. Logic that needs no I/O lives in `ouzel_broker_core`, `ouzel_groups` and
+//! `ouzel_transactions`, while `ouzel_storage` owns the files and `ouzel_admin` serves HTTP.
 //!
 //! The folders are layers. Each imports only from those below it; `ci/deps` checks this.
 //!
@@ -16,8 +16,8 @@
 //! | `cluster` | Joins a cluster, starts replicas and links, applies their entries, and spreads who leads. |
 //! | `shard` | Holds the state that most code needs, and carries calls to other shards and nodes. |
 //! | `replication` | Connects a replica to the journal and to the links. |
-//! | `peers` | Carries messages to the shards of other nodes. |
-//! | `startup` | Locks the data directory and binds the listeners. Names the reasons why a start fails. |
+//! | `peers` | Carries messages to the shards of other nodes, and defines the calls between them. |
+//! | `startup` | Locks the data directory and binds the listeners. Defines the errors of a failed start. |
 //! | `config` | Holds the settings, and derives the configuration of each shard. |
 //! | `net` | Holds addresses, the transport with TLS, and the tables of open connections. |
 //! | `memory` | Divides memory among shards, connections, requests and principals. |

@@ -1,5 +1,5 @@
-//! A queue with one task that serves it, first in, first out. The task starts with the first item and ends with the
-//! connection, so that requests need no tasks of their own. Lives on the connection's shard.
+//! A first-in, first-out queue that a single task works through, so that a connection does not need a task for each
+//! request. The task starts with the first item and ends with the connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

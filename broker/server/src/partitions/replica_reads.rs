@@ -1,5 +1,7 @@
-//! Both sides of the call for records that are damaged on the asker's disk. A repair asks, and so does a reader, which
-//! therefore never waits for the repair.
+//! Reads records from another replica when they are damaged on this disk, and serves such reads for other nodes.
+//!
+//! A repair uses this to replace the damaged records. A fetch that runs into the damage uses it too, so consumers do
+//! not have to wait for the repair.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

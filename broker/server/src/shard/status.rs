@@ -1,5 +1,5 @@
-//! Describes a shard: its state in a word and its counters by name. The counters are kept elsewhere. Lives on every
-//! shard.
+//! Builds a shard's row in the node status: whether its log is online, and its counters by name. The counters
+//! themselves are kept by the store and by `metrics.rs`.
 
 use std::collections::BTreeMap;
 

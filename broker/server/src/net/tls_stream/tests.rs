@@ -1,3 +1,5 @@
+//! Tests of the TLS stream.
+
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::SystemTime;
