@@ -130,6 +130,20 @@ def test_reads_of_old_records_keep_to_the_background_budget(request, broker, cli
     assert time.monotonic() - started > 3
 
 
+def test_the_scrub_reads_a_megabyte_a_second_even_if_batches_are_large(testbed):
+    batch_bytes = 900_000
+    node = testbed.ouzel(settings={"log.retention.check.interval.ms": 100})
+    node.run("topic", "create", "large", "--partitions", 1)
+    assert produce(kafka.Client(node.bootstrap), "large", 40, batch_bytes * b"x") == list(range(40))
+    node.stop()
+
+    # The first scrub begins right after a start.
+    started = time.monotonic()
+    node.start()
+    assert until(True, lambda: node.metric("ouzel_scrubbed_bytes_total") >= 6 * batch_bytes, WITHIN_S)
+    assert node.metric("ouzel_scrubbed_bytes_total") <= (time.monotonic() - started + 2) * 2**20
+
+
 def produce(client, topic, count, value=VALUE, partition=0, keys=(None,)):
     """Produces records with the current time, which get the keys in turn. Returns their offsets, or their errors."""
     records = [{"value": value, "key": keys[index % len(keys)], "partition": partition} for index in range(count)]

@@ -235,10 +235,16 @@ pub(crate) const UNREADABLE_COUNT_MAX: usize = 64;
 pub(crate) const SKIPPED_READ_COUNT_MAX: usize = 1024;
 /// Bytes that the scrub reads at once.
 pub(crate) const SCRUB_BYTES: usize = 256 * 1024;
-/// Pause after [`SCRUB_BYTES`]. The scrub reads about 1 MiB/s on each shard.
-pub(crate) const SCRUB_STEP: Duration = Duration::from_millis(250);
+/// The rate at which each shard scrubs its records, or reads them for a background comparison.
+const SCRUB_BYTES_PER_SECOND: f64 = 1024.0 * 1024.0;
 /// Pause between two scrubs of all partitions.
 pub(crate) const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns the pause that keeps a background read of this size within [`SCRUB_BYTES_PER_SECOND`].
+pub(crate) fn scrub_pause(read_bytes: u64) -> Duration {
+    Duration::from_secs_f64(read_bytes as f64 / SCRUB_BYTES_PER_SECOND)
+}
+
 /// Time until a damaged partition is compacted again.
 pub(crate) const COMPACTION_RETRY: Duration = Duration::from_secs(3600);
 /// Partitions that retention checks before other tasks run. They take a few microseconds.

@@ -60,6 +60,7 @@ async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end
         tracing::warn!(shard = state.index.0, partition = id.0, %error, "scrubbing could not list a partition's files");
     }
     while from < end {
+        let bytes_before = state.store.stats().scrubbed_bytes;
         match state.store.scrub(id, from, limits::SCRUB_BYTES).await {
             Ok(Some(next)) => from = next,
             // The end of the partition, or it was dropped meanwhile.
@@ -72,7 +73,10 @@ async fn scrub(state: &ShardState, id: PartitionId, Range { start: mut from, end
                 return false;
             }
         }
-        if state.stops_within(limits::SCRUB_STEP).await {
+
+        // A read takes at least one whole batch, so it may be much larger than we asked for.
+        let read_bytes = state.store.stats().scrubbed_bytes - bytes_before;
+        if state.stops_within(limits::scrub_pause(read_bytes.max(limits::SCRUB_BYTES as u64))).await {
             return true;
         }
     }

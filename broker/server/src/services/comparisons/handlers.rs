@@ -78,7 +78,7 @@ impl Comparisons {
         let read_bytes = read.as_ref().map_or(limits::SCRUB_BYTES as u64, |response| response.read_bytes);
 
         if let Some(permit) = permit {
-            let pause = limits::SCRUB_STEP.mul_f64(read_bytes as f64 / limits::SCRUB_BYTES as f64).max(PAUSE_MIN);
+            let pause = limits::scrub_pause(read_bytes).max(PAUSE_MIN);
             let shard = state.shard.clone();
             state.shard.spawn(async move {
                 shard.sleep(pause).await;
