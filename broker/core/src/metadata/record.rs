@@ -152,6 +152,10 @@ structures! {
 }
 
 impl Record {
+    /// An upper bound for the encoded size of a topic's record: 17 bytes for each partition, two lists of throttled
+    /// replicas, and room for the rest.
+    pub const TOPIC_BYTES_MAX: usize = 17 * PLACEMENT_COUNT_MAX + 2 * limits::CONFIG_LIST_BYTES_MAX + 16 * 1024;
+
     /// Returns the id of the topic that the record changes; `None` if it changes something else.
     pub fn topic_id(&self) -> Option<TopicId> {
         match self {
@@ -324,6 +328,30 @@ mod tests {
             let mut padded = bytes;
             padded.push(0);
             assert!(Record::decode(&padded).is_err());
+        }
+    }
+
+    #[test]
+    fn the_largest_topic_fits_the_bound_of_its_record() {
+        let list = "0:1,".repeat(limits::CONFIG_LIST_BYTES_MAX / 4) + "0:1";
+        let throttles = ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+        let config = TopicConfig::from_entries(throttles.map(|key| (key, list.as_str()))).expect("legal");
+
+        // A partition has either a leader or a replica set.
+        for (leader, set) in [(Some(NodeId(0)), None), (None, Some(SetId(1)))] {
+            let placement =
+                Placement { partition_id: PartitionId(0), shard: ShardIndex(0), leader, set, is_pinned: true };
+            let record = Record::TopicCreated {
+                topic_id: TopicId(1),
+                name: "x".repeat(249),
+                replication_factor: 1,
+                config: config.clone(),
+                leader_epoch: LeaderEpoch(0),
+                partitions: vec![placement; PLACEMENT_COUNT_MAX],
+                holder: Holder::UNKNOWN,
+            };
+            // The other settings and the holder need some room too.
+            assert!(record.encode().len() + 8 * 1024 <= Record::TOPIC_BYTES_MAX);
         }
     }
 

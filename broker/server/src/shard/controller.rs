@@ -36,10 +36,7 @@ const ROOM_FOR_FREEING_BYTES: u64 = METADATA_STEP_BYTES / 4;
 
 // A turn takes messages until it has enough commands. The last message may contain as many again.
 const _: () = assert!(2 * limits::CHANGE_COUNT_MAX <= core_limits::ENTRY_RECORD_COUNT_MAX);
-/// Upper bound for the bytes of a record: 17 for each partition, two lists of throttled replicas, and the rest.
-const RECORD_BYTES_MAX: usize =
-    17 * core_limits::TOPIC_PARTITION_COUNT_MAX as usize + 2 * core_limits::CONFIG_LIST_BYTES_MAX + 16 * 1024;
-const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * RECORD_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
+const _: () = assert!(2 * limits::CHANGE_COUNT_MAX * Record::TOPIC_BYTES_MAX <= METADATA_PAYLOAD_BYTES_MAX);
 
 /// Changes that are decided but not durable yet.
 pub(crate) struct PendingChanges {
