@@ -49,6 +49,13 @@ structures! {
         /// The number of partitions whose records were deleted before the backup could pack them (rule K6).
         overtaken_count: u32;
     }
+
+    /// What the balancer needs to know about one node.
+    NodeUsage: extensible {
+        disk: DiskUse;
+        /// `None` until the node has measured its traffic for long enough.
+        traffic: Option<TrafficReport>;
+    }
 }
 
 /// Work that needs the type of a call, but knows only its number.
@@ -155,7 +162,7 @@ calls! {
     33: AwaitRecords { request: ArriveRequest } -> (),
         Control, Any, Requests, FREEZE_TIME_MAX;
     /// Asks a node for its largest partitions, and for its traffic once it has measured enough.
-    34: GetDiskUse {} -> (DiskUse, Option<TrafficReport>),
+    34: GetUsage {} -> NodeUsage,
         Control, Any, Requests, MOVE_REPORT_WAIT;
     /// Asks a node where its replicas end, including the entries that it has stored but not applied.
     35: GetSurvivingOffsets { request: MoveRequest } -> Vec<(PartitionId, SurvivingReplica)>,

@@ -55,7 +55,7 @@ impl Moves {
         routes.add(self, Self::await_records);
         routes.add(self, Self::finish_arrival);
 
-        routes.add(self, Self::get_disk_use);
+        routes.add(self, Self::get_usage);
         routes.add(self, Self::get_partition_sizes);
         routes.add(self, Self::begin_traffic_period);
 

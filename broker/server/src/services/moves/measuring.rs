@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ouzel_broker_core::planner::Usage;
-use ouzel_broker_core::traffic::{BUSIEST_COUNT_MAX, ByteCounts, PERIOD_COUNT, TrafficMeter, TrafficReport};
+use ouzel_broker_core::traffic::{BUSIEST_COUNT_MAX, ByteCounts, PERIOD_COUNT, TrafficMeter};
 use ouzel_broker_core::{ClusterKey, Command};
 use ouzel_protocol::peer::{Caller, DiskUse, NodeReport, ReportRequest};
 use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, PartitionIndex, TopicId};
@@ -16,7 +16,7 @@ use ouzel_runtime::timeout_at;
 
 use super::service::Moves;
 use crate::peers::call::{CallResult, PeerCall, Queue, ShardCall};
-use crate::peers::calls::{GetDiskUse, GetReport, MOVE_REPORT_WAIT};
+use crate::peers::calls::{GetReport, GetUsage, MOVE_REPORT_WAIT, NodeUsage};
 use crate::requests::paced::offload_if;
 use crate::shard::calls::ShardGone;
 use crate::shard::metadata_changes::propose;
@@ -55,12 +55,12 @@ impl Moves {
         let rpc = self.state.rpc();
         let image = self.state.topics.image();
         let nodes = image.members().keys();
-        let responses = join_all(nodes.clone().map(|node| rpc.call(Target::Node(*node), GetDiskUse {}))).await;
+        let responses = join_all(nodes.clone().map(|node| rpc.call(Target::Node(*node), GetUsage {}))).await;
 
         let mut usage = Usage { reports: self.node_reports().await, ..Usage::default() };
         for (&node, response) in nodes.zip(responses) {
-            let Ok((sizes, traffic)) = response else { continue };
-            usage.disks.insert(node, sizes);
+            let Ok(NodeUsage { disk, traffic }) = response else { continue };
+            usage.disks.insert(node, disk);
             if let Some(traffic) = traffic {
                 usage.traffic.insert(node, traffic);
             }
@@ -83,17 +83,14 @@ impl Moves {
         responses.await.into_iter().flatten().collect()
     }
 
-    pub(super) async fn get_disk_use(
-        self: Rc<Self>,
-        _: GetDiskUse,
-        _: Caller,
-    ) -> CallResult<(DiskUse, Option<TrafficReport>)> {
+    pub(super) async fn get_usage(self: Rc<Self>, _: GetUsage, _: Caller) -> CallResult<NodeUsage> {
         let mut sizes = self.state.rpc().call_all_shards(GetPartitionSizes).await?.concat();
         let stored_bytes = sizes.iter().map(|(_, bytes)| bytes).sum();
 
         sizes.sort_unstable_by_key(|(id, bytes)| (Reverse(*bytes), *id));
         sizes.truncate(LARGEST_COUNT_MAX);
-        Ok((DiskUse { stored_bytes, largest: sizes }, self.traffic_report.borrow().clone()))
+        let disk = DiskUse { stored_bytes, largest: sizes };
+        Ok(NodeUsage { disk, traffic: self.traffic_report.borrow().clone() })
     }
 
     pub(super) async fn get_partition_sizes(
