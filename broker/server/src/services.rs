@@ -46,8 +46,11 @@ pub(crate) struct Services {
     pub(crate) queues: Rc<Queues>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) transactions: Rc<Transactions>,
-    /// Also keeps the remaining services alive, which are only reached through calls.
     pub(crate) reporter: Rc<Reporter>,
+    // These are only reached through their routes, which do not keep them alive.
+    _repair: Rc<Repair>,
+    _tiers: Rc<Tiers>,
+    _backups: Rc<Backups>,
 }
 
 impl Services {
@@ -86,7 +89,17 @@ impl Services {
             transactions: &transactions,
         };
         let reporter = Reporter::start(state, sources);
-        Rc::new(Self { comparisons, moves, queues, groups, transactions, reporter })
+        Rc::new(Self {
+            comparisons,
+            moves,
+            queues,
+            groups,
+            transactions,
+            reporter,
+            _repair: repair,
+            _tiers: tiers,
+            _backups: backups,
+        })
     }
 
     /// Tells the services that the shard has applied new metadata, in which the topics in `deleted` no longer exist.

@@ -117,7 +117,7 @@ fn read_outcomes(response: &[u8], count: usize) -> Result<(MetadataVersion, Outc
 /// Handles a proposal of any node, including this one.
 pub(super) async fn decide_commands(member: Rc<ShardPeers>, call: ProposeCommands, caller: Caller) -> CallResult<Raw> {
     let state = &member.state;
-    if caller.node != state.node && call.commands.len() > CHANGE_COUNT_MAX {
+    if call.commands.len() > CHANGE_COUNT_MAX {
         let message = format!("a proposal can have at most {CHANGE_COUNT_MAX} commands");
         return Err(CallError::new(ErrorCode::InvalidRequest, message));
     }
