@@ -1,6 +1,7 @@
 """Three nodes get ouzel-next one at a time, and raise the feature level. Then a new node replaces an old one."""
 import pytest
 
+from harness import command, namespaces, network, nodes
 from harness.results import until
 from harness.runbook import Section
 from tests.elastic.operation import ENDED_WITHIN_S, Operation
@@ -16,6 +17,49 @@ def test_a_cluster_is_upgraded_under_load(testbed, binary, next_binary, seed):
     upgrade = Upgrade(testbed, binary, 3, seed)
     with upgrade.under_load():
         upgrade.operate(next_binary)
+
+
+def test_an_upgrade_does_not_call_a_node_behind_a_cut_link_down(testbed, binary, next_binary):
+    def upgrade_with_cut_link():
+        network.create_bridge()
+        with HostedCluster(binary, testbed.directory, 3) as cluster, network.Firewall() as firewall:
+            for node in cluster.nodes:
+                node.binary = next_binary
+            cluster.restart_in_turn()
+            cluster.wait_for_preferred_leaders()
+
+            [leader] = [cluster.node(one["leader"]) for one in cluster.nodes[0].replica_sets() if one["id"] == nodes.METADATA_SET]
+            separated, relay = cluster.others(leader)
+            firewall.separate([leader], [separated])
+            assert until(True, lambda: "cannot reach" in leader.ask("status", within_s=ENDED_WITHIN_S)[1])
+
+            expected = f"node {separated.id} is running, but node {leader.id} cannot connect to it"
+            assert until(True, lambda: expected in relay.ask("upgrade", within_s=ENDED_WITHIN_S)[1])
+
+    assert command.prepared("install_programs", "nft:nftables")
+    namespaces.isolated(upgrade_with_cut_link)
+
+
+class HostedNode(nodes.Node):
+    """A node in a network namespace of its own."""
+
+    def __init__(self, binary, directory, earlier):
+        super().__init__(binary, directory, earlier)
+        self.interface = network.Interface(self.id, directory)
+        self.ip = self.interface.ip
+        self.admin, self.native, self.peer = (f"{self.ip}:{port}" for port in (9191, 9192, 9492))
+        self.join(earlier)
+
+    @property
+    def bootstrap(self):
+        return f"{self.ip}:{self.port}"
+
+    def command(self):
+        return [*self.interface.enter, *super().command(), "--advertise", self.ip, "--insecure"]
+
+
+class HostedCluster(nodes.Cluster):
+    node_kind = HostedNode
 
 
 class Upgrade(Operation):

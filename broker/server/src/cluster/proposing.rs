@@ -193,8 +193,13 @@ fn check(member: &ShardPeers, command: &Command) -> Result<(), (ErrorCode, Strin
 fn check_level(member: &ShardPeers, level: FeatureLevel) -> Result<(), (ErrorCode, String)> {
     let state = &member.state;
     let image = state.topics.image();
+    let leaders = state.topics.leaders();
     for node in image.members().keys().filter(|node| **node != state.node && level > image.level()) {
-        let reason = match member.levels.borrow().get(node).filter(|_| state.topics.leaders().linked.contains(node)) {
+        let reason = match member.levels.borrow().get(node).filter(|_| leaders.linked.contains(node)) {
+            None if leaders.relayed.contains(node) => format!(
+                "node {node} is running, but node {} cannot connect to it to check its version: fix the network",
+                state.node
+            ),
             None if image.traits(*node).departure == Some(Decommission::Removal) => continue,
             None => format!("node {node} is down, so its version is unknown: start it, or remove it"),
             Some(theirs) if *theirs < level => {
