@@ -157,7 +157,7 @@ def restore_s(trial, units):
     trial.machine.settle()
 
     begun = time.monotonic()
-    measuring.run([node.binary, "cluster", "recover", "--from", trial.url, "--data-dir", os.path.join(trial.directory, "restored", "data")])
+    measuring.run([node.binary, "backup", "restore", "--from", trial.url, "--data-dir", os.path.join(trial.directory, "restored", "data")])
     trial.serve(trial.settings, "restored").run("consume", "old", "--from", "earliest", "--count", 1, "--format", "%o")
     return time.monotonic() - begun
 

@@ -18,7 +18,7 @@ const _: () = assert!(BATCH_HEADER_BYTES < BATCH_BYTES_DEFAULT);
 const LENGTH_COUNTS_FROM: usize = 12;
 
 /// The first byte that the CRC covers: the attributes.
-const CRC_COVERS_FROM: usize = 21;
+pub(crate) const CRC_COVERS_FROM: usize = 21;
 
 /// The smallest value of the length field: a header and no records.
 const BATCH_LENGTH_MIN: usize = BATCH_HEADER_BYTES - LENGTH_COUNTS_FROM;
@@ -399,6 +399,14 @@ pub fn with_max_timestamp(header: &BatchHeader, batch: &[u8], max_timestamp: i64
     let header = BatchHeader { max_timestamp, ..*header };
     let of_header = crc::crc32c(&header.to_bytes()[CRC_COVERS_FROM..]);
     BatchHeader { crc: crc::crc32c_append(of_header, batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()), ..header }
+}
+
+/// Returns the header that `batch` gets without its producer and its transaction. It has a new CRC.
+#[must_use]
+pub fn without_producer(header: &BatchHeader, batch: &[u8]) -> BatchHeader {
+    let attributes = header.attributes & !attributes::TRANSACTIONAL;
+    let header = BatchHeader { attributes, producer_id: -1, producer_epoch: -1, base_sequence: -1, ..*header };
+    with_max_timestamp(&header, batch, header.max_timestamp)
 }
 
 /// Replaces the attributes of a whole batch, and its CRC. Returns the new header.

@@ -15,7 +15,7 @@ mod security;
 mod share_calls;
 mod transaction_calls;
 
-pub use backups::{BackupStatus, CutId, CutRequest, PackId, PackOutcome, PackRange, PackRequest, PartitionCut, Piece};
+pub use backups::{CutId, CutRequest, CutResponse, PackId, PackOutcome, PackRange, PackRequest, PartitionCut, Piece};
 pub use compacted::{CompactedPartition, CompactedRequest, CompactedResponse};
 pub use copy::{CopyRequest, CopyResponse, ListRequest, LiveProducer, ProducersRequest};
 pub use digests::{Difference, Digest, DigestRequest, DigestResponse, Verdict};

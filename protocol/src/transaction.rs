@@ -151,6 +151,13 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// A marker that belongs to no transaction. It takes the last offset of a restored partition if no record does.
+    pub const FILLER: Self = Self {
+        producer: ProducerIdentity { id: ProducerId(TRANSACTIONAL_ID_BIT), epoch: ProducerEpoch(0) },
+        outcome: Outcome::Commit,
+        number: None,
+    };
+
     /// Returns the batch and its header. The timestamp is in milliseconds since 1970.
     #[must_use]
     pub fn to_batch(self, coordinator_epoch: LeaderEpoch, timestamp: i64) -> (BatchHeader, Vec<u8>) {

@@ -104,6 +104,12 @@ impl Store {
         self.0.config.may_write_directly(bytes)
     }
 
+    /// Returns the offset that the next batch of a partition will get, if this shard leads it.
+    pub fn next_offset(&self, partition: &PartitionHandle) -> Offset {
+        let partition = partition.0.borrow();
+        partition.staged.map_or(partition.end_offset, |(_, end)| end.max(partition.end_offset))
+    }
+
     /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
     /// been applied or staged here.
     ///

@@ -32,8 +32,42 @@ pub struct NewBackup {
 pub struct RequestedBackup {
     pub id: u64,
     pub is_done: bool,
+    pub number: Option<u64>,
     pub time_ms: Option<i64>,
+    /// The time before which the cluster does not delete the backup.
+    pub expires_ms: Option<i64>,
     /// The partitions that are incomplete because records were deleted during the backup.
     pub overtaken_partitions: u32,
+    /// The partitions that were unavailable, and only have the records of earlier backups.
+    pub stale_partitions: u32,
+    /// The transaction coordinators whose transactions may be incomplete.
+    pub unpaused_coordinators: u32,
+    pub error: Option<String>,
+}
+
+/// The newest backups of the cluster.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Backups {
+    /// The newest one is first.
+    pub backups: Vec<Backup>,
+    /// The number of older backups that are not listed.
+    pub left_out: usize,
+}
+
+/// A backup in the bucket. If it has an `error`, only its number and its times are known.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
+pub struct Backup {
+    pub number: u64,
+    pub time_ms: i64,
+    /// The time before which the cluster does not delete the backup.
+    pub expires_ms: i64,
+    pub topics: Option<u32>,
+    pub partitions: Option<u32>,
+    pub packed_bytes: Option<u64>,
+    pub tiered_bytes: Option<u64>,
+    /// The fingerprint of the token that decrypts its users, ACLs and quotas.
+    pub token: Option<String>,
+    /// What the backup is missing.
+    pub warnings: Vec<String>,
     pub error: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! On-demand backups, for `ouzel backup create`. A backup can take longer than an HTTP request may, so one request
-//! starts it and later ones wait for the result. Shard 0 does the work.
+//! Lists the backups for the console, and makes one for `ouzel backup create`. A backup can take longer than an HTTP
+//! request may, so one request starts it and later ones wait for the result. Shard 0 does the work.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::extract::State;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{MadeBackup, NoResponse};
+use ouzel_broker::admin::{DescribedBackup, MadeBackup, NoResponse};
 use tokio::time::timeout;
 
 use super::gate::HttpClient;
@@ -19,6 +19,10 @@ use super::{Admin, bucket};
 const BACKUP_REQUEST_COUNT_MAX: usize = 16;
 /// Time for which a response waits for the outcome.
 const OUTCOME_WAIT: Duration = Duration::from_secs(1);
+/// The most backups in a list. Each one costs a request to the bucket.
+const LISTED_COUNT_MAX: usize = 100;
+/// How long a list may take.
+const LIST_WAIT: Duration = Duration::from_secs(8);
 
 /// A backup, or the reason why it failed.
 type Outcome = Shared<BoxFuture<'static, Result<MadeBackup, String>>>;
@@ -26,6 +30,36 @@ type Outcome = Shared<BoxFuture<'static, Result<MadeBackup, String>>>;
 /// The last requests, by their rising ids.
 #[derive(Debug, Default)]
 pub(super) struct Requests(Mutex<BTreeMap<u64, Outcome>>);
+
+pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Backups> {
+    if admin.bucket.is_none() {
+        return Err(bucket::absent());
+    }
+
+    let response = admin.broker.shards().first().ok_or(NoResponse::Gone)?.backups(LISTED_COUNT_MAX)?;
+    let listed = match timeout(LIST_WAIT, response).await {
+        Ok(listed) => listed.map_err(|_| NoResponse::Gone)?,
+        Err(_) => Err("the bucket did not respond in time".to_owned()),
+    };
+    let (backups, left_out) = listed.map_err(|why| HttpError::unavailable("cannot list the backups", why))?;
+    Ok(Json(api::Backups { backups: backups.into_iter().map(row).collect(), left_out }))
+}
+
+fn row(DescribedBackup { listed, header }: DescribedBackup) -> api::Backup {
+    let known = header.as_ref().ok();
+    api::Backup {
+        number: listed.label.number,
+        time_ms: listed.label.time_ms,
+        expires_ms: listed.label.expires_ms,
+        topics: known.map(|header| header.topic_count),
+        partitions: known.map(|header| header.partition_count),
+        packed_bytes: known.map(|header| header.packed_bytes),
+        tiered_bytes: known.map(|header| header.tiered_bytes),
+        token: known.and_then(|header| header.token.clone()),
+        warnings: known.map(|header| header.omissions.warnings("the backup")).unwrap_or_default(),
+        error: header.err(),
+    }
+}
 
 pub(super) async fn begin(
     State(admin): State<Arc<Admin>>,
@@ -56,11 +90,16 @@ pub(super) async fn report(
 
     let outcome = timeout(OUTCOME_WAIT, outcome).await.ok();
     let made = outcome.clone().and_then(Result::ok);
+    let omissions = made.map(|made| made.omissions).unwrap_or_default();
     Ok(Json(api::RequestedBackup {
         id,
         is_done: outcome.is_some(),
-        time_ms: made.map(|made| made.time_ms),
-        overtaken_partitions: made.map_or(0, |made| made.overtaken_count),
+        number: made.map(|made| made.label.number),
+        time_ms: made.map(|made| made.label.time_ms),
+        expires_ms: made.map(|made| made.label.expires_ms),
+        overtaken_partitions: omissions.overtaken_count,
+        stale_partitions: omissions.stale_count,
+        unpaused_coordinators: omissions.unpaused_count,
         error: outcome.and_then(Result::err),
     }))
 }
@@ -93,6 +132,8 @@ impl Requests {
 mod tests {
     use std::future::{pending, ready};
 
+    use ouzel_broker::admin::{BackupLabel, Omissions};
+
     use super::*;
 
     #[test]
@@ -100,7 +141,7 @@ mod tests {
         let requests = Requests::default();
         let add_running = || requests.add(|| Ok(pending().boxed().shared())).ok();
         let oldest = add_running().expect("room");
-        let made = MadeBackup { time_ms: 7, overtaken_count: 0 };
+        let made = MadeBackup { label: BackupLabel::default(), omissions: Omissions::default() };
         assert_eq!(requests.add(|| Ok(ready(Ok(made)).boxed().shared())).ok(), Some(oldest + 1));
 
         assert_eq!(std::iter::from_fn(add_running).take(100).count(), BACKUP_REQUEST_COUNT_MAX - 1);

@@ -36,7 +36,7 @@ pub(super) async fn describe(State(admin): State<Arc<Admin>>) -> HandlerResult<a
 /// Returns the description of the bucket, if this node has one. Only the `first` shard knows the backups.
 pub(super) fn of(admin: &Admin, view: &View, first: Option<&ShardSnapshot>) -> Option<api::Bucket> {
     let Location { url, endpoint, region } = admin.bucket.clone()?;
-    let last_backup_ms = first.and_then(|shard| shard.bucket.as_ref()?.last_backup_ms);
+    let last_backup_ms = first.and_then(|shard| shard.bucket.as_ref()?.last_backup).map(|backup| backup.label.time_ms);
     Some(api::Bucket {
         url,
         endpoint,

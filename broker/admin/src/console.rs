@@ -49,6 +49,7 @@ assets! {
     "/console/overview.js" = "overview.js" as SCRIPT;
     "/console/cluster.js" = "cluster.js" as SCRIPT;
     "/console/limits.js" = "limits.js" as SCRIPT;
+    "/console/backups.js" = "backups.js" as SCRIPT;
     "/console/topics.js" = "topics.js" as SCRIPT;
     "/console/topic.js" = "topic.js" as SCRIPT;
     "/console/messages.js" = "messages.js" as SCRIPT;

@@ -90,6 +90,7 @@ fn api() -> Routes {
         .add(POST, "/verifications", Cluster(Alter), verifications::begin)
         .add(GET, "/verifications/{id}", Cluster(Alter), verifications::report)
         .add(GET, "/bucket", Cluster(Describe), bucket::describe)
+        .add(GET, "/backups", Cluster(Describe), backups::list)
         .add(POST, "/backups", Cluster(Alter), backups::begin)
         .add(GET, "/backups/{id}", Cluster(Alter), backups::report)
         .add(GET, "/connections", Cluster(Describe), connections::list)

@@ -1,22 +1,25 @@
-//! The buckets of production: a store with the API of S3, or a directory. Their requests run on a thread of their own,
-//! so any executor can wait for them. Knows the names of objects, and none of their formats.
+//! The buckets that production uses: S3, Google Cloud Storage, Azure Blob Storage, or a directory. Their requests run
+//! on a thread of their own, so any executor can wait for them. This crate knows the names of objects, but none of
+//! their formats.
 //!
 //! | Module | Job |
 //! |---|---|
-//! | `store_bucket` | Carries requests to the thread, and limits their number and their time. |
+//! | `store_bucket` | Carries requests to the thread, limits their number and duration, and retries them. |
 //! | `config` | Checks the URL and the endpoint. |
-//! | `s3`, `transport`, `credentials` | Reach S3 through `object_store`. |
+//! | `cloud` | Sends requests to any of the clouds through `object_store`, and classifies their errors. |
+//! | `providers`, `aws_profile`, `transport` | Configure `object_store`'s client for each cloud. |
 //! | `directory` | Keeps objects as durable files. |
-//! | `store` | Defines the requests that both kinds handle. |
+//! | `store` | Defines the requests that both kinds of store handle. |
 #![forbid(unsafe_code)]
 
+mod aws_profile;
+mod cloud;
 mod config;
-mod credentials;
 mod directory;
-mod s3;
+mod providers;
 mod store;
 mod store_bucket;
 mod transport;
 
-pub use config::{BucketConfig, Location, OpenError};
+pub use config::{BucketConfig, Location, OpenError, Provider};
 pub use store_bucket::StoreBucket;

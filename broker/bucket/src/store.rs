@@ -29,11 +29,13 @@ pub(crate) enum IfTaken {
 pub(crate) struct Failure {
     pub(crate) fault: BucketFault,
     pub(crate) detail: String,
+    /// Set if the store itself responded that it cannot serve the request right now.
+    pub(crate) is_server_error: bool,
 }
 
 impl Failure {
     pub(crate) fn new(fault: BucketFault, detail: impl fmt::Display) -> Self {
-        Self { fault, detail: detail.to_string() }
+        Self { fault, detail: detail.to_string(), is_server_error: false }
     }
 
     /// Fails if an object of this size ends before a range does.

@@ -3,21 +3,24 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use ouzel_remote::{
-    Bucket, BucketError, BucketFault, BucketFuture, BucketRequest, Folder, ObjectName, Page, REQUEST_COUNT_MAX,
+    Bucket, BucketError, BucketFault, BucketFuture, BucketRequest, Folder, ObjectKind, ObjectName, Page,
+    REQUEST_COUNT_MAX,
 };
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::cloud::Cloud;
 use crate::config::{BucketConfig, Location, OpenError};
 use crate::directory::Directory;
-use crate::s3::S3;
+use crate::providers;
 use crate::store::{Failure, IfTaken, Store};
 
 /// Time for a request, with its retries and its wait in line. It also gets the time for its bytes.
@@ -27,13 +30,25 @@ const BYTES_PER_SECOND_MIN: u64 = 256 * 1024;
 const COPY_BYTES: u64 = 16 << 20;
 /// Threads for files and for the names of hosts. They exist only while they have work.
 const BLOCKING_THREAD_COUNT_MAX: usize = 8;
+/// The first and the longest pause between the attempts of a [`StoreBucket::retrying`] request.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// A bucket in S3 or in a directory. Clones share the thread, which ends with the last one.
+/// A bucket in a cloud or in a directory. Clones share the thread, which ends with the last one.
 #[derive(Clone)]
 pub struct StoreBucket {
     store: Arc<dyn Store>,
     permits: Arc<Semaphore>,
     thread: Arc<BucketThread>,
+    retries: Option<Arc<Retries>>,
+}
+
+/// The retries of a command that should outlast an outage.
+struct Retries {
+    time_max: Duration,
+    notify: Box<dyn Fn(&BucketError) + Send + Sync>,
+    /// Until a request has succeeded, a store that cannot be reached more likely has the wrong address than an outage.
+    has_succeeded: AtomicBool,
 }
 
 /// A runtime whose end waits for no request, so a store that hangs cannot delay a stop.
@@ -44,7 +59,9 @@ impl StoreBucket {
     pub fn open(config: &BucketConfig) -> Result<Self, OpenError> {
         let store: Arc<dyn Store> = match config.location()? {
             Location::Directory(root) => Arc::new(Directory::new(root, BLOCKING_THREAD_COUNT_MAX)),
-            Location::S3 { bucket, prefix } => Arc::new(S3::open(config, &bucket, prefix)?),
+            Location::Cloud { provider, bucket, prefix } => {
+                Arc::new(Cloud { client: providers::open(config, provider, &bucket)?, prefix })
+            }
         };
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -53,42 +70,104 @@ impl StoreBucket {
             .enable_all()
             .build()?;
         let thread = Arc::new(BucketThread(Some(runtime)));
-        Ok(Self { store, permits: Arc::new(Semaphore::new(REQUEST_COUNT_MAX)), thread })
+        Ok(Self { store, permits: Arc::new(Semaphore::new(REQUEST_COUNT_MAX)), thread, retries: None })
     }
 
-    /// Runs `work` on the thread. Dropping the future cancels the work.
-    fn run<T: Send + 'static>(
+    /// Makes each request retry through an outage for up to `time_max`. `notify` gets every error that is retried.
+    #[must_use]
+    pub fn retrying(self, time_max: Duration, notify: impl Fn(&BucketError) + Send + Sync + 'static) -> Self {
+        let retries = Retries { time_max, notify: Box::new(notify), has_succeeded: AtomicBool::new(false) };
+        Self { retries: Some(Arc::new(retries)), ..self }
+    }
+
+    /// Runs a request on the thread. Dropping the future cancels it.
+    fn run<T: Send + 'static, Attempt: Future<Output = Result<T, Failure>> + Send>(
         &self,
         request: BucketRequest,
-        key: impl fmt::Display + 'static,
+        key: impl fmt::Display + Copy + Send + 'static,
         bytes: u64,
-        work: impl Future<Output = Result<T, Failure>> + Send + 'static,
+        attempt: impl Fn(Arc<dyn Store>) -> Attempt + Send + 'static,
     ) -> BucketFuture<'_, T> {
+        let store = Arc::clone(&self.store);
         let permits = Arc::clone(&self.permits);
-        let in_turn = async move {
-            let _permit = permits.acquire().await;
-            work.await
-        };
+        let retries = self.retries.clone();
         let limit = Duration::from_secs(WAIT_S_MAX + bytes / BYTES_PER_SECOND_MIN);
-        let in_time = async move {
-            timeout(limit, in_turn)
-                .await
-                .map_err(|_| Failure::new(BucketFault::TimedOut, format!("after {limit:?}")))?
+        let attempts = async move {
+            let begun = Instant::now();
+            let mut pause = RETRY_PAUSE_MIN;
+            loop {
+                let work = attempt(Arc::clone(&store));
+                let failure = match in_time(&permits, limit, work).await {
+                    Ok(value) => {
+                        if let Some(retries) = &retries {
+                            retries.has_succeeded.store(true, Ordering::Relaxed);
+                        }
+                        return Ok(value);
+                    }
+                    Err(failure) => failure,
+                };
+
+                let error = BucketError::new(request, key, failure.fault).because(&failure.detail);
+                match &retries {
+                    Some(retries) if retries.allow(&failure, begun.elapsed() + pause) => (retries.notify)(&error),
+                    _ => return Err(error),
+                }
+                sleep(pause).await;
+                pause = (2 * pause).min(RETRY_PAUSE_MAX);
+            }
         };
 
         Box::pin(async move {
             let mut task = JoinSet::new();
-            task.spawn_on(in_time, self.thread.0.as_ref().expect("only a drop takes it").handle());
-            let result = task.join_next().await.expect("one task").expect("a request does not panic");
-            result.map_err(|Failure { fault, detail }| BucketError::new(request, key, fault).because(detail))
+            task.spawn_on(attempts, self.thread.0.as_ref().expect("only a drop takes it").handle());
+            task.join_next().await.expect("one task").expect("a request does not panic")
         })
     }
 
     fn upload(&self, name: ObjectName, parts: Vec<Bytes>, if_taken: IfTaken) -> BucketFuture<'_, bool> {
-        let store = Arc::clone(&self.store);
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        self.run(BucketRequest::Put, name, bytes, async move { store.put(name, parts, if_taken).await })
+        self.run(BucketRequest::Put, name, bytes, move |store| {
+            let parts = parts.clone();
+            async move { store.put(name, parts, if_taken).await }
+        })
     }
+}
+
+impl Retries {
+    fn allow(&self, failure: &Failure, elapsed: Duration) -> bool {
+        let is_outage =
+            matches!(failure.fault, BucketFault::Throttled | BucketFault::TimedOut | BucketFault::Unavailable);
+        is_outage && elapsed < self.time_max && (failure.is_server_error || self.has_succeeded.load(Ordering::Relaxed))
+    }
+}
+
+/// Runs one attempt in its turn, and within a time limit that includes the wait for that turn.
+async fn in_time<T>(
+    permits: &Semaphore,
+    limit: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let in_turn = async {
+        let _permit = permits.acquire().await;
+        work.await
+    };
+    timeout(limit, in_turn).await.map_err(|_| Failure::new(BucketFault::TimedOut, format!("after {limit:?}")))?
+}
+
+/// Reads an object. A store denies access to one object with the same error as to the whole bucket, so we tell the two
+/// apart by reading the cluster's `owner` object with the same credentials.
+async fn read(store: Arc<dyn Store>, name: ObjectName, range: Range<u64>) -> Result<Bytes, Failure> {
+    let result = store.get(name, range.clone()).await;
+    let is_denied = result.as_ref().is_err_and(|failure| failure.fault == BucketFault::Denied);
+    if !is_denied || name.kind == ObjectKind::Owner || store.get(ObjectName::owner(name.cluster), 0..1).await.is_err() {
+        return result;
+    }
+
+    // The credentials may have been corrected in between.
+    store.get(name, range).await.map_err(|failure| match failure.fault {
+        BucketFault::Denied => Failure { fault: BucketFault::Unreadable, ..failure },
+        _ => failure,
+    })
 }
 
 impl Bucket for StoreBucket {
@@ -104,28 +183,24 @@ impl Bucket for StoreBucket {
         if range.is_empty() {
             return Box::pin(async { Ok(Bytes::new()) });
         }
-        let store = Arc::clone(&self.store);
-        self.run(BucketRequest::Get, name, range.end - range.start, async move { store.get(name, range).await })
+        self.run(BucketRequest::Get, name, range.end - range.start, move |store| read(store, name, range.clone()))
     }
 
     fn copy(&self, from: ObjectName, to: ObjectName) -> BucketFuture<'_, ()> {
-        let store = Arc::clone(&self.store);
-        self.run(BucketRequest::Copy, from, COPY_BYTES, async move { store.copy(from, to).await })
+        self.run(BucketRequest::Copy, from, COPY_BYTES, move |store| async move { store.copy(from, to).await })
     }
 
     fn list(&self, folder: Folder, after: Option<String>) -> BucketFuture<'_, Page> {
-        let store = Arc::clone(&self.store);
-        self.run(BucketRequest::List, folder, 0, async move { store.list(folder, after).await })
+        self.run(BucketRequest::List, folder, 0, move |store| {
+            let after = after.clone();
+            async move { store.list(folder, after).await }
+        })
     }
 
     fn delete(&self, name: ObjectName) -> BucketFuture<'_, ()> {
-        let store = Arc::clone(&self.store);
-        self.run(
-            BucketRequest::Delete,
-            name,
-            0,
-            async move { store.delete(name).await.or_else(Failure::unless_missing) },
-        )
+        self.run(BucketRequest::Delete, name, 0, move |store| async move {
+            store.delete(name).await.or_else(Failure::unless_missing)
+        })
     }
 }
 

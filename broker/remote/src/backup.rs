@@ -5,20 +5,23 @@
 //! | Field | Type |
 //! |---|---|
 //! | magic, version | `OZBACK`, u16: 1 |
-//! | cluster id, time in ms | u128, i64 |
+//! | cluster id, number, time and expiry in ms | u128, u64, i64, i64 |
 //! | fingerprint of the token | 8 hexadecimal digits; 8 zero bytes without a token |
 //! | topics, partitions, packed bytes, tiered bytes | u32, u32, u64, u64 |
-//! | overtaken partitions | u32 |
+//! | overtaken partitions, stale partitions, coordinators that were not paused | u32, u32, u32 |
 //! | CRC-32C of all bytes before it | u32; the header ends here |
 //! | metadata without users, ACLs and quotas | u32 length, snapshot |
 //! | users, ACLs and quotas | u32 length, bytes; with a token they are encrypted, with the header as the context |
 //! | partitions | u32 x partition, in the order of their ids |
-//! | partition | id u64, start u64, from u64, end u64, leader epoch u32, is overtaken bool, u32 x piece |
+//! | partition | id u64, start u64, from u64, end u64, leader epoch u32, coverage, u32 x piece |
+//! | coverage | u8: 1 complete, 2 overtaken, 3 stale with an optional time i64, 4 excluded |
 //! | piece | pack u128, position u32, bytes u32, CRC-32C u32, from u64, end u64 |
 //! | CRC-32C of all bytes before it | u32 |
 //!
 //! Deletion must read every kept backup, also after a rotation of the token. So the rest is not encrypted.
 
+mod carry_over;
+pub(crate) mod omissions;
 pub(crate) mod partition;
 pub(crate) mod plan;
 pub(crate) mod reuse;
@@ -27,16 +30,18 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ouzel_broker_core::access::AccessChange;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{MetadataError, MetadataImage};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::PackId;
-use ouzel_protocol::units::counted;
 use ouzel_protocol::{ClusterId, PartitionId};
 use ouzel_security::Token;
 
-use self::partition::PartitionBackup;
+use self::omissions::Omissions;
+use self::partition::{Coverage, PartitionBackup};
+use crate::name::BackupLabel;
 
 /// Largest backup object. It has room for about 20 pieces of each partition that a cluster may have.
 pub const BACKUP_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -50,8 +55,7 @@ const NO_TOKEN: &[u8] = &[0; 8];
 #[expect(missing_docs, reason = "the names of the other fields suffice")]
 pub struct BackupHeader {
     pub cluster: ClusterId,
-    /// The time of the cut, in milliseconds since 1970.
-    pub time_ms: i64,
+    pub label: BackupLabel,
     /// The fingerprint of the token that decrypts the users, ACLs and quotas.
     pub token: Option<String>,
     pub topic_count: u32,
@@ -60,8 +64,7 @@ pub struct BackupHeader {
     pub packed_bytes: u64,
     /// The bytes that stay in the bucket after a restore.
     pub tiered_bytes: u64,
-    /// The partitions that lack records, because these were deleted during the backup (rule K6).
-    pub overtaken_count: u32,
+    pub omissions: Omissions,
 }
 
 /// A cluster at one cut.
@@ -91,13 +94,21 @@ pub enum BackupError {
     Metadata(#[from] MetadataError),
     #[error("the backup is damaged: it is missing offsets for partition {partition}; choose another backup")]
     Incomplete { partition: PartitionId },
-    #[error("the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file")]
+    #[error(
+        "the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file, or \
+         restore everything else with --without-users"
+    )]
     NeedsToken { fingerprint: String },
+    #[error(
+        "the backup's users and ACLs are not protected by a token, so either the cluster had none yet, or someone has \
+         replaced them; restore everything else with --without-users, or leave out the token if you trust the backup"
+    )]
+    Unprotected,
 }
 
 impl BackupHeader {
     /// The size of an encoded header.
-    pub const BYTES: usize = 72;
+    pub const BYTES: usize = 96;
 
     /// Reads the first [`Self::BYTES`] of a backup object.
     ///
@@ -116,7 +127,7 @@ impl BackupHeader {
 
         Ok(Self {
             cluster: reader.read("cluster id")?,
-            time_ms: reader.read("time")?,
+            label: reader.read("label")?,
             token: match reader.take("token", NO_TOKEN.len())? {
                 NO_TOKEN => None,
                 digits if digits.iter().all(u8::is_ascii_hexdigit) => Some(String::from_utf8_lossy(digits).into()),
@@ -126,18 +137,18 @@ impl BackupHeader {
             partition_count: reader.read("partitions")?,
             packed_bytes: reader.read("packed bytes")?,
             tiered_bytes: reader.read("tiered bytes")?,
-            overtaken_count: reader.read("overtaken partitions")?,
+            omissions: reader.read("omissions")?,
         })
     }
 
     fn encode(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         VERSION.write(&mut out);
-        (self.cluster, self.time_ms).write(&mut out);
+        (self.cluster, self.label).write(&mut out);
         out.extend_from_slice(self.token.as_ref().map_or(NO_TOKEN, String::as_bytes));
         (self.topic_count, self.partition_count).write(&mut out);
         (self.packed_bytes, self.tiered_bytes).write(&mut out);
-        self.overtaken_count.write(&mut out);
+        self.omissions.write(&mut out);
         crc32c(&out).write(&mut out);
         assert_eq!(out.len(), Self::BYTES, "a fingerprint has eight digits");
         out
@@ -146,21 +157,24 @@ impl BackupHeader {
 
 impl Backup {
     /// Creates the backup of a cluster. Its users, ACLs and quotas are encrypted if it has a token.
+    /// `unpaused_count` is that of [`Omissions`].
     pub fn new(
-        time_ms: i64,
+        label: BackupLabel,
         image: &MetadataImage,
         partitions: BTreeMap<PartitionId, PartitionBackup>,
+        unpaused_count: u32,
         token: Option<&Token>,
     ) -> Self {
+        let included = partitions.iter().filter(|(_, one)| one.coverage != Coverage::Excluded);
         let header = BackupHeader {
             cluster: image.cluster_id().expect("a start names the cluster"),
-            time_ms,
+            label,
             token: token.map(Token::fingerprint),
             topic_count: image.topics().filter(|topic| topic.name != TRANSACTIONS_TOPIC).count() as u32,
             partition_count: partitions.len() as u32,
             packed_bytes: partitions.values().flat_map(|one| &one.pieces).map(|piece| u64::from(piece.bytes)).sum(),
-            tiered_bytes: image.tiers().map(|(_, tier)| tier.bytes).sum(),
-            overtaken_count: partitions.values().filter(|one| one.is_overtaken).count() as u32,
+            tiered_bytes: included.map(|(id, _)| image.tier_or_default(*id).bytes).sum(),
+            omissions: Omissions::count(partitions.values(), unpaused_count),
         };
         let (image, access) = image.with_own_settings().split_access();
         let access = match token {
@@ -228,13 +242,31 @@ impl Backup {
     /// Returns the whole metadata.
     ///
     /// # Errors
-    /// [`BackupError::NeedsToken`] if the backup's token is not among `tokens`. The bytes are damaged.
+    /// [`BackupError::NeedsToken`] if the backup's token is not among `tokens`, and [`BackupError::Unprotected`] if
+    /// there are tokens but the backup has none. The bytes are damaged.
     pub fn image_with_access(&self, tokens: &[Token]) -> Result<MetadataImage, BackupError> {
-        let Some(fingerprint) = self.header.token.clone() else { return Ok(self.image.join_access(&self.access)?) };
+        let Some(fingerprint) = self.header.token.clone() else {
+            // Anyone who can write to the bucket could otherwise remove the ACLs, or add a user.
+            if !tokens.is_empty() {
+                return Err(BackupError::Unprotected);
+            }
+            return Ok(self.image.join_access(&self.access)?);
+        };
         let token = tokens.iter().find(|token| token.fingerprint() == fingerprint);
         let token = token.ok_or(BackupError::NeedsToken { fingerprint })?;
         let access = token.decrypt(&self.header.encode(), &self.access);
         Ok(self.image.join_access(&access.ok_or(BackupError::Damaged("its users and ACLs were changed"))?)?)
+    }
+
+    /// Returns the metadata without users, ACLs and quotas. If the cluster had a token or gets one, it enforces
+    /// security from the start, so only that token gives access.
+    pub fn image_without_access(&self, tokens: &[Token]) -> MetadataImage {
+        if self.header.token.is_none() && tokens.is_empty() {
+            return self.image.clone();
+        }
+        let mut access = Vec::new();
+        vec![AccessChange::Enforce].write(&mut access);
+        self.image.join_access(&access).expect("we have just encoded it")
     }
 
     /// Returns the packs that the backup needs.
@@ -242,16 +274,6 @@ impl Backup {
         let pieces = self.partitions.values().flat_map(|partition| &partition.pieces);
         pieces.filter(|piece| piece.bytes > 0).map(|piece| piece.pack).collect()
     }
-}
-
-/// Returns the warning about a backup with this [`BackupHeader::overtaken_count`]. `backup` names the backup.
-pub fn overtaken_warning(backup: &str, count: u32) -> Option<String> {
-    (count > 0).then(|| {
-        format!(
-            "{backup} is missing records from {} because they were deleted while it was running",
-            counted(count, "partition")
-        )
-    })
 }
 
 /// Checks the checksum at the end of `bytes`, and returns the bytes before it.

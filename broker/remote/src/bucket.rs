@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use ouzel_protocol::ClusterId;
 
 use crate::bucket_error::BucketError;
 use crate::name::{Folder, ObjectName};
@@ -39,6 +40,12 @@ pub trait Bucket {
 
     /// Deletes an object. Succeeds if it does not exist.
     fn delete(&self, name: ObjectName) -> BucketFuture<'_, ()>;
+
+    /// Returns the earlier clusters in whose folders [`Self::get`] looks for a missing chunk (rule K11). A listing only
+    /// covers one cluster, so code that searches for a chunk has to list theirs too.
+    fn predecessors(&self) -> Vec<ClusterId> {
+        Vec::new()
+    }
 }
 
 /// A part of a listing.

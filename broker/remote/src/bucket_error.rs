@@ -37,6 +37,8 @@ pub enum BucketFault {
     Missing,
     #[error("the object is too short")]
     Short,
+    #[error("the object is archived, or access to it is denied")]
+    Unreadable,
     #[error("access is denied")]
     Denied,
     #[error("the bucket is throttling requests")]
@@ -90,7 +92,7 @@ impl BucketRequest {
 impl BucketFault {
     /// Returns whether the bucket works, and only the object is at fault. A retry does not help then.
     pub fn is_of_object(self) -> bool {
-        matches!(self, Self::Missing | Self::Short)
+        matches!(self, Self::Missing | Self::Short | Self::Unreadable)
     }
 
     /// Returns the next step for an operator.
@@ -98,6 +100,9 @@ impl BucketFault {
         match self {
             Self::Missing | Self::Short => {
                 "put the object back, and make sure that no lifecycle rule expires objects in the bucket"
+            }
+            Self::Unreadable => {
+                "make the object readable again, and make sure that no lifecycle rule archives objects in the bucket"
             }
             Self::Denied => "check the credentials, and that they have put, get, list and delete permissions",
             Self::Throttled => "raise the bucket's rate limits, or reduce its load",

@@ -8,30 +8,54 @@ use ouzel_protocol::{Offset, PartitionId};
 use crate::bucket::Bucket;
 use crate::bucket_error::BucketError;
 use crate::listing::Listing;
-use crate::name::{Folder, ObjectKind};
+use crate::name::{Folder, ObjectKind, ObjectName};
 
-/// Returns the first offset without a chunk of each tier that has one. Also looks in the folders of the predecessors.
+/// A search for the first offset without a chunk in each tier. It follows a listing that the caller makes.
+#[derive(Debug)]
+pub struct GapFinder<'a> {
+    image: &'a MetadataImage,
+    gaps: BTreeMap<PartitionId, Offset>,
+}
+
+impl<'a> GapFinder<'a> {
+    /// Begins a search in which every tier has a gap at its start.
+    pub fn new(image: &'a MetadataImage) -> Self {
+        let filled = image.tiers().filter(|(_, tier)| !tier.is_empty());
+        Self { image, gaps: filled.map(|(id, tier)| (id, tier.start)).collect() }
+    }
+
+    /// Takes the next object of the listing.
+    pub fn add(&mut self, name: ObjectName) {
+        let ObjectKind::Chunk { partition, base, end, id } = name.kind else { return };
+        let tier = self.image.tier_or_default(partition);
+        let fills_gap = self.gaps.get(&partition).is_some_and(|gap| (base..end).contains(gap));
+        if fills_gap && ChunkId(id).generation() == tier.generation {
+            self.gaps.remove(&partition);
+            self.gaps.extend(tier.contains(end).then_some((partition, end)));
+        }
+    }
+
+    /// Returns the first offset without a chunk of each tier that has one.
+    pub fn finish(self) -> BTreeMap<PartitionId, Offset> {
+        self.gaps
+    }
+}
+
+/// Runs a [`GapFinder`] over the chunks of a cluster and of its predecessors.
 pub async fn find_gaps(
     bucket: &dyn Bucket,
     image: &MetadataImage,
 ) -> Result<BTreeMap<PartitionId, Offset>, BucketError> {
-    let filled = image.tiers().filter(|(_, tier)| !tier.is_empty());
-    let mut gaps: BTreeMap<_, _> = filled.map(|(id, tier)| (id, tier.start)).collect();
+    let mut finder = GapFinder::new(image);
     for cluster in image.predecessors().iter().rev().copied().chain(image.cluster_id()) {
         let mut listing = Listing::new(bucket, Folder::Chunks(cluster));
-        while !gaps.is_empty()
+        while !finder.gaps.is_empty()
             && let Some(object) = listing.next().await?
         {
-            let ObjectKind::Chunk { partition, base, end, id } = object.name.kind else { continue };
-            let tier = image.tier_or_default(partition);
-            let fills_gap = gaps.get(&partition).is_some_and(|gap| (base..end).contains(gap));
-            if fills_gap && ChunkId(id).generation() == tier.generation {
-                gaps.remove(&partition);
-                gaps.extend(tier.contains(end).then_some((partition, end)));
-            }
+            finder.add(object.name);
         }
     }
-    Ok(gaps)
+    Ok(finder.finish())
 }
 
 #[cfg(test)]

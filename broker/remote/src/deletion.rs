@@ -16,7 +16,7 @@ use ouzel_protocol::{ClusterId, MetadataVersion};
 
 use self::proof::{Era, ListedChunk, Standing, TierTable};
 use crate::backup::Backup;
-use crate::bucket::{Bucket, BucketFuture};
+use crate::bucket::{Bucket, BucketFuture, PAGE_OBJECT_COUNT_MAX};
 use crate::bucket_error::BucketError;
 use crate::catalog::{CatalogError, ListedBackup, list_backups};
 use crate::chunk::error::{ChunkError, ChunkFault};
@@ -31,6 +31,32 @@ const DELETION_COUNT_MAX: usize = 16;
 const PACK_COUNT_MAX: usize = 64 * 1024;
 /// Eras of backups in memory.
 const ERA_COUNT_MAX: usize = 4;
+/// The most sweeps from one listing of the chunks to the next. By default, that is one day.
+const SWEEPS_PER_LISTING_MAX: usize = 24;
+
+/// What decides whether a backup has expired (rule K12).
+#[derive(Clone, Copy, Debug)]
+pub struct BackupRetention {
+    /// The current time, in milliseconds since 1970.
+    pub now_ms: i64,
+    /// The current `backup.retention.ms`. It can extend the life of a backup, but never shorten it.
+    pub retention_ms: u64,
+    /// Whether the newest backup stays until the next one exists. That holds as long as backups are scheduled.
+    pub keeps_newest: bool,
+}
+
+impl BackupRetention {
+    /// Returns whether a backup is past both its recorded expiry and the current retention.
+    pub fn is_past(self, backup: &ListedBackup) -> bool {
+        let label = backup.label;
+        self.now_ms >= label.expires_ms.max(label.time_ms.saturating_add_unsigned(self.retention_ms))
+    }
+
+    /// Returns whether a backup may be deleted. It covers the time until its successor, so that has to expire too.
+    fn lets_go(self, backup: &ListedBackup, successor: Option<&ListedBackup>) -> bool {
+        self.is_past(backup) && successor.map_or(!self.keeps_newest, |successor| self.is_past(successor))
+    }
+}
 
 /// The state of a cluster at a moment at which no round of a backup runs.
 #[derive(Debug)]
@@ -55,8 +81,10 @@ pub struct Sweeper<'a> {
     cluster: ClusterId,
     /// The kept backups, each with the version of its metadata.
     versions: BTreeMap<ListedBackup, MetadataVersion>,
-    /// The packs that they name, each with the time of the newest such backup.
-    needed_packs: BTreeMap<PackId, i64>,
+    /// The packs that they name, each with the number of the newest such backup.
+    needed_packs: BTreeMap<PackId, u64>,
+    /// The number of sweeps that leave the chunks alone before one lists them again.
+    sweeps_until_listing: usize,
 }
 
 /// The numbers of the objects that a sweep has deleted.
@@ -65,7 +93,8 @@ pub struct Sweeper<'a> {
 pub struct SweepCounts {
     pub backups: u64,
     pub packs: u64,
-    pub chunks: u64,
+    /// `None` if this sweep did not list the chunks.
+    pub chunks: Option<u64>,
 }
 
 /// The reason why a sweep has ended early.
@@ -97,7 +126,12 @@ impl BackupNeeds {
 impl<'a> Sweeper<'a> {
     /// Creates a sweeper. Makes no request.
     pub fn new(bucket: &'a dyn Bucket, cluster: ClusterId) -> Self {
-        Self { bucket, cluster, versions: BTreeMap::new(), needed_packs: BTreeMap::new() }
+        Self { bucket, cluster, versions: BTreeMap::new(), needed_packs: BTreeMap::new(), sweeps_until_listing: 0 }
+    }
+
+    /// Returns whether the last sweep has kept any backup.
+    pub fn has_backups(&self) -> bool {
+        !self.versions.is_empty()
     }
 
     /// Lists the packs for a mark. Call it before the moment of the mark, and then remove those that a later round may
@@ -117,22 +151,37 @@ impl<'a> Sweeper<'a> {
         Ok(packs)
     }
 
-    /// Deletes the backups that no restore to `kept_since_ms` or a later time would choose, and then the packs and
-    /// chunks that nothing needs. `read` downloads a backup. Cancel-safe.
+    /// Deletes the expired backups, and then the packs and chunks that nothing needs. `read` downloads a backup, and
+    /// `observe` sees every chunk that is listed. Cancel-safe.
+    ///
+    /// Listings cost money, so the more chunks there are, the more sweeps skip them.
     pub async fn sweep(
         &mut self,
         mark: Mark,
-        kept_since_ms: i64,
+        retention: BackupRetention,
         read: impl AsyncFn(ListedBackup) -> Result<BackupNeeds, CatalogError>,
+        mut observe: impl FnMut(ObjectName),
     ) -> Result<SweepCounts, SweepError> {
         let listed = list_backups(self.bucket, Some(self.cluster)).await?;
-        let old_count = listed.partition_point(|backup| backup.time_ms <= kept_since_ms);
-        let (expired, kept) = listed.split_at(old_count.saturating_sub(1));
-        let backups = self.delete_all(expired.iter().map(|backup| backup.name)).await?;
+        let mut expired = Vec::new();
+        let mut kept = Vec::new();
+        for (index, backup) in listed.iter().enumerate() {
+            if retention.lets_go(backup, listed.get(index + 1)) {
+                expired.push(backup.name);
+            } else {
+                kept.push(*backup);
+            }
+        }
+        let backups = self.delete_all(expired.into_iter()).await?;
 
-        self.follow(kept, &read).await?;
+        self.follow(&kept, &read).await?;
         let unneeded = mark.packs.iter().filter(|pack| !self.needed_packs.contains_key(pack));
         let packs = self.delete_all(unneeded.map(|pack| ObjectName::pack(self.cluster, pack.0))).await?;
+
+        if self.sweeps_until_listing > 0 {
+            self.sweeps_until_listing -= 1;
+            return Ok(SweepCounts { backups, packs, chunks: None });
+        }
 
         // The version falls only if the nodes were put back to older copies of their disks.
         let mut eras = vec![Era { first: mark.tiers, last: None }];
@@ -142,7 +191,15 @@ impl<'a> Sweeper<'a> {
             }
             eras.push(Era { first: read(era[0]).await?.tiers, last: Some(read(era[era.len() - 1]).await?.tiers) });
         }
-        Ok(SweepCounts { backups, packs, chunks: self.delete_chunks(&eras).await? })
+
+        let mut listed_count = 0;
+        let count = |name| {
+            listed_count += 1;
+            observe(name);
+        };
+        let chunks = self.delete_chunks(&eras, count).await?;
+        self.sweeps_until_listing = (listed_count / PAGE_OBJECT_COUNT_MAX).min(SWEEPS_PER_LISTING_MAX - 1);
+        Ok(SweepCounts { backups, packs, chunks: Some(chunks) })
     }
 
     /// Forgets the backups that are gone, and reads the new ones.
@@ -151,26 +208,34 @@ impl<'a> Sweeper<'a> {
         kept: &[ListedBackup],
         read: &impl AsyncFn(ListedBackup) -> Result<BackupNeeds, CatalogError>,
     ) -> Result<(), CatalogError> {
-        self.versions.retain(|backup, _| kept.binary_search(backup).is_ok());
-        self.needed_packs.retain(|_, time_ms| kept.first().is_some_and(|oldest| oldest.time_ms <= *time_ms));
+        let oldest_number = kept.first().map_or(u64::MAX, |oldest| oldest.label.number);
+        self.versions.retain(|backup, _| backup.label.number >= oldest_number);
+        self.needed_packs.retain(|_, number| *number >= oldest_number);
+
+        // If a backup has gone before an older one, we can only tell which packs it freed by reading the others again.
+        if self.versions.keys().any(|backup| kept.binary_search(backup).is_err()) {
+            self.versions.clear();
+            self.needed_packs.clear();
+        }
 
         for backup in Vec::from_iter(kept.iter().filter(|backup| !self.versions.contains_key(backup))) {
             let BackupNeeds { version, packs, .. } = read(*backup).await?;
             for pack in packs {
-                let time_ms = self.needed_packs.entry(pack).or_insert(backup.time_ms);
-                *time_ms = backup.time_ms.max(*time_ms);
+                let number = self.needed_packs.entry(pack).or_default();
+                *number = backup.label.number.max(*number);
             }
             self.versions.insert(*backup, version);
         }
         Ok(())
     }
 
-    async fn delete_chunks(&self, eras: &[Era]) -> Result<u64, BucketError> {
+    async fn delete_chunks(&self, eras: &[Era], mut observe: impl FnMut(ObjectName)) -> Result<u64, BucketError> {
         let mut deletions = Deletions::new(self.bucket);
         let mut listing = Listing::new(self.bucket, Folder::Chunks(self.cluster));
         let mut furthest: Option<ListedChunk> = None;
         let mut next = listing.next().await?.and_then(|object| ListedChunk::named(object.name));
         while let Some(chunk) = next {
+            observe(chunk.name);
             next = listing.next().await?.and_then(|object| ListedChunk::named(object.name));
             let has_rival = furthest.is_some_and(|earlier| earlier.overlaps(&chunk))
                 || next.is_some_and(|later| chunk.overlaps(&later));

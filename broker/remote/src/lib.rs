@@ -13,6 +13,7 @@
 //! | `owner` | Decides whether a node may write to the bucket. |
 //! | `probe` | Tries each kind of request on a bucket. |
 //! | `catalog`, `unpacking`, `verification` | Choose a backup, read its packs, and check all its objects. |
+//! | `committed` | Reads the committed records of one partition, to restore a single topic. |
 //! | `lineage`, `takeover` | Read and copy the chunks that a recovered cluster has inherited. |
 //! | `coverage` | Finds the tiers that lack a chunk. |
 //! | `deletion` | Proves that objects are unused, and deletes them. |
@@ -24,6 +25,7 @@ mod bucket;
 mod bucket_error;
 mod catalog;
 mod chunk;
+mod committed;
 mod coverage;
 mod deletion;
 mod lineage;
@@ -39,13 +41,16 @@ mod takeover;
 mod unpacking;
 mod verification;
 
-pub use backup::partition::PartitionBackup;
+pub use backup::omissions::Omissions;
+pub use backup::partition::{Coverage, PartitionBackup};
 pub use backup::plan::PartitionPlan;
 pub use backup::reuse::ReusedPacks;
-pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader, overtaken_warning};
+pub use backup::{BACKUP_BYTES_MAX, Backup, BackupError, BackupHeader};
 pub use bucket::{Bucket, BucketFuture, ListedObject, PAGE_OBJECT_COUNT_MAX, Page, REQUEST_COUNT_MAX};
 pub use bucket_error::{BucketError, BucketFault, BucketRequest};
-pub use catalog::{BackupChoice, CatalogError, ListedBackup, choose_backup, list_backups};
+pub use catalog::{
+    BackupSelector, CatalogError, DescribedBackup, ListedBackup, describe_backups, list_backups, select_backups,
+};
 pub use chunk::block::{BLOCK_BYTES_MAX, Block, BlockEntry};
 pub use chunk::error::{ChunkError, ChunkFault};
 pub use chunk::footer::Footer;
@@ -53,17 +58,18 @@ pub use chunk::manifest::{Manifest, Span};
 pub use chunk::reader::ChunkReader;
 pub use chunk::walk::ManifestWalk;
 pub use chunk::writer::{CHUNK_BYTES_MAX, Chunk, ChunkWriter};
-pub use coverage::find_gaps;
+pub use committed::{BatchSink, read_committed};
+pub use coverage::{GapFinder, find_gaps};
 pub use deletion::proof::TierTable;
-pub use deletion::{BackupNeeds, Mark, SweepCounts, SweepError, Sweeper};
+pub use deletion::{BackupNeeds, BackupRetention, Mark, SweepCounts, SweepError, Sweeper};
 pub use lineage::Lineage;
 pub use listing::{Listing, clusters};
 pub use memory_bucket::MemoryBucket;
-pub use name::{Folder, ObjectKind, ObjectName};
+pub use name::{BackupLabel, Folder, ObjectKind, ObjectName};
 pub use ouzel_protocol::peer::{PackId, Piece};
 pub use owner::{Claimant, OwnerStep, StoredOwner};
 pub use pack::{PACK_BYTES_MAX, PackError, PackWriter, check_piece, has_every_offset};
 pub use probe::{ProbeError, probe};
 pub use takeover::take_over;
 pub use unpacking::{UnpackedPiece, unpack};
-pub use verification::{Depth, PartitionFault, Progress, Verification, verify_backup};
+pub use verification::{Depth, Faults, PartitionFault, Progress, Verification, verify_backup, verify_chunks};

@@ -65,4 +65,8 @@ impl Bucket for Lineage<'_> {
     fn delete(&self, name: ObjectName) -> BucketFuture<'_, ()> {
         self.bucket.delete(name)
     }
+
+    fn predecessors(&self) -> Vec<ClusterId> {
+        self.predecessors.to_vec()
+    }
 }

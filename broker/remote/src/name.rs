@@ -1,7 +1,7 @@
 //! The names of objects, below the prefix of the bucket's URL.
 //!
 //! ```text
-//! <cluster id>/backups/<time in ms>-<id>
+//! <cluster id>/backups/<number>-<time in ms>-<expiry in ms>-<id>
 //! <cluster id>/chunks/<partition id>/<base offset>-<end offset>-<id>
 //! <cluster id>/owner
 //! <cluster id>/packs/<id>
@@ -12,7 +12,7 @@
 
 use std::fmt;
 
-use ouzel_protocol::{ClusterId, Offset, PartitionId};
+use ouzel_protocol::{ClusterId, Offset, PartitionId, structures};
 
 /// The name of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,7 +28,7 @@ pub struct ObjectName {
 #[expect(missing_docs, reason = "the layout at the top of this file explains the fields")]
 pub enum ObjectKind {
     /// The metadata and the cut of a backup.
-    Backup { time_ms: i64, id: u128 },
+    Backup { label: BackupLabel, id: u128 },
     /// The batches of a partition from `base` to before `end`.
     Chunk { partition: PartitionId, base: Offset, end: Offset, id: u128 },
     /// The name of the writer.
@@ -37,6 +37,21 @@ pub enum ObjectKind {
     Pack { id: u128 },
     /// A short-lived object of `ouzel doctor`.
     Probe { id: u128 },
+}
+
+/// What a listing reveals about a backup. Backups are ordered by number, because a clock can be wrong.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct BackupLabel {
+    /// Counts the backups of a cluster, from 1.
+    pub number: u64,
+    /// The time of the cut, in milliseconds since 1970.
+    pub time_ms: i64,
+    /// The time before which the cluster never deletes the backup, whatever its settings say by then.
+    pub expires_ms: i64,
+}
+
+structures! {
+    impl BackupLabel { number, time_ms, expires_ms }
 }
 
 /// A set of objects that can be listed. Its text is the prefix of their names.
@@ -58,8 +73,8 @@ pub enum Folder {
 
 impl ObjectName {
     /// Returns the name of a backup.
-    pub fn backup(cluster: ClusterId, time_ms: i64, id: u128) -> Self {
-        Self { cluster, kind: ObjectKind::Backup { time_ms, id } }
+    pub fn backup(cluster: ClusterId, label: BackupLabel, id: u128) -> Self {
+        Self { cluster, kind: ObjectKind::Backup { label, id } }
     }
 
     /// Returns the name of a chunk.
@@ -87,7 +102,14 @@ impl ObjectName {
         let (cluster, rest) = key.split_once('/')?;
         let hex = |id| u128::from_str_radix(id, 16).ok();
         let kind = match rest.splitn(6, ['/', '-']).collect::<Vec<_>>()[..] {
-            ["backups", time_ms, id] => ObjectKind::Backup { time_ms: time_ms.parse().ok()?, id: hex(id)? },
+            ["backups", number, time_ms, expires_ms, id] => ObjectKind::Backup {
+                label: BackupLabel {
+                    number: number.parse().ok()?,
+                    time_ms: time_ms.parse().ok()?,
+                    expires_ms: expires_ms.parse().ok()?,
+                },
+                id: hex(id)?,
+            },
             ["chunks", partition, base, end, id] => ObjectKind::Chunk {
                 partition: PartitionId(partition.parse().ok()?),
                 base: Offset(base.parse().ok()?),
@@ -107,7 +129,9 @@ impl fmt::Display for ObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = self.cluster;
         match self.kind {
-            ObjectKind::Backup { time_ms, id } => write!(f, "{}{time_ms:020}-{id:032x}", Folder::Backups(cluster)),
+            ObjectKind::Backup { label: BackupLabel { number, time_ms, expires_ms }, id } => {
+                write!(f, "{}{number:020}-{time_ms:020}-{expires_ms:020}-{id:032x}", Folder::Backups(cluster))
+            }
             ObjectKind::Chunk { partition, base, end, id } => {
                 write!(f, "{}{base:020}-{end:020}-{id:032x}", Folder::Partition(cluster, partition))
             }
@@ -142,8 +166,8 @@ mod tests {
     fn names_survive_a_round_trip_and_are_listed_in_the_order_of_their_numbers() {
         let chunk = |partition, base| ObjectName::chunk(CLUSTER, PartitionId(partition), Offset(base), Offset::MAX, 7);
         let names = [
-            ObjectName::backup(CLUSTER, 9, u128::MAX),
-            ObjectName::backup(CLUSTER, 10, 0),
+            ObjectName::backup(CLUSTER, BackupLabel { number: 9, time_ms: 5, expires_ms: i64::MAX }, u128::MAX),
+            ObjectName::backup(CLUSTER, BackupLabel { number: 10, time_ms: 4, expires_ms: 6 }, 0),
             chunk(9, 9),
             chunk(9, 10),
             chunk(10, 0),

@@ -60,7 +60,7 @@ impl StoredOwner {
         match bucket.get(ObjectName::owner(cluster), 0..OBJECT_BYTES).await {
             Ok(bytes) => Ok(Self::decode(&bytes)),
             Err(error) if error.fault == BucketFault::Missing => Ok(Self::Missing),
-            Err(error) if error.fault == BucketFault::Short => Ok(Self::Damaged),
+            Err(error) if error.fault.is_of_object() => Ok(Self::Damaged),
             Err(error) => Err(error),
         }
     }

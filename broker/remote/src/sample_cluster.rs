@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use futures_util::FutureExt;
-use ouzel_broker_core::{ChunkEntry, ChunkId, Command, MetadataImage, Tier, TierChange, TierStep};
+use ouzel_broker_core::{ChunkEntry, Command, MetadataImage, Tier, TierChange, TierStep};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::{PackId, Piece};
 use ouzel_protocol::{BatchHeader, ClusterId, Incarnation, LeaderEpoch, NodeId, Offset, PartitionId, TopicId};
 
 use crate::{
-    Backup, ChunkReader, ChunkWriter, Depth, Lineage, MemoryBucket, ObjectName, PackWriter, PartitionBackup,
-    verify_backup,
+    Backup, BackupLabel, ChunkReader, ChunkWriter, Depth, Lineage, MemoryBucket, ObjectName, PackWriter,
+    PartitionBackup, verify_backup,
 };
 
 pub(crate) const ID: PartitionId = PartitionId(0);
@@ -24,7 +24,7 @@ pub(crate) const TOPIC: &str = "orders";
 pub(crate) struct SampleCluster {
     pub(crate) bucket: MemoryBucket,
     pub(crate) image: MetadataImage,
-    upload_count: Rc<Cell<u128>>,
+    upload_count: Rc<Cell<u64>>,
 }
 
 /// Runs a future that waits for nothing but a bucket in memory.
@@ -89,8 +89,9 @@ impl SampleCluster {
 
         let mut writer = ChunkWriter::new(ID, tier.end, 4096);
         writer.push(&batch(tier.end..Offset(end)), Offset(end), Vec::new());
-        let id = ChunkId::new(tier.generation, self.upload_count.replace(self.upload_count.get() + 1));
-        let chunk = writer.finish(id, 0, tier.newest.map(manifest).unwrap_or_default());
+        let earlier = tier.newest.map(manifest).unwrap_or_default();
+        let id = earlier.next_id(tier.generation, self.upload_count.replace(self.upload_count.get() + 1));
+        let chunk = writer.finish(id, 0, earlier);
 
         let name = reader.name(&chunk.entry);
         self.bucket.insert(name, chunk.parts.concat().into());
@@ -106,14 +107,25 @@ impl SampleCluster {
         let Tier { start, end: from, .. } = self.tier();
         let pieces = (from.0..).zip(packs).map(|(offset, id)| self.write_pack(*id, Offset(offset))).collect();
         let end = Offset(from.0 + packs.len() as u64);
-        let partition = PartitionBackup { start, from, end, leader_epoch: LeaderEpoch(0), is_overtaken: false, pieces };
-        Backup::new(time_ms, &self.image, BTreeMap::from_iter(self.image.locate(ID).map(|_| (ID, partition))), None)
+        let partition = PartitionBackup { start, from, end, pieces, ..PartitionBackup::default() };
+        let partitions = BTreeMap::from_iter(self.image.locate(ID).map(|_| (ID, partition)));
+        Backup::new(
+            BackupLabel { number: time_ms as u64, time_ms, expires_ms: time_ms },
+            &self.image,
+            partitions,
+            0,
+            None,
+        )
     }
 
     /// Uploads the result of [`Self::backup`].
     pub(crate) fn back_up(&self, time_ms: i64, packs: &[u128]) -> ObjectName {
-        let name = ObjectName::backup(self.id(), time_ms, 0);
-        self.bucket.insert(name, self.backup(time_ms, packs).encode().into());
+        self.store(&self.backup(time_ms, packs))
+    }
+
+    pub(crate) fn store(&self, backup: &Backup) -> ObjectName {
+        let name = ObjectName::backup(self.id(), backup.header.label, 0);
+        self.bucket.insert(name, backup.encode().into());
         name
     }
 

@@ -36,7 +36,7 @@ pub async fn take_over(bucket: &dyn Bucket, image: &MetadataImage, id: Partition
     let (Some(newest), [predecessor, earlier @ ..]) = (tier.newest, image.predecessors()) else { return Ok(()) };
     let cluster = image.cluster_id().expect("a recovery names its cluster");
     let lineage = Lineage::new(bucket, image.predecessors());
-    let reader = ChunkReader::new(&lineage, cluster, id);
+    let reader = ChunkReader::new(&lineage, cluster, id).bridging_gaps();
     let listing = Listing::new(bucket, Folder::Partition(cluster, id));
     let missing = MissingChunks { reader, manifest: ManifestWalk::new(newest, tier.start), listing, listed: None };
 
@@ -106,6 +106,22 @@ mod tests {
         assert_eq!(third.faults(), [""; 0]);
         assert!(third.bucket.names().iter().all(|name| name.kind != expired.kind));
         ready(take_over(&third.bucket, &third.image, ID)).expect("a repetition needs no predecessor");
+    }
+
+    #[test]
+    fn any_lost_chunks_of_a_predecessor_hide_no_other_one() {
+        const COUNT: usize = 7;
+        for lost_set in 1..1_u32 << COUNT {
+            let mut old = SampleCluster::new();
+            let chunks: [_; COUNT] = std::array::from_fn(|index| old.extend(10 * (index as u64 + 1)));
+            let new = old.restored(2);
+            let lost = (0..COUNT).filter(|index| lost_set >> index & 1 == 1);
+            lost.for_each(|index| drop(old.bucket.remove(chunks[index])));
+
+            assert!(ready(take_over(&new.bucket, &new.image, ID)).unwrap_err().is_damage());
+            let copied_count = new.bucket.names().iter().filter(|name| name.cluster == new.id()).count();
+            assert_eq!(copied_count, COUNT - lost_set.count_ones() as usize, "{lost_set:b}");
+        }
     }
 
     #[test]

@@ -12,9 +12,8 @@ use futures_util::{StreamExt, TryStreamExt};
 use ouzel_protocol::peer::{PackId, Piece};
 use ouzel_protocol::{ClusterId, PartitionId};
 
-use crate::backup::Backup;
 use crate::bucket::Bucket;
-use crate::bucket_error::BucketError;
+use crate::bucket_error::{BucketError, BucketFault};
 use crate::name::ObjectName;
 use crate::pack::check_piece;
 
@@ -63,9 +62,12 @@ struct UnreadPack<'a> {
 
 /// Returns the pieces that have batches, those of each partition in the order of their offsets. An item is an error if
 /// the bucket itself fails.
-pub fn unpack<'a>(bucket: &'a dyn Bucket, backup: &Backup) -> LocalBoxStream<'a, Result<UnpackedPiece, BucketError>> {
-    let cluster = backup.header.cluster;
-    let reads = plan(backup.partitions.iter().map(|(id, partition)| (*id, &partition.pieces[..])));
+pub fn unpack<'a, 'b>(
+    bucket: &'a dyn Bucket,
+    cluster: ClusterId,
+    partitions: impl Iterator<Item = (PartitionId, &'b [Piece])> + Clone,
+) -> LocalBoxStream<'a, Result<UnpackedPiece, BucketError>> {
+    let reads = plan(partitions);
     let responses = stream::iter(reads).map(move |read| read.run(bucket, cluster)).buffered(READ_COUNT_MAX);
     responses.map_ok(|pieces| stream::iter(pieces).map(Ok)).try_flatten().boxed_local()
 }
@@ -129,6 +131,15 @@ impl PackRead {
         let name = ObjectName::pack(cluster, self.pack.0);
         let response = match bucket.get(name, self.range.clone()).await {
             Err(error) if !error.fault.is_of_object() => return Err(error),
+            // A pack that was cut short still has its first pieces.
+            Err(error) if error.fault == BucketFault::Short && self.pieces.len() > 1 => {
+                let mut unpacked = Vec::new();
+                for (id, piece) in self.pieces {
+                    let single = Self { pack: self.pack, range: piece.range(), pieces: vec![(id, piece)] };
+                    unpacked.extend(Box::pin(single.run(bucket, cluster)).await?);
+                }
+                return Ok(unpacked);
+            }
             response => response,
         };
 

@@ -6,23 +6,30 @@ use std::pin::pin;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use ouzel_broker_core::ChunkEntry;
+use ouzel_protocol::units::{counted, human_age};
 use ouzel_protocol::{PartitionId, PartitionIndex};
 
 use crate::backup::Backup;
+use crate::backup::partition::Coverage;
 use crate::bucket::Bucket;
 use crate::bucket_error::BucketError;
 use crate::chunk::error::{ChunkError, ChunkFault};
 use crate::chunk::reader::ChunkReader;
 use crate::chunk::walk::ManifestWalk;
+use crate::coverage::find_gaps;
 use crate::lineage::Lineage;
 use crate::unpacking::{UnpackedPiece, unpack};
 
 /// Chunks that are checked at once.
 const CHUNK_COUNT_MAX: usize = 16;
+/// The number of faults that are described for one partition. Any others are only counted.
+const FAULT_COUNT_MAX: usize = 20;
 
 /// The part of each chunk that a verification reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
+    /// Nothing, unless a listing shows that the chunk's partition is missing one. That takes one request per 1,000 chunks.
+    Listing,
     /// The footer. It shows that the chunk exists in its full length.
     Manifests,
     /// All bytes.
@@ -49,7 +56,7 @@ pub struct Verification {
     pub chunk_count: u64,
     /// The bytes of their batches.
     pub chunk_bytes: u64,
-    /// The first fault of each partition that has any.
+    /// The objects that are missing or damaged, by partition.
     pub faults: Vec<PartitionFault>,
 }
 
@@ -74,23 +81,46 @@ pub async fn verify_backup(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Verification, BucketError> {
     let bytes_total = backup.header.packed_bytes.saturating_add(backup.header.tiered_bytes);
-    let mut found = Verification { partition_count: backup.partitions.len(), ..Verification::default() };
-    let mut faults = BTreeMap::new();
+    let mut packed_bytes = 0;
+    let mut faults = Faults::default();
 
-    let mut pieces = unpack(bucket, backup);
+    let partitions = backup.partitions.iter().map(|(id, partition)| (*id, &partition.pieces[..]));
+    let mut pieces = unpack(bucket, backup.header.cluster, partitions);
     while let Some(UnpackedPiece { partition, batches, .. }) = pieces.try_next().await? {
         match batches {
-            Ok(batches) => found.packed_bytes += batches.len() as u64,
-            Err(error) => _ = faults.entry(partition).or_insert(error),
+            Ok(batches) => packed_bytes += batches.len() as u64,
+            Err(error) => faults.add(partition, error),
         }
-        progress(Progress { bytes: found.packed_bytes, bytes_total });
+        progress(Progress { bytes: packed_bytes, bytes_total });
     }
 
+    let mut show = |done: Progress| progress(Progress { bytes: packed_bytes + done.bytes, bytes_total });
+    let mut found = verify_chunks(bucket, backup, depth, &mut show).await?;
+    found.packed_bytes = packed_bytes;
+    found.faults.splice(..0, faults.describe(backup));
+    Ok(found)
+}
+
+/// Does the work of [`verify_backup`] for the chunks alone.
+pub async fn verify_chunks(
+    bucket: &dyn Bucket,
+    backup: &Backup,
+    depth: Depth,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<Verification, BucketError> {
+    let mut found = Verification { partition_count: backup.partitions.len(), ..Verification::default() };
+    let mut faults = Faults::default();
+    let ids = match depth {
+        Depth::Listing => Vec::from_iter(find_gaps(bucket, &backup.image).await?.into_keys()),
+        Depth::Manifests | Depth::Records => Vec::from_iter(backup.partitions.keys().copied()),
+    };
+
     let lineage = Lineage::new(bucket, backup.image.predecessors());
-    let checks = stream::iter(&backup.partitions).flat_map(|(&id, partition)| {
-        let reader = ChunkReader::new(&lineage, backup.header.cluster, id);
+    let checks = stream::iter(ids).flat_map(|id| {
+        let reader = ChunkReader::new(&lineage, backup.header.cluster, id).bridging_gaps();
         let tier = backup.image.tier_or_default(id);
-        let walk = tier.newest.map(|newest| ManifestWalk::new(newest, tier.start.max(partition.start)));
+        let start = backup.partitions.get(&id).map_or(tier.end, |partition| partition.start.max(tier.start));
+        let walk = tier.newest.map(|newest| ManifestWalk::new(newest, start));
         chunks(reader, walk).map(move |chunk| async move { (id, check(reader, chunk, depth).await) })
     });
     let mut checks = pin!(checks.buffered(CHUNK_COUNT_MAX));
@@ -101,13 +131,46 @@ pub async fn verify_backup(
                 found.chunk_bytes += u64::from(chunk.footer_position);
             }
             Err(ChunkError { fault: ChunkFault::Bucket(error), .. }) => return Err(error),
-            Err(error) => _ = faults.entry(partition).or_insert_with(|| error.to_string()),
+            Err(error) => faults.add(partition, error.to_string()),
         }
-        progress(Progress { bytes: found.packed_bytes + found.chunk_bytes, bytes_total });
+        progress(Progress { bytes: found.chunk_bytes, bytes_total: backup.header.tiered_bytes });
     }
 
-    found.faults = faults.into_iter().map(|(id, error)| PartitionFault::new(backup, id, error)).collect();
+    found.faults = faults.describe(backup);
     Ok(found)
+}
+
+/// The first faults of each partition, and the number of further ones.
+#[derive(Debug, Default)]
+pub struct Faults(BTreeMap<PartitionId, (Vec<String>, usize)>);
+
+impl Faults {
+    /// Records a fault.
+    pub fn add(&mut self, id: PartitionId, error: String) {
+        let (errors, further_count) = self.0.entry(id).or_default();
+        if errors.len() < FAULT_COUNT_MAX {
+            errors.push(error);
+        } else {
+            *further_count += 1;
+        }
+    }
+
+    /// Returns whether a partition has a fault.
+    pub fn contains(&self, id: PartitionId) -> bool {
+        self.0.contains_key(&id)
+    }
+
+    /// Returns the faults with the names of their partitions.
+    pub fn describe(self, backup: &Backup) -> Vec<PartitionFault> {
+        let mut faults = Vec::new();
+        for (id, (mut errors, further_count)) in self.0 {
+            if further_count > 0 {
+                errors.push(format!("{} cannot be read either", counted(further_count, "further range")));
+            }
+            faults.extend(errors.into_iter().map(|error| PartitionFault::new(backup, id, error)));
+        }
+        faults
+    }
 }
 
 fn chunks(reader: ChunkReader<'_>, walk: Option<ManifestWalk>) -> impl Stream<Item = Result<ChunkEntry, ChunkError>> {
@@ -124,19 +187,38 @@ async fn check(
 ) -> Result<ChunkEntry, ChunkError> {
     let chunk = chunk?;
     match depth {
-        Depth::Manifests => _ = reader.footer(&chunk).await?,
+        Depth::Listing | Depth::Manifests => _ = reader.footer(&chunk).await?,
         Depth::Records => reader.verify(&chunk).await?,
     }
     Ok(chunk)
 }
 
 impl PartitionFault {
-    /// Returns the partitions that a deletion has overtaken (rule K6).
-    pub fn overtaken(backup: &Backup) -> impl Iterator<Item = Self> {
-        let overtaken = backup.partitions.iter().filter(|(_, partition)| partition.is_overtaken);
-        overtaken.map(|(id, _)| {
-            Self::new(backup, *id, "the backup is missing records that were deleted while it was running")
-        })
+    /// Returns the partitions that were already incomplete when the backup was written (rules K6 and K15).
+    pub fn omitted(backup: &Backup) -> impl Iterator<Item = Self> {
+        backup.partitions.keys().filter_map(|id| Self::omitted_from(backup, *id))
+    }
+
+    /// Returns what a backup has left out of one partition, if anything.
+    pub fn omitted_from(backup: &Backup, id: PartitionId) -> Option<Self> {
+        let partition = backup.partitions.get(&id)?;
+        let error = match partition.coverage {
+            Coverage::Complete | Coverage::Excluded => return None,
+            Coverage::Overtaken => "the backup is missing records that were deleted while it was running".to_owned(),
+            Coverage::Stale { since_ms } => {
+                let reached = match since_ms {
+                    Some(since_ms) => {
+                        format!("last reached it {} earlier", human_age(backup.header.label.time_ms.abs_diff(since_ms)))
+                    }
+                    None => "never reached it".to_owned(),
+                };
+                format!(
+                    "it was unavailable, so any records from offset {} on are missing (backups {reached})",
+                    partition.end
+                )
+            }
+        };
+        Some(Self::new(backup, id, error))
     }
 
     /// Names a partition of a backup.

@@ -47,6 +47,8 @@ pub enum Api {
     Health = 22,
     /// Finds or deletes the groups and transactional ids of one holder.
     Purge = 23,
+    /// Appends batches at their own offsets, to restore a topic.
+    Import = 24,
 }
 
 impl Api {

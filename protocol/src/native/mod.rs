@@ -21,6 +21,7 @@ pub(crate) mod field;
 mod frame;
 mod health;
 mod hello;
+mod import;
 pub mod limits;
 mod metadata;
 mod produce;
@@ -50,6 +51,7 @@ pub use hello::{
     FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest,
     HelloResponse,
 };
+pub use import::{ImportRequest, check_imported};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,

@@ -1,5 +1,6 @@
 //! The calls with which the leader of the metadata makes a backup.
 
+use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, MetadataVersion, Offset, PartitionId};
 use crate::native::table::{choices, structures};
 use crate::native::{DecodeError, Field, Reader};
@@ -54,6 +55,14 @@ structures! {
         leader_epoch: LeaderEpoch;
     }
 
+    /// The response to a [`CutRequest`]. Deleted partitions are in neither list.
+    #[derive(Default)]
+    CutResponse: extensible {
+        cuts: Vec<PartitionCut>;
+        /// The partitions whose end is unknown, each with the reason.
+        failures: Vec<(PartitionId, ErrorCode)>;
+    }
+
     /// A request for one pack. The response has an outcome for each of the first ranges, and at least one.
     PackRequest: extensible {
         cut: CutId;
@@ -82,15 +91,6 @@ structures! {
         from: Offset;
         end: Offset;
     }
-
-    /// The state of a cluster's backups.
-    #[derive(Default)]
-    BackupStatus: extensible {
-        /// The time of the newest backup, in milliseconds since 1970.
-        newest_ms: Option<i64>;
-        /// The reason why the last round has made no backup.
-        failure: Option<String>;
-    }
 }
 
 choices! {
@@ -103,6 +103,8 @@ choices! {
         2: Gap;
         /// The records below this offset were deleted after the cut.
         3: Deleted(start: Offset);
+        /// The records cannot be read.
+        4: Failed(error: ErrorCode);
     }
 }
 

@@ -77,6 +77,7 @@ const OTHERS: &[Target] = &[
     target("health-response", messages::health_response, PARSE),
     target("purge-request", messages::purge_request, PARSE),
     target("purge-response", messages::purge_response, PARSE),
+    target("import-request", messages::import_request, PARSE),
     target("error-response", messages::error_response, PARSE),
     target("peer-frame", |bytes| both(peers::frame, bytes, &reseal::peer_frame(bytes)), PARSE),
     target("peer-compacted-request", peers::body::<CompactedRequest>, PARSE),

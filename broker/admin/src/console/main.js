@@ -13,6 +13,7 @@ import { transactions } from "./transactions.js";
 import { settings } from "./settings.js";
 import { cluster } from "./cluster.js";
 import { limits } from "./limits.js";
+import { backups } from "./backups.js";
 import { shards } from "./shards.js";
 import { configuration } from "./configuration.js";
 import { access, topicAcls } from "./access.js";
@@ -34,6 +35,7 @@ const ROUTES = [
   [/^transactions$/, transactions],
   [/^cluster$/, cluster],
   [/^cluster\/limits$/, limits],
+  [/^backups$/, backups],
   [/^shards$/, shards],
   [/^configuration$/, configuration],
   [/^quotas$/, quotas],

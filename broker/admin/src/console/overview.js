@@ -75,7 +75,7 @@ function summaryOf({ nodes, bucket }, topics, groups) {
 function bucketFacts({ url, remote_bytes, last_backup_age_ms: age }) {
   return [
     ["In bucket", el("span", { title: url }, bytes(remote_bytes))],
-    ["Last backup", age === null ? "none found" : `${duration(age)} ago`],
+    ["Last backup", link("#/backups", age === null ? "none found" : `${duration(age)} ago`)],
   ];
 }
 

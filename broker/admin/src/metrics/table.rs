@@ -235,6 +235,8 @@ metrics! {
     UNTIERED = Gauge "ouzel_untiered_bytes" [] "Estimated bytes that this node still has to upload to tiered storage.";
     BACKUP_AGE = Gauge "ouzel_backup_age_seconds" []
         "Age of the cluster's latest backup, or the time since the Unix epoch if this node does not know of any.";
+    BACKUP_STALE = Gauge "ouzel_backup_stale_partitions" []
+        "Partitions that were unavailable during the latest backup, so that it is missing their newest records.";
     BACKUP_INTERVAL = Gauge "ouzel_backup_interval_seconds" []
         "Interval between scheduled backups; 0 if none are scheduled.";
 

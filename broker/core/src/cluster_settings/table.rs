@@ -165,7 +165,7 @@ const SETTINGS: &[ClusterSetting] = &[
         .why("a restore loses about five minutes at most, and a quiet cluster makes few requests"),
     ClusterSetting::new(BackupRetentionMs, "backup.retention.ms", 86_400_000, Domain::Time(1, TEN_YEARS_MS))
         .needs_bucket()
-        .explain("How long a backup and its records are kept; the newest backup is always kept")
+        .explain("How long a backup and its records are kept; lowering it only affects later backups")
         .why("a day is long enough to notice a mistake, without keeping deleted records in the bucket for long"),
     ClusterSetting::new(ChunkBytes, "remote.storage.chunk.bytes", 4 << 20, Domain::Bytes(1_024, 16 << 20))
         .needs_bucket()
@@ -178,7 +178,7 @@ const SETTINGS: &[ClusterSetting] = &[
     ClusterSetting::new(DeleteIntervalMs, "remote.storage.delete.interval.ms", 3_600_000, Domain::Time(100, INT_MAX))
         .needs_bucket()
         .explain("Interval between scans for objects that tiered storage and backups no longer need")
-        .why("each scan lists all of the cluster's objects"),
+        .why("listings cost money, so a cluster with many chunks lists them in as few as one scan of 24"),
 ];
 
 #[cfg(test)]

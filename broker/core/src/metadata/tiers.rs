@@ -42,8 +42,11 @@ impl MetadataImage {
     /// Returns whether leaders with a bucket upload the records of a topic, for its own sake or for backups.
     pub fn uploads(&self, topic: &Topic) -> bool {
         let tiering = topic.config.rules().tiering;
-        let is_wanted =
-            if tiering.is_enabled { !tiering.is_copy_disabled } else { self.setting(ClusterKey::BackupIntervalMs) > 0 };
+        let is_wanted = if tiering.is_enabled {
+            !tiering.is_copy_disabled
+        } else {
+            tiering.is_backed_up && self.setting(ClusterKey::BackupIntervalMs) > 0
+        };
         is_wanted && self.admits_chunks(topic)
     }
 

@@ -242,6 +242,10 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Whether a repair may discard records that are damaged on all replicas.")
         .does(|rules, value| rules.accepts_loss = value.number == 1)
         .unlisted(),
+    TopicSetting::new("ouzel.backup.enable", "true", Domain::Switch)
+        .about("Whether backups include the topic's records.")
+        .does(|rules, value| rules.tiering.is_backed_up = value.number == 1)
+        .unlisted(),
     TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
         .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
         .does(|rules, value| {
@@ -252,6 +256,10 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Maximum time from acknowledgement to fsync with ouzel.durability=written, in milliseconds.")
         .does(|rules, value| rules.flush_interval_ms = value.number as u32)
         .warns(warnings::written_with_replicas),
+    TopicSetting::new(super::TopicConfig::RESTORE_SOURCE, "", Domain::List)
+        .about("The backup from which the topic is being restored. Producers are rejected while this is set.")
+        .does(|rules, value| rules.is_restoring = !value.text.is_empty())
+        .unlisted(),
     TopicSetting::new("preallocate", "false", Domain::Switch)
         .about("Whether Kafka preallocates whole segment files.")
         .without_effect("ouzel preallocates segment files incrementally")

@@ -7,6 +7,8 @@ use super::value::Value;
 pub struct TieringRules {
     /// Whether this node has a bucket. No record contains it.
     pub has_bucket: bool,
+    /// Whether backups include the records (`ouzel.backup.enable`).
+    pub is_backed_up: bool,
     /// Whether old records may be only in the bucket (`remote.storage.enable`).
     pub is_enabled: bool,
     /// Whether such a topic uploads no further records (`remote.log.copy.disable`).

@@ -3,7 +3,7 @@
 use ouzel_broker_core::limits::LEADER_EPOCH_MAX;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::Piece;
-use ouzel_protocol::{LeaderEpoch, Offset};
+use ouzel_protocol::{LeaderEpoch, Offset, choices};
 
 use crate::pack::PACK_BYTES_MAX;
 
@@ -18,10 +18,36 @@ pub struct PartitionBackup {
     pub end: Offset,
     /// The epoch of the leader at the cut.
     pub leader_epoch: LeaderEpoch,
-    /// Set if records of the cut were deleted before they were packed (rule K6).
-    pub is_overtaken: bool,
+    /// Whether these are all of its records.
+    pub coverage: Coverage,
     /// Pieces with adjacent offsets. The first one may begin below `from`.
     pub pieces: Vec<Piece>,
+}
+
+/// How much of a partition a backup has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Coverage {
+    /// Every record up to the cut.
+    #[default]
+    Complete,
+    /// Records of the cut were deleted before they were packed (rule K6).
+    Overtaken,
+    /// The partition was unavailable, so the backup has only what was in the bucket already (rule K15).
+    Stale {
+        /// The time of the last backup that reached the partition, if any did.
+        since_ms: Option<i64>,
+    },
+    /// No records, because the topic has `ouzel.backup.enable=false`.
+    Excluded,
+}
+
+choices! {
+    impl Coverage {
+        1: Complete;
+        2: Overtaken;
+        3: Stale { since_ms };
+        4: Excluded;
+    }
 }
 
 impl PartitionBackup {
@@ -50,7 +76,7 @@ impl Field for PartitionBackup {
             from: reader.read("from")?,
             end: reader.read("end")?,
             leader_epoch: reader.read("leader epoch")?,
-            is_overtaken: reader.read("is overtaken")?,
+            coverage: reader.read("coverage")?,
             pieces: reader.read("pieces")?,
         })
     }
@@ -58,7 +84,7 @@ impl Field for PartitionBackup {
     fn write(&self, out: &mut Vec<u8>) {
         (self.start, self.from).write(out);
         (self.end, self.leader_epoch).write(out);
-        self.is_overtaken.write(out);
+        self.coverage.write(out);
         self.pieces.write(out);
     }
 }

@@ -5,7 +5,7 @@ use ouzel_protocol::native::Field;
 use ouzel_protocol::peer::{PackOutcome, PackRange, PartitionCut, Piece};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId};
 
-use super::partition::PartitionBackup;
+use super::partition::{Coverage, PartitionBackup};
 
 /// Size from which a piece is never packed again only to join it with newer records.
 const SMALL_PIECE_BYTES: u32 = 256 * 1024;
@@ -23,7 +23,8 @@ pub struct PartitionPlan {
 impl PartitionPlan {
     /// Returns the plan of a partition that was deleted during the cut. It has no record, also none of this tier.
     pub fn empty(Tier { end, .. }: Tier) -> Self {
-        let backup = PartitionBackup { start: end, from: end, end, is_overtaken: true, ..PartitionBackup::default() };
+        let backup =
+            PartitionBackup { start: end, from: end, end, coverage: Coverage::Overtaken, ..PartitionBackup::default() };
         Self { backup, ..Self::default() }
     }
 
@@ -43,8 +44,15 @@ impl PartitionPlan {
         while pieces.pop_if(is_outgrown).is_some() {}
 
         let is_increment = !pieces.is_empty();
-        let backup = PartitionBackup { start, from, end, leader_epoch, is_overtaken: false, pieces };
+        let backup = PartitionBackup { start, from, end, leader_epoch, coverage: Coverage::Complete, pieces };
         *self = Self { backup, first_epoch, is_increment };
+    }
+
+    /// Leaves out all records, but keeps the partition's end so that its offsets continue after a restore.
+    pub fn exclude(&mut self) {
+        let PartitionBackup { end, leader_epoch, .. } = self.backup;
+        let coverage = Coverage::Excluded;
+        self.backup = PartitionBackup { start: end, from: end, end, leader_epoch, coverage, pieces: Vec::new() };
     }
 
     /// Returns the offsets that are in no piece yet.
@@ -68,7 +76,7 @@ impl PartitionPlan {
             PackOutcome::Deleted(start) if start > from => {
                 backup.start = start.min(backup.end);
                 backup.from = backup.start;
-                backup.is_overtaken = true;
+                backup.coverage = Coverage::Overtaken;
             }
             PackOutcome::Gap if self.is_increment => {}
             _ => return false,
@@ -145,10 +153,10 @@ mod tests {
             assert!(!plan.note(PackOutcome::Gap), "a round must end");
             assert_eq!(pack(&mut plan), expected);
             assert!(plan.backup().is_complete(Offset(10)));
-            assert_eq!(plan.backup().is_overtaken, outcome != PackOutcome::Gap);
+            assert_eq!(plan.backup().coverage == Coverage::Overtaken, outcome != PackOutcome::Gap);
 
             plan.advance(cut(110, 120, 1), Offset(10));
-            assert!(!plan.backup().is_overtaken);
+            assert_eq!(plan.backup().coverage, Coverage::Complete);
         }
     }
 

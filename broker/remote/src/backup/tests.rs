@@ -1,12 +1,12 @@
 //! Tests of the backup object's bytes.
 
 use ouzel_broker_core::Command;
-use ouzel_broker_core::access::AccessChange;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::peer::Piece;
 use ouzel_protocol::{Incarnation, LeaderEpoch, NodeId, Offset, TopicId};
 
 use super::*;
+use crate::sample_cluster::SampleCluster;
 
 const ID: PartitionId = PartitionId(0);
 
@@ -39,15 +39,18 @@ fn sample(token: Option<&Token>) -> Backup {
     let pieces = [(Offset(0), Offset(4)), (Offset(4), Offset(9))].map(piece).to_vec();
     let from = Offset(2);
     let leader_epoch = LeaderEpoch(5);
-    let partition = PartitionBackup { start: from, from, end: Offset(9), leader_epoch, is_overtaken: true, pieces };
-    Backup::new(0x1122, &image(), BTreeMap::from([(ID, partition)]), token)
+    let partition =
+        PartitionBackup { start: from, from, end: Offset(9), leader_epoch, coverage: Coverage::Overtaken, pieces };
+    let label = BackupLabel { number: 3, time_ms: 0x1122, expires_ms: 0x3344 };
+    Backup::new(label, &image(), BTreeMap::from([(ID, partition)]), 2, token)
 }
 
 #[test]
 fn a_backup_has_the_golden_bytes_and_reads_back() {
-    const HEAD: &str = "4f5a4241434b 0100 07000000000000000000000000000000 2211000000000000 0000000000000000 \
-        01000000 01000000 c800000000000000 0000000000000000 01000000";
-    const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 01 \
+    const HEAD: &str = "4f5a4241434b 0100 07000000000000000000000000000000 0300000000000000 2211000000000000 \
+        4433000000000000 0000000000000000 01000000 01000000 c800000000000000 0000000000000000 \
+        01000000 00000000 02000000";
+    const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 02 \
         02000000 03000000000000000000000000000000 08000000 64000000 cc000000 0000000000000000 0400000000000000 \
         03000000000000000000000000000000 08000000 64000000 cc000000 0400000000000000 0900000000000000";
 
@@ -101,6 +104,38 @@ fn only_the_token_gives_the_users_and_acls() {
     let fingerprint = tokens[1].fingerprint();
     assert_eq!(backup.image_with_access(&tokens[..1]), Err(BackupError::NeedsToken { fingerprint }));
 
-    backup.header.time_ms += 1;
+    backup.header.label.expires_ms += 1;
     assert!(matches!(backup.image_with_access(&tokens), Err(BackupError::Damaged(_))));
+}
+
+#[test]
+fn a_token_rejects_unprotected_users_and_a_restore_without_users_still_enforces_security() {
+    let tokens = [Token::generate()];
+    assert_eq!(sample(None).image_with_access(&tokens), Err(BackupError::Unprotected));
+    assert_eq!(sample(None).image_without_access(&tokens), image());
+    assert_eq!(sample(Some(&tokens[0])).image_without_access(&[]), image());
+}
+
+#[test]
+fn an_unavailable_partition_keeps_its_tier_and_the_pieces_that_continue_it() {
+    // The previous backup has a tier up to offset 10, and one offset in each of three packs.
+    for (tier_end, deleted_end, expected) in
+        [(10, 0, (0, 13, 3)), (12, 5, (5, 13, 1)), (20, 0, (0, 20, 0)), (10, 11, (11, 13, 2))]
+    {
+        let mut cluster = SampleCluster::new();
+        cluster.extend(10);
+        let mut backup = cluster.backup(7, &[1, 2, 3]);
+        if tier_end > 10 {
+            cluster.extend(tier_end);
+        }
+        cluster.delete_records(deleted_end);
+
+        for _ in 0..2 {
+            let carried = PartitionBackup::carried_over(ID, &cluster.image, Some(&backup));
+            assert_eq!((carried.start.0, carried.end.0, carried.pieces.len()), expected);
+            assert_eq!(carried.coverage, Coverage::Stale { since_ms: Some(7) });
+            backup = Backup::new(BackupLabel::default(), &cluster.image, BTreeMap::from([(ID, carried)]), 0, None);
+            assert_eq!((backup.check(), backup.header.omissions.stale_count), (Ok(()), 1));
+        }
+    }
 }

@@ -29,6 +29,8 @@ pub enum ChunkFault {
     Missing,
     #[error("is too short")]
     Short,
+    #[error("is archived, or access to it is denied ({detail})")]
+    Unreadable { detail: String },
     #[error("is damaged: checksum mismatch in the data starting at byte {position}")]
     Checksum { position: u32 },
     #[error("has format version {got}, which needs a newer ouzel")]
@@ -51,6 +53,7 @@ impl From<BucketError> for ChunkFault {
         match error.fault {
             BucketFault::Missing => Self::Missing,
             BucketFault::Short => Self::Short,
+            BucketFault::Unreadable => Self::Unreadable { detail: error.detail },
             _ => Self::Bucket(error),
         }
     }

@@ -21,12 +21,20 @@ pub struct ChunkReader<'a> {
     pub(super) bucket: &'a dyn Bucket,
     pub(super) cluster: ClusterId,
     pub(super) partition: PartitionId,
+    pub(super) bridges_gaps: bool,
 }
 
 impl<'a> ChunkReader<'a> {
     /// Creates a reader. Makes no request.
     pub fn new(bucket: &'a dyn Bucket, cluster: ClusterId, partition: PartitionId) -> Self {
-        Self { bucket, cluster, partition }
+        Self { bucket, cluster, partition, bridges_gaps: false }
+    }
+
+    /// Makes a walk find the older chunks even if several in a row are lost. It then has to trust a listing, which is
+    /// good enough for reading records, but not for writing a manifest or deleting a chunk (rule B15).
+    #[must_use]
+    pub fn bridging_gaps(self) -> Self {
+        Self { bridges_gaps: true, ..self }
     }
 
     /// Returns the next wanted chunk of a walk, and reads the footers on the way. `is_wanted` never sees a page with

@@ -6,6 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::name::BackupLabel;
 use crate::sample_cluster::{SampleCluster, TOPIC, ready};
 
 fn mark(cluster: &SampleCluster) -> Mark {
@@ -13,16 +14,20 @@ fn mark(cluster: &SampleCluster) -> Mark {
     Mark { tiers: TierTable::of(&cluster.image), packs }
 }
 
-fn sweep(sweeper: &mut Sweeper<'_>, mark: Mark, kept_since_ms: i64) -> Result<SweepCounts, SweepError> {
+fn sweep(sweeper: &mut Sweeper<'_>, mark: Mark, now_ms: i64) -> Result<SweepCounts, SweepError> {
+    sweep_with(sweeper, mark, BackupRetention { now_ms, retention_ms: 0, keeps_newest: true })
+}
+
+fn sweep_with(sweeper: &mut Sweeper<'_>, mark: Mark, retention: BackupRetention) -> Result<SweepCounts, SweepError> {
     let bucket = sweeper.bucket;
     let read = async |backup: ListedBackup| backup.read(bucket).await.map(|backup| BackupNeeds::of(&backup));
-    ready(sweeper.sweep(mark, kept_since_ms, read))
+    ready(sweeper.sweep(mark, retention, read, drop))
 }
 
 /// Sweeps as a new leader, and returns the objects that are gone.
-fn deleted(cluster: &SampleCluster, mark: Mark, kept_since_ms: i64) -> Vec<ObjectName> {
+fn deleted(cluster: &SampleCluster, mark: Mark, now_ms: i64) -> Vec<ObjectName> {
     let before = cluster.bucket.names();
-    sweep(&mut Sweeper::new(&cluster.bucket, cluster.id()), mark, kept_since_ms).unwrap();
+    sweep(&mut Sweeper::new(&cluster.bucket, cluster.id()), mark, now_ms).unwrap();
     before.into_iter().filter(|name| cluster.bucket.object(*name).is_none()).collect()
 }
 
@@ -83,6 +88,43 @@ fn the_last_backup_stays_with_its_objects_and_keeps_no_later_ones() {
 
     assert_eq!(deleted(&cluster, mark(&cluster), 199), [later]);
     assert_eq!(deleted(&cluster, mark(&cluster), i64::MAX), [first, cluster.pack(2)]);
+}
+
+#[test]
+fn settings_can_extend_the_life_of_a_backup_but_never_shorten_it() {
+    // The first backup was written with a retention of 100 ms, and the others after that was lowered to 1 ms.
+    for (now_ms, retention_ms, keeps_newest, expected) in [
+        (50, 1, true, &[1, 3][..]),
+        (50, 1, false, &[1]),
+        (110, 1, true, &[3]),
+        (110, 1, false, &[]),
+        (110, 500, false, &[1, 2, 3]),
+    ] {
+        let cluster = SampleCluster::new();
+        for (number, time_ms, expires_ms) in [(1, 10, 110), (2, 20, 21), (3, 30, 31)] {
+            let mut backup = cluster.backup(0, &[number.into()]);
+            backup.header.label = BackupLabel { number, time_ms, expires_ms };
+            cluster.store(&backup);
+        }
+
+        let mut sweeper = Sweeper::new(&cluster.bucket, cluster.id());
+        let marked = mark(&cluster);
+        sweep(&mut sweeper, mark(&cluster), 0).unwrap();
+        sweep_with(&mut sweeper, marked, BackupRetention { now_ms, retention_ms, keeps_newest }).unwrap();
+        let kept = ready(list_backups(&cluster.bucket, None)).unwrap();
+        assert_eq!(Vec::from_iter(kept.iter().map(|backup| backup.label.number)), expected);
+        assert_eq!(cluster.bucket.names().len(), 2 * expected.len(), "each backup keeps its own pack");
+    }
+}
+
+#[test]
+fn many_chunks_are_listed_less_often() {
+    let cluster = SampleCluster::new();
+    (1..=2 * PAGE_OBJECT_COUNT_MAX as u64).for_each(|end| _ = cluster.upload(end));
+
+    let mut sweeper = Sweeper::new(&cluster.bucket, cluster.id());
+    let has_listed = [(); 4].map(|()| sweep(&mut sweeper, mark(&cluster), 0).unwrap().chunks.is_some());
+    assert_eq!(has_listed, [true, false, false, true]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ pub(crate) mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+pub use ouzel_remote::{BackupLabel, DescribedBackup, Omissions};
 pub use reading::{ReadPart, ReadStart};
 pub use shard_handle::{NoResponse, PendingResponse, ShardHandle};
 pub use view::View;

@@ -10,6 +10,7 @@ mod describe_topic;
 mod fetch;
 mod health;
 mod hello;
+mod import;
 mod metadata;
 mod produce;
 mod purge;
@@ -66,6 +67,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         Api::Control => return control::handle(connection, request).await,
         Api::Health => return health::handle(connection, request).await,
         Api::Purge => return Box::pin(purge::handle(connection, request)).await,
+        Api::Import => return Box::pin(import::handle(connection, request)).await,
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
@@ -79,7 +81,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     match request.header.api {
         Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
-        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Produce | Api::Purge => {
+        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Import | Api::Produce | Api::Purge => {
             unreachable!("handled above, or where frames are read")
         }
     }

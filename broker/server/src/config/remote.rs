@@ -11,7 +11,7 @@ use ouzel_runtime::Shard;
 /// The bucket of a node. The default has no bucket.
 #[derive(Clone, Debug, Default)]
 pub struct RemoteConfig {
-    /// The open bucket. The caller opens it by the next four fields, because the broker links no HTTP client.
+    /// The open bucket. The caller opens it by the next fields, because the broker links no HTTP client.
     pub bucket: Option<BucketSource>,
     /// The bucket and the prefix of the objects (`remote.storage.url`).
     pub url: Option<String>,
@@ -21,6 +21,10 @@ pub struct RemoteConfig {
     pub region: Option<String>,
     /// The file with the access key (`remote.storage.credentials.file`).
     pub credentials_file: Option<PathBuf>,
+    /// The HTTP proxy (`remote.storage.proxy`).
+    pub proxy: Option<String>,
+    /// The key with which S3 encrypts new objects (`remote.storage.kms.key.id`).
+    pub kms_key_id: Option<String>,
     /// Whether the node changes nothing in the bucket (`remote.storage.read.only`).
     pub is_read_only: bool,
 }

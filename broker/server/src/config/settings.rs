@@ -272,20 +272,28 @@ const OF_BROKERS: &[Setting] = &[
 ];
 
 const OF_BUCKET: &[Setting] = &[
-    Setting::of_node("remote.storage.url", text("URL", "s3://BUCKET/PREFIX, file:///PATH, or none"), "none")
-        .explain("Bucket for backups and tiered topics; all nodes need the same one")
-        .why("the broker does not contact other servers unless you configure them"),
+    Setting::of_node(
+        "remote.storage.url",
+        text("URL", "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, file:///PATH, or none"),
+        "none",
+    )
+    .explain("Bucket for backups and tiered topics; all nodes need the same one")
+    .why("the broker does not contact other servers unless you configure them"),
     Setting::of_node("remote.storage.endpoint", text("URL", "https://HOST:PORT, http://HOST:PORT, or none"), "none")
-        .explain("Endpoint of an S3-compatible object store other than Amazon S3")
+        .explain("Endpoint of the object store, if it is not the cloud's own")
         .why("falls back to AWS_ENDPOINT_URL, then to the AWS endpoint for the region"),
     Setting::of_node("remote.storage.region", Kind::Name, "none")
         .explain("Region of the bucket")
         .why("falls back to AWS_REGION, then to us-east-1"),
     Setting::of_node("remote.storage.credentials.file", Kind::File, "none")
-        .explain(
-            "File with aws_access_key_id and aws_secret_access_key for the bucket; changes take effect immediately",
-        )
-        .why("falls back to the AWS_* variables, then to the pod's or host's IAM role"),
+        .explain("File with the bucket's credentials; for S3, changes take effect immediately")
+        .why("falls back to the cloud's usual variables and files, then to the pod's or host's role"),
+    Setting::of_node("remote.storage.proxy", text("URL", "http://HOST:PORT, or none"), "none")
+        .explain("HTTP proxy for requests to the bucket")
+        .why("falls back to HTTPS_PROXY, HTTP_PROXY and NO_PROXY"),
+    Setting::of_node("remote.storage.kms.key.id", text("KEY", "a key id, alias or ARN, or none"), "none")
+        .explain("KMS key with which S3 encrypts new objects (SSE-KMS)")
+        .why("falls back to the bucket's default encryption"),
     Setting::of_node("remote.storage.read.only", Kind::Switch, "false")
         .explain("Whether to treat the bucket as read-only, for example in a restore drill")
         .why("a read-only node does not take backups, upload records or apply retention"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ouzel_broker_core::metadata::OwnerId;
 use ouzel_broker_core::{ClusterKey, Command};
-use ouzel_remote::{Bucket, BucketError, Claimant, ObjectName, OwnerStep, StoredOwner};
+use ouzel_remote::{Bucket, BucketError, Claimant, Folder, Listing, ObjectName, OwnerStep, StoredOwner};
 use ouzel_runtime::{Shard, timeout_at};
 
 use crate::config::setup::ShardSetup;
@@ -117,7 +117,8 @@ impl OwnerWatch {
 async fn may_claim(state: &ShardState, bucket: &ShardBucket) -> Result<bool, BucketError> {
     let image = state.topics.image();
     for predecessor in image.predecessors() {
-        if StoredOwner::read(bucket, *predecessor).await? != StoredOwner::Missing {
+        // Any object will do, because the predecessor's `owner` may be the one that was lost.
+        if Listing::new(bucket, Folder::Cluster(*predecessor)).next().await?.is_some() {
             return Ok(true);
         }
     }

@@ -1,22 +1,27 @@
-//! Implements `ouzel cluster recover --from URL`, which restores a backup into an empty data directory and makes that
-//! the only node of a new cluster (rules K9 and K10). The restore runs offline on a shard of its own, and never writes
-//! to the bucket.
+//! Restores a backup into an empty data directory, and makes that the only node of a new cluster (rules K9 and K10).
+//! The restore runs offline on a shard of its own, and never writes to the bucket.
 //!
-//! The node state file holds a placeholder cluster id until all records are durable. A broker therefore refuses to
-//! start on a half-restored directory, and an interrupted restore has to be run again.
+//! The node state file holds a placeholder cluster id until all records are durable, so a broker refuses to start on a
+//! half-restored directory. It also names the backup, so that running the restore again continues where it stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use ouzel_broker_core::MetadataImage;
-use ouzel_protocol::{ClusterId, DirectoryId, Incarnation, MetadataVersion, NodeId, batches};
-use ouzel_remote::{Backup, BackupError, Bucket, BucketError, PartitionFault, Progress, UnpackedPiece, unpack};
+use ouzel_protocol::{
+    BatchHeader, ClusterId, DirectoryId, Incarnation, LeaderEpoch, Marker, MetadataVersion, NodeId, Outcome,
+    PartitionId, ProducerId, batches,
+};
+use ouzel_remote::{Backup, BackupError, Bucket, BucketError, Faults, PartitionFault, Progress, UnpackedPiece, unpack};
 use ouzel_runtime::{RunConfig, Shard, probe};
 use ouzel_security::Token;
 use ouzel_storage::format::node_state::{FILE_NAME, Fingerprint, NodeState};
-use ouzel_storage::{NodeStateFile, RecoveredPartition, RecoveredShard, StorageError, Store};
+use ouzel_storage::{
+    AssignedIds, CommittedStart, NodeStateFile, RecoveredPartition, RecoveredShard, StorageError, Store, recover,
+    retire_old,
+};
 
 use crate::config::broker::BrokerConfig;
 use crate::config::setup::ShardSetup;
@@ -28,8 +33,8 @@ use crate::startup::error::StartError;
 
 /// The entries of a data directory that have no data of a cluster.
 const HARMLESS_ENTRIES: [&str; 5] = ["disk-probe", "lock", FILE_NAME, "token", "token.link"];
-/// The incarnation of the journal that a restore writes.
-const INCARNATION: Incarnation = Incarnation(1);
+/// The backup id in the node state of a restore that cannot be resumed.
+const NOT_RESUMABLE: DirectoryId = DirectoryId(0);
 /// Log starts in one commit.
 const LOG_START_COUNT_MAX: usize = 256;
 
@@ -42,9 +47,13 @@ pub struct Restore {
     pub node: NodeId,
     /// The backup.
     pub backup: Backup,
+    /// The random id in the name of its object.
+    pub backup_id: u128,
     /// Tokens, one of which decrypts the users and ACLs of a secure cluster.
     pub tokens: Vec<Token>,
-    /// Lets a partition lose its records from its first unreadable piece on.
+    /// Whether to leave out the users, ACLs and quotas.
+    pub without_users: bool,
+    /// Whether to finish even if some packs cannot be read.
     pub accept_loss: bool,
 }
 
@@ -68,10 +77,11 @@ pub enum RestoreError {
     #[error("{}; {}; then run the command again", .0, .0.fault.remedy())]
     Bucket(BucketError),
     #[error(
-        "{0}; put the object back, choose another backup with --backup, or use --accept-loss to discard the rest of \
-         each affected partition"
+        "some records cannot be read:\n{}\nput the objects back and run the command again, choose another backup with \
+         --backup, or add --accept-loss to finish without these records",
+        Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n")
     )]
-    Pack(PartitionFault),
+    Packs(Vec<PartitionFault>),
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error(transparent)]
@@ -111,93 +121,72 @@ impl Restore {
     ) -> Result<RestoredCluster, RestoreError> {
         let cluster_id = ClusterId::from_random(shard.random());
         let cuts = self.backup.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
-        let image = self.backup.image_with_access(&self.tokens)?.restored(cluster_id, self.node, cuts);
+        let image = if self.without_users {
+            self.backup.image_without_access(&self.tokens)
+        } else {
+            self.backup.image_with_access(&self.tokens)?
+        };
+        let image = image.restored(cluster_id, self.node, cuts);
 
-        let file = self.claim_directory(shard).await?;
-        let store = self.create_store(shard, setup, &image).await?;
-        let imported = self.import(&store, bucket, progress).await;
+        let mut directory = Directory { restore: self, shard, file: None };
+        let store = directory.open_store(setup, &image).await?;
+        let imported = Box::pin(self.import(&mut directory, &store, bucket, progress)).await;
         let closed = store.close().await;
         let losses = imported?;
         closed?;
 
-        self.write_state(shard, file, cluster_id, image.version()).await?;
+        let incarnation = directory.incarnation();
+        directory.write_state(cluster_id, DirectoryId(shard.random()), incarnation, image.version()).await?;
         Ok(RestoredCluster { cluster_id, losses })
-    }
-
-    /// Marks the directory as that of a restore, and removes the files of an interrupted one.
-    async fn claim_directory(&self, shard: &Shard) -> Result<NodeStateFile, RestoreError> {
-        let fs = shard.fs();
-        let path = self.data_dir.clone();
-        let mut data = fs.read_dir(&path).await.map_err(|source| self.unusable(source))?;
-        data.retain(|entry| data_dir::ENTRIES.contains(&&*entry.name) && !HARMLESS_ENTRIES.contains(&&*entry.name));
-
-        let file = NodeStateFile::open(shard, &path).await?;
-        let file = match file.state() {
-            None if data.is_empty() => self.write_state(shard, file, IN_RESTORE, MetadataVersion(0)).await?,
-            Some(state) if state.cluster_id == IN_RESTORE => file,
-            _ => return Err(RestoreError::NotEmpty { path }),
-        };
-        for entry in data {
-            let old = path.join(entry.name);
-            let removed = if entry.is_dir { fs.remove_dir_all(&old).await } else { fs.remove_file(&old).await };
-            removed.map_err(|source| self.unusable(source))?;
-        }
-        fs.sync_dir(&path).await.map_err(|source| self.unusable(source))?;
-        data_dir::sync_name(&fs, &path).await;
-
-        let free = fs.free_bytes(&path).await.map_err(|source| self.unusable(source))?;
-        let needed = self.backup.header.packed_bytes;
-        if free < needed { Err(RestoreError::NoSpace { path, free, needed }) } else { Ok(file) }
-    }
-
-    /// Writes the metadata log, and returns a store in which all partitions are empty.
-    async fn create_store(
-        &self,
-        shard: &Shard,
-        setup: &ShardSetup,
-        image: &MetadataImage,
-    ) -> Result<Store, StartError> {
-        let mut controller = Controller::open(shard, &self.data_dir, setup.settings.clone()).await?;
-        controller.install(image.clone(), &[]).await?;
-
-        let empty = image.partitions().map(|(topic, _, partition)| {
-            (RecoveredPartition::empty(partition.partition_id), partition_config(image, topic, partition, self.node))
-        });
-        let empty = RecoveredShard::from(Vec::from_iter(empty));
-        let journal_id = shard.random() as u64;
-        let config = setup.store.clone();
-        let store = Store::create(shard, &self.data_dir, setup.index, INCARNATION, journal_id, config, empty).await?;
-        store.begin();
-        Ok(store)
     }
 
     /// Gives each partition its offsets from the end of its tier to the cut, durably. Returns the accepted losses.
     async fn import(
         &self,
+        directory: &mut Directory<'_>,
         store: &Store,
         bucket: &dyn Bucket,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Vec<PartitionFault>, RestoreError> {
         let backup = &self.backup;
         let mut done = Progress { bytes: 0, bytes_total: backup.header.packed_bytes };
-        let mut losses = BTreeMap::new();
-        let mut pieces = unpack(bucket, backup);
+        let mut remaining = Vec::new();
+        for (id, partition) in &backup.partitions {
+            let end = store.end_offset(*id)?;
+            let (imported, rest) =
+                partition.pieces.split_at(partition.pieces.partition_point(|piece| piece.end <= end));
+            done.bytes += imported.iter().map(|piece| u64::from(piece.bytes)).sum::<u64>();
+            remaining.push((*id, rest));
+        }
+        directory.check_space(done.bytes_total.saturating_sub(done.bytes)).await?;
+
+        let mut losses = Faults::default();
+        // The transactions whose abort marker may have been lost. A later commit marker would commit their records.
+        let mut doubtful = BTreeSet::new();
+        let mut pieces = unpack(bucket, backup.header.cluster, remaining.iter().copied());
         while let Some(unpacked) = pieces.try_next().await.map_err(RestoreError::Bucket)? {
             let UnpackedPiece { partition: id, piece, batches: bytes } = unpacked;
-            match bytes.map_err(|error| PartitionFault::new(backup, id, error)) {
-                // If an abort marker was lost, a later commit marker would commit the aborted records.
-                _ if losses.contains_key(&id) => {}
-                Ok(bytes) => {
-                    let from = backup.partitions[&id].from;
-                    for (header, batch) in batches(&bytes).flatten().filter(|(header, _)| header.end_offset() > from) {
-                        store.import(id, &header, batch, None).await?;
+            match bytes {
+                // The operator may still put the lost piece back, so the partition must not go past it.
+                Ok(_) if losses.contains(id) && !self.accept_loss => {}
+                Ok(bytes) => self.import_piece(store, id, &bytes, &mut doubtful).await?,
+                Err(description) => {
+                    losses.add(id, description);
+                    if self.accept_loss {
+                        directory.prevent_resuming().await?;
+                        store.flush().await?;
+                        let open = store.producers(id)?.into_iter().filter(|(_, producer)| producer.open.is_some());
+                        doubtful.extend(open.map(|(producer, _)| (id, producer)));
                     }
                 }
-                Err(fault) if self.accept_loss => _ = losses.insert(id, fault),
-                Err(fault) => return Err(RestoreError::Pack(fault)),
             }
             done.bytes += u64::from(piece.bytes);
             progress(done);
+        }
+
+        let losses = losses.describe(backup);
+        if !losses.is_empty() && !self.accept_loss {
+            return Err(RestoreError::Packs(losses));
         }
 
         for (id, partition) in &backup.partitions {
@@ -207,30 +196,156 @@ impl Restore {
         for some in Vec::from_iter(&backup.partitions).chunks(LOG_START_COUNT_MAX) {
             try_join_all(some.iter().map(|(id, partition)| store.raise_log_start(**id, partition.from))).await?;
         }
-        Ok(losses.into_values().collect())
+        Ok(losses)
+    }
+
+    /// Imports the batches of one piece. The next marker of a `doubtful` transaction becomes an abort.
+    async fn import_piece(
+        &self,
+        store: &Store,
+        id: PartitionId,
+        bytes: &[u8],
+        doubtful: &mut BTreeSet<(PartitionId, ProducerId)>,
+    ) -> Result<(), StorageError> {
+        let from = self.backup.partitions[&id].from;
+        for (header, batch) in batches(bytes).flatten().filter(|(header, _)| header.end_offset() > from) {
+            if let Some(marker) = header.marker()
+                && doubtful.remove(&(id, marker.producer.id))
+            {
+                let abort = Marker { outcome: Outcome::Abort, ..marker };
+                let (built, batch) = abort.to_batch(LeaderEpoch(0), header.max_timestamp);
+                let header =
+                    BatchHeader { base_offset: header.base_offset, leader_epoch: header.leader_epoch, ..built };
+                store.import(id, &header, &batch, None).await?;
+            } else {
+                store.import(id, &header, batch, None).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The data directory of a running restore.
+struct Directory<'a> {
+    restore: &'a Restore,
+    shard: &'a Shard,
+    /// The node state file. It is only missing before it has been opened, and after a write has failed.
+    file: Option<NodeStateFile>,
+}
+
+impl Directory<'_> {
+    /// Writes the metadata log, and returns a store that has whatever an earlier run of this restore has imported.
+    async fn open_store(&mut self, setup: &ShardSetup, image: &MetadataImage) -> Result<Store, RestoreError> {
+        let Self { restore, shard, .. } = *self;
+        let path = &restore.data_dir;
+        let has_data = !self.data_entries().await?.is_empty();
+        self.file = Some(NodeStateFile::open(shard, path).await?);
+        if self.state().map_or(has_data, |state| state.cluster_id != IN_RESTORE) {
+            return Err(RestoreError::NotEmpty { path: path.clone() });
+        }
+
+        let configs: BTreeMap<_, _> = image
+            .partitions()
+            .map(|(topic, _, partition)| {
+                (partition.partition_id, partition_config(image, topic, partition, restore.node))
+            })
+            .collect();
+        let mut recovered = BTreeMap::new();
+        if self.state().is_some_and(|state| state.directory_id == DirectoryId(restore.backup_id)) {
+            let committed = Some(CommittedStart { incarnation: self.incarnation(), shards: 1 });
+            let assigned = AssignedIds { next: image.next_partition_id() };
+            match Box::pin(recover(shard, path, &setup.store, committed, &configs, assigned)).await {
+                Ok(result) => recovered = result.partitions,
+                Err(error) => tracing::warn!(%error, "cannot resume the interrupted restore, so it starts over"),
+            }
+        }
+        self.clear(!recovered.is_empty()).await?;
+
+        let mut controller = Controller::open(shard, path, setup.settings.clone()).await.map_err(StartError::from)?;
+        controller.install(image.clone(), &[]).await.map_err(StartError::from)?;
+
+        let partitions = configs
+            .into_iter()
+            .map(|(id, config)| (recovered.remove(&id).unwrap_or_else(|| RecoveredPartition::empty(id)), config));
+        let partitions = RecoveredShard::from(Vec::from_iter(partitions));
+        let incarnation = Incarnation(self.incarnation().0 + 1);
+        let journal_id = shard.random() as u64;
+        let config = setup.store.clone();
+        let store = Store::create(shard, path, setup.index, incarnation, journal_id, config, partitions).await?;
+        self.write_state(IN_RESTORE, DirectoryId(restore.backup_id), incarnation, MetadataVersion(0)).await?;
+        store.begin();
+        retire_old(shard, path, incarnation).await?;
+        Ok(store)
+    }
+
+    /// Removes the files of an earlier run. If that is being resumed, only its metadata log is written again.
+    async fn clear(&mut self, keeps_records: bool) -> Result<(), RestoreError> {
+        let fs = self.shard.fs();
+        let path = &self.restore.data_dir;
+        if !keeps_records {
+            let incarnation = Incarnation(self.incarnation().0 + 1);
+            self.write_state(IN_RESTORE, NOT_RESUMABLE, incarnation, MetadataVersion(0)).await?;
+        }
+
+        for (old, is_dir) in self.data_entries().await? {
+            if !keeps_records || old == data_dir::metadata_dir(path) {
+                let removed = if is_dir { fs.remove_dir_all(&old).await } else { fs.remove_file(&old).await };
+                removed.map_err(|source| self.unusable(source))?;
+            }
+        }
+        fs.sync_dir(path).await.map_err(|source| self.unusable(source))?;
+        data_dir::sync_name(&fs, path).await;
+        Ok(())
+    }
+
+    /// Returns the entries that hold a cluster's data, and whether each is a directory.
+    async fn data_entries(&self) -> Result<Vec<(PathBuf, bool)>, StartError> {
+        let path = &self.restore.data_dir;
+        let mut entries = self.shard.fs().read_dir(path).await.map_err(|source| self.unusable(source))?;
+        entries.retain(|entry| data_dir::ENTRIES.contains(&&*entry.name) && !HARMLESS_ENTRIES.contains(&&*entry.name));
+        Ok(entries.into_iter().map(|entry| (path.join(entry.name), entry.is_dir)).collect())
+    }
+
+    async fn check_space(&self, needed: u64) -> Result<(), RestoreError> {
+        let path = self.restore.data_dir.clone();
+        let free = self.shard.fs().free_bytes(&path).await.map_err(|source| self.unusable(source))?;
+        if free < needed { Err(RestoreError::NoSpace { path, free, needed }) } else { Ok(()) }
+    }
+
+    /// Makes the next run start over, because it could not tell which records this one has given up.
+    async fn prevent_resuming(&mut self) -> Result<(), StartError> {
+        if self.state().is_some_and(|state| state.directory_id == NOT_RESUMABLE) {
+            return Ok(());
+        }
+        // Each state has to be newer than the last.
+        self.write_state(IN_RESTORE, NOT_RESUMABLE, self.incarnation(), MetadataVersion(1)).await
+    }
+
+    fn state(&self) -> Option<NodeState> {
+        self.file.as_ref()?.state()
+    }
+
+    fn incarnation(&self) -> Incarnation {
+        self.state().map_or(Incarnation(0), |state| state.incarnation)
     }
 
     async fn write_state(
-        &self,
-        shard: &Shard,
-        file: NodeStateFile,
+        &mut self,
         cluster_id: ClusterId,
+        directory_id: DirectoryId,
+        incarnation: Incarnation,
         metadata_version: MetadataVersion,
-    ) -> Result<NodeStateFile, StartError> {
-        let (inode, birth_ns) = shard.fs().birth(file.path()).await.map_err(|source| self.unusable(source))?;
-        let state = NodeState {
-            cluster_id,
-            node: self.node,
-            directory_id: DirectoryId(shard.random()),
-            fingerprint: Fingerprint { inode, birth_ns },
-            incarnation: INCARNATION,
-            shards: 1,
-            metadata_version,
-        };
-        Ok(file.write(&state).await?)
+    ) -> Result<(), StartError> {
+        let file = self.file.take().expect("a failed write ends the restore");
+        let (inode, birth_ns) = self.shard.fs().birth(file.path()).await.map_err(|source| self.unusable(source))?;
+        let fingerprint = Fingerprint { inode, birth_ns };
+        let node = self.restore.node;
+        let state = NodeState { cluster_id, node, directory_id, fingerprint, incarnation, shards: 1, metadata_version };
+        self.file = Some(file.write(&state).await?);
+        Ok(())
     }
 
     fn unusable(&self, source: std::io::Error) -> StartError {
-        StartError::DataDir { path: self.data_dir.clone(), source }
+        StartError::DataDir { path: self.restore.data_dir.clone(), source }
     }
 }

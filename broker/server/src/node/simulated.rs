@@ -71,13 +71,21 @@ impl SimulatedNode {
         Self::start_shards(world, machine, config, config.shard_setups().into_iter())
     }
 
-    /// Begins to restore a backup from the bucket of `config`, as `cluster recover --from URL` does. The machine runs
+    /// Begins to restore a backup from the bucket of `config`, as `ouzel backup restore` does. The machine runs
     /// until that has ended. A failure is a panic.
     pub fn restore(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig, backup: Backup) {
         let setup = ShardSetup { store: store.clone(), ..config.shard_setups().remove(0) };
         let source = config.remote.bucket.clone().expect("the node has a bucket");
         let data_dir = config.data_dir.clone();
-        let restore = Restore { data_dir, node: config.node, backup, tokens: Vec::new(), accept_loss: false };
+        let restore = Restore {
+            data_dir,
+            node: config.node,
+            backup,
+            backup_id: 1,
+            tokens: Vec::new(),
+            without_users: false,
+            accept_loss: false,
+        };
         world.start(machine, 0, |shard| async move {
             shard.fs().create_dir_all(&restore.data_dir).await.expect("the data directory can be created");
             let bucket = source.connect(&shard);
@@ -339,7 +347,10 @@ impl SimulatedShard {
     /// Makes a backup, as `ouzel backup create` does. Call it on shard 0. The error is the reason of a failure.
     pub fn back_up(&self) -> oneshot::Receiver<Result<(), String>> {
         let state = Rc::clone(&self.0);
-        self.spawn(async move { backups::create(&state, false).await.map(drop).map_err(|error| error.message) })
+        self.spawn(async move {
+            let made = backups::create(&state, false).await.map_err(|error| error.message)?;
+            if made.omissions.stale_count > 0 { Err("some partitions are unavailable".to_owned()) } else { Ok(()) }
+        })
     }
 
     /// Compares the replicas of a partition. Returns the outcome as text, unless they agree.

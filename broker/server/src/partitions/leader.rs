@@ -64,6 +64,11 @@ impl PartitionLeader {
         state.store.refuses_appends() || self.replica.as_ref().is_some_and(|replica| replica.state().is_full())
     }
 
+    /// Returns the offset that the next batch will get.
+    pub(crate) fn next_offset(&self, state: &ShardState) -> Offset {
+        state.store.next_offset(&self.log)
+    }
+
     /// Returns the journal bytes that a batch needs if it can be appended immediately, or `None` if it has to wait.
     pub(crate) fn journal_bytes(&self, batch_bytes: usize) -> Option<usize> {
         match &self.replica {

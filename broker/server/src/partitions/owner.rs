@@ -195,8 +195,8 @@ async fn check_deletion(
     }
 
     let rules = topic.config.rules();
-    // Such a topic promises to keep the latest record of each key.
-    if rules.compaction.is_some() && !rules.is_deleting {
+    // Such a topic promises to keep the latest record of each key. A restore only sets the start that it used to have.
+    if rules.compaction.is_some() && !rules.is_deleting && !rules.is_restoring {
         return Err(ErrorCode::PolicyViolation);
     }
 

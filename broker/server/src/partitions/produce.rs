@@ -522,6 +522,9 @@ fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCod
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
+    if topic.config.rules().is_restoring {
+        return Err(ErrorCode::PolicyViolation);
+    }
     if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);
     }

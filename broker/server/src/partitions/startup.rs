@@ -5,7 +5,7 @@ use std::rc::Rc;
 use ouzel_protocol::{Offset, PartitionIndex};
 use ouzel_runtime::Inbox;
 
-use crate::partitions::{compacting, owner, replica_reads, retention, scrubbing, tiered};
+use crate::partitions::{compacting, import, owner, replica_reads, retention, scrubbing, tiered};
 use crate::shard::queues::ProduceMessage;
 use crate::shard::state::ShardState;
 use crate::shard::tasks::Tasks;
@@ -25,6 +25,7 @@ pub(crate) fn start(
     tasks: &mut Tasks,
 ) {
     state.routes.add(state, replica_reads::handle);
+    state.routes.add(state, import::append);
 
     tasks.spawn_vital("produce queue", owner::serve_produce_queue(Rc::clone(state), produce));
     for link in 0..state.links.len() {

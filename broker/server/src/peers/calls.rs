@@ -9,13 +9,16 @@ use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
 use ouzel_protocol::peer::{
-    ArriveRequest, BackupStatus, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, DeadLetterBatch,
+    ArriveRequest, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse, DeadLetterBatch,
     DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
     LogStartsRequest, Manifest, MarkersRequest, MoveEstimate, MoveProgress, MoveRequest, PackOutcome, PackRequest,
-    PartitionCut, ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SizedExtent, StoreShareRequest,
+    ProducersRequest, RepairRequest, ReportRequest, ResolveRequest, SizedExtent, StoreShareRequest,
     TransactionVerification, Verdict, Verified, VerifyRequest,
 };
-use ouzel_protocol::{MetadataVersion, NodeId, OffsetSpec, PartitionId, ProducerId, ProducerIdentity, structures};
+use ouzel_protocol::{
+    MetadataVersion, NodeId, Offset, OffsetSpec, PartitionId, ProducerId, ProducerIdentity, structures,
+};
+use ouzel_remote::{BackupLabel, Omissions};
 
 use crate::peers::call::{CallResult, Path, PeerCall, Queue, Raw, ShardCall};
 use crate::peers::encoded::Encoded;
@@ -44,10 +47,16 @@ structures! {
     /// A backup that has been written to the bucket.
     #[derive(Copy)]
     MadeBackup: extensible {
-        /// The time of the backup, in milliseconds since 1970.
-        time_ms: i64;
-        /// The number of partitions whose records were deleted before the backup could pack them (rule K6).
-        overtaken_count: u32;
+        label: BackupLabel;
+        omissions: Omissions;
+    }
+
+    /// The state of a cluster's backups.
+    #[derive(Default)]
+    BackupStatus: extensible {
+        newest: Option<MadeBackup>;
+        /// The reason why the last round failed.
+        failure: Option<String>;
     }
 
     /// What the balancer needs to know about one node.
@@ -176,14 +185,20 @@ calls! {
     40: CreateBackup { is_full: bool } -> MadeBackup,
         Control, Any, Parked, BACKUP_TIME_MAX.saturating_add(Duration::from_secs(60));
     /// Asks a node where the partitions that it leads end, and pins their records.
-    41: CutPartitions { request: CutRequest } -> Vec<PartitionCut>,
+    41: CutPartitions { request: CutRequest } -> CutResponse,
         Control, Any, Requests, Duration::from_secs(5);
     /// Asks a node to upload pinned records.
     42: WritePack { request: PackRequest } -> Vec<PackOutcome>,
         Bulk, Any, Requests, Duration::from_secs(5 * 60);
     /// Tells a node how a backup ended, so that it releases its pins.
-    43: EndBackup { status: BackupStatus, overtaken_count: u32 } -> (),
+    43: EndBackup { status: BackupStatus } -> (),
         Control, Any, Requests, Duration::from_secs(1);
+    /// Asks a node how many bytes it should have uploaded as chunks by now.
+    44: GetUploadBacklog {} -> u64,
+        Control, Any, Requests, Duration::from_secs(2);
+    /// Tells a node the first offset without a chunk in each tier that has one (rule B16).
+    45: ReportMissingChunks { gaps: Vec<(PartitionId, Offset)> } -> (),
+        Bulk, Any, Requests, Duration::from_secs(5);
 
     // Transactions. `coordinator` is a partition of `__transaction_state`, whose leader handles the call.
     /// Asks whether a partition is part of a producer's transaction (rule X1).

@@ -69,34 +69,34 @@ mod tests {
 
     use super::*;
     use crate::peers::call::CallResult;
-    use crate::peers::calls::{CreateBackup, MadeBackup};
+    use crate::peers::calls::GetUploadBacklog;
 
     const CALLER: Caller = Caller { node: NodeId(1), is_plain: false };
 
-    async fn create(time_ms: Rc<i64>, _: CreateBackup, caller: Caller) -> CallResult<MadeBackup> {
-        Ok(MadeBackup { time_ms: *time_ms, overtaken_count: caller.node.0 })
+    async fn add(base: Rc<u64>, _: GetUploadBacklog, caller: Caller) -> CallResult<u64> {
+        Ok(*base + u64::from(caller.node.0))
     }
 
     #[test]
     fn a_call_reaches_its_service_until_the_service_stops() {
         let routes = Routes::default();
-        assert!(routes.unhandled().contains(&type_name::<CreateBackup>()));
+        assert!(routes.unhandled().contains(&type_name::<GetUploadBacklog>()));
 
         let service = Rc::new(7);
-        routes.add(&service, create);
-        assert!(!routes.unhandled().contains(&type_name::<CreateBackup>()));
-        let started = routes.start(CreateBackup { is_full: true }, CALLER);
-        assert_eq!(started.and_then(FutureExt::now_or_never), Some(Ok(MadeBackup { time_ms: 7, overtaken_count: 1 })));
+        routes.add(&service, add);
+        assert!(!routes.unhandled().contains(&type_name::<GetUploadBacklog>()));
+        let started = routes.start(GetUploadBacklog {}, CALLER);
+        assert_eq!(started.and_then(FutureExt::now_or_never), Some(Ok(8)));
 
         drop(service);
-        assert!(routes.start(CreateBackup { is_full: true }, CALLER).is_none());
+        assert!(routes.start(GetUploadBacklog {}, CALLER).is_none());
     }
 
     #[test]
-    #[should_panic = "CreateBackup has two handlers"]
+    #[should_panic = "GetUploadBacklog has two handlers"]
     fn a_call_cannot_have_two_handlers() {
         let routes = Routes::default();
-        routes.add(&Rc::new(1), create);
-        routes.add(&Rc::new(2), create);
+        routes.add(&Rc::new(1), add);
+        routes.add(&Rc::new(2), add);
     }
 }

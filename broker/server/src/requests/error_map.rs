@@ -38,10 +38,11 @@ pub(crate) fn of_chunk(fault: &ChunkFault) -> ErrorCode {
             BucketFault::Unavailable => ErrorCode::BucketUnavailable,
             BucketFault::TimedOut => ErrorCode::BucketTimedOut,
             BucketFault::Throttled => ErrorCode::BucketThrottled,
-            BucketFault::Denied | BucketFault::ReadOnly => ErrorCode::BucketAccessDenied,
+            BucketFault::Denied | BucketFault::ReadOnly | BucketFault::Unreadable => ErrorCode::BucketAccessDenied,
             BucketFault::Missing => ErrorCode::ChunkMissing,
             BucketFault::Short => ErrorCode::ChunkDamaged,
         },
+        ChunkFault::Unreadable { .. } => ErrorCode::BucketAccessDenied,
         ChunkFault::Missing => ErrorCode::ChunkMissing,
         ChunkFault::Short
         | ChunkFault::Checksum { .. }

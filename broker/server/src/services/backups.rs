@@ -5,6 +5,7 @@
 //! | File | Runs on | Job |
 //! |---|---|---|
 //! | `schedule` | every node | Starts a round when one is due and this node is the leader. |
+//! | `backlog` | the leader | Lets the uploads of chunks catch up before a round would pack the same records. |
 //! | `round` | the leader | Has the missing offsets packed, and writes the backup object. |
 //! | `cut` | the leader | Pauses transaction commits, and asks for the ends of all partitions. |
 //! | `upkeep` | the leader | Takes over the chunks of earlier clusters, and deletes unused objects. |
@@ -13,6 +14,7 @@
 //! | `status` | every node | Remembers the newest backup and the last failure. |
 //! | `warnings` | every node | Warns about the bucket, and about late or failed backups. |
 
+mod backlog;
 mod cut;
 mod error;
 mod packing;
@@ -26,7 +28,8 @@ mod warnings;
 use std::rc::Rc;
 
 use ouzel_protocol::ShardIndex;
-use ouzel_protocol::peer::{Caller, PackOutcome, PartitionCut};
+use ouzel_protocol::peer::{Caller, CutResponse, PackOutcome};
+use ouzel_remote::{DescribedBackup, describe_backups, list_backups};
 
 use self::error::RoundError;
 use self::round::{Rounds, Trigger};
@@ -51,9 +54,9 @@ pub(crate) struct Backups {
 impl Backups {
     /// Registers the handlers and starts the background tasks.
     pub(crate) fn start(state: &Rc<ShardState>, tiers: &Rc<Tiers>, tasks: &mut Tasks) -> Rc<Self> {
-        let status = KnownStatus::new(tiers);
-        let rounds = Rounds::new(state, &status);
-        let upkeep = Upkeep::new(state, &rounds);
+        let status = Rc::new(KnownStatus::default());
+        let rounds = Rounds::new(state, &status, tiers);
+        let upkeep = Upkeep::new(state, &rounds, tiers);
 
         if state.index == ShardIndex(0)
             && let Some(bucket) = &state.bucket
@@ -85,16 +88,16 @@ impl Backups {
         }
     }
 
-    /// Returns the time of the newest backup, in milliseconds since 1970. Only shard 0 knows it.
-    pub(crate) fn newest_ms(&self) -> Option<i64> {
-        self.status.get().newest_ms
+    /// Returns the newest backup. Only shard 0 knows it.
+    pub(crate) fn newest(&self) -> Option<MadeBackup> {
+        self.status.get().newest
     }
 
     async fn make_backup(self: Rc<Self>, call: CreateBackup, _: Caller) -> CallResult<MadeBackup> {
         Ok(self.rounds.run(Trigger::Operator { is_full: call.is_full }).await?)
     }
 
-    async fn cut_partitions(self: Rc<Self>, call: CutPartitions, _: Caller) -> CallResult<Vec<PartitionCut>> {
+    async fn cut_partitions(self: Rc<Self>, call: CutPartitions, _: Caller) -> CallResult<CutResponse> {
         Ok(pinning::cut(&self.state, call.request).await?)
     }
 
@@ -105,7 +108,7 @@ impl Backups {
     }
 
     async fn end_backup(self: Rc<Self>, call: EndBackup, _: Caller) -> CallResult<()> {
-        self.status.update(call.status, call.overtaken_count);
+        self.status.set(call.status);
         Ok(pinning::release(&self.state).await?)
     }
 }
@@ -115,4 +118,14 @@ impl Backups {
 pub(crate) async fn create(state: &ShardState, is_full: bool) -> CallResult<MadeBackup> {
     state.bucket.as_ref().ok_or(RoundError::NoBucket)?.until_checked().await;
     Ok(state.rpc().call(Target::MetadataLeader, CreateBackup { is_full }).await?)
+}
+
+/// Returns the cluster's newest backups, the newest first, and the number of older ones. Cancel-safe.
+pub(crate) async fn list(state: &ShardState, count_max: usize) -> CallResult<(Vec<DescribedBackup>, usize)> {
+    let bucket = state.bucket.as_deref().ok_or(RoundError::NoBucket)?;
+    let mut listed = list_backups(bucket, Some(state.cluster_id())).await.map_err(RoundError::Bucket)?;
+    let older_count = listed.len().saturating_sub(count_max);
+    listed.reverse();
+    listed.truncate(count_max);
+    Ok((describe_backups(bucket, &listed).await.map_err(RoundError::Bucket)?, older_count))
 }

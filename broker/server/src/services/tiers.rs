@@ -8,7 +8,7 @@
 //! | `discard` | every shard | Gives up a tier once every replica has its records on disk. |
 //! | `stuck` | every shard | Warns about the partitions that cannot be uploaded, expired or read. |
 //! | `proposer` | shard 0 | Commits the new chunks and starts of all shards to the metadata. |
-//! | `audit` | shard 0 | Finds missing chunks, and has their tiers uploaded again. |
+//! | `audit` | shard 0 | Has tiers with a missing chunk uploaded again. Only the metadata leader lists the chunks. |
 //! | `switch_off` | shard 0 | Verifies the replicas before a client switches tiered storage off. |
 
 mod audit;
@@ -19,9 +19,10 @@ mod stuck;
 pub(crate) mod switch_off;
 mod uploader;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use ouzel_protocol::ShardIndex;
+use ouzel_protocol::{Offset, PartitionId, ShardIndex};
 
 use self::audit::Auditor;
 use self::discard::Discards;
@@ -57,6 +58,9 @@ impl Tiers {
         let switch_offs = SwitchOffs::new(state);
 
         state.routes.add(&auditor, Auditor::check_gaps);
+        state.routes.add(&auditor, Auditor::receive_gaps);
+        state.routes.add(&uploader, Uploader::node_backlog);
+        state.routes.add(&uploader, Uploader::shard_backlog);
         state.routes.add(&proposer, Proposer::collect_changes);
         state.routes.add(&switch_offs, SwitchOffs::verify);
 
@@ -85,13 +89,21 @@ impl Tiers {
         self.uploader.untiered_bytes()
     }
 
-    /// Returns the number of partitions in which a read has run into a missing or damaged chunk.
+    /// Returns the number of partitions in which a read, an upload or retention has run into an unreadable chunk.
     pub(crate) fn unreadable_partition_count(&self) -> usize {
-        unreadable_chunks(&self.state).len()
+        let mut ids = BTreeSet::from_iter(unreadable_chunks(&self.state).into_iter().map(|(id, _)| id));
+        let stuck = self.uploader.stuck().into_iter().chain(self.expiry.stuck());
+        ids.extend(stuck.filter(|(_, stuck)| stuck.has_unreadable_chunk).map(|(id, _)| id));
+        ids.len()
     }
 
-    /// Makes the node look for missing chunks now, instead of at the next interval. Call it on shard 0.
+    /// Makes the metadata leader look for missing chunks now. Call it on its shard 0.
     pub(crate) fn request_audit(&self) {
         self.auditor.request();
+    }
+
+    /// Passes on the gaps that a listing of all chunks has found. Call it on shard 0 of the metadata leader.
+    pub(crate) fn report_gaps(&self, gaps: BTreeMap<PartitionId, Offset>) {
+        self.auditor.announce(gaps);
     }
 }

@@ -185,4 +185,8 @@ impl Bucket for ShardBucket {
     fn delete(&self, name: ObjectName) -> BucketFuture<'_, ()> {
         Box::pin(self.change(BucketRequest::Delete, name, 0, self.bucket.delete(name)))
     }
+
+    fn predecessors(&self) -> Vec<ClusterId> {
+        self.predecessors.borrow().clone()
+    }
 }

@@ -52,7 +52,7 @@ pub enum StartError {
          --data-dir"
     )]
     OtherNode { path: PathBuf, expected: NodeId, got: NodeId },
-    #[error("`ouzel cluster recover` was interrupted in {path}: run it again")]
+    #[error("`ouzel cluster recover` or `ouzel backup restore` was interrupted in {path}: run it again")]
     InRecovery { path: PathBuf },
     #[error(
         "the metadata log in {path} {mismatch}; no records were deleted: restore the `metadata` directory, or the \

@@ -11,7 +11,6 @@ pub(crate) mod nodes;
 pub(crate) mod recover;
 mod replication;
 pub(crate) mod rescue;
-mod restore;
 pub(crate) mod settings;
 pub(crate) mod trial;
 pub(crate) mod usage;

@@ -102,7 +102,8 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
         ];
         let done = format!(
             "dropped token {old} from {path}; it now has only {new}\n\
-             Clients still trust the old CA, so token {} can still be used to impersonate a node.",
+             Clients still trust the old CA, so token {} can still be used to impersonate a node.\n\
+             Without token {old}, earlier backups can only be restored with --without-users.",
             after.ca().fingerprint()
         );
         (done, steps)
@@ -114,6 +115,10 @@ fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
             "Unless admin has a stored password, its password expires with the old token, so give its clients new \
              settings from `ouzel profile export`."
                 .to_owned(),
+            format!(
+                "If the cluster makes backups, keep a copy of {path}, because the users and ACLs in earlier backups \
+                 can only be restored with token {old}."
+            ),
             format!("Run `ouzel token rotate {path} --finish`."),
         ];
         (format!("added token {new} to {path}; token {old} stays valid"), steps)

@@ -104,12 +104,16 @@ impl EffectiveSettings {
         remote.endpoint = text("remote.storage.endpoint");
         remote.region = text("remote.storage.region");
         remote.credentials_file = text("remote.storage.credentials.file").map(Into::into);
+        remote.proxy = text("remote.storage.proxy");
+        remote.kms_key_id = text("remote.storage.kms.key.id");
         remote.is_read_only = self.switch("remote.storage.read.only");
 
         let Some(Err(error)) = bucket::of_broker(remote).map(|bucket| bucket.location()) else { return Ok(()) };
         let key = match error {
             OpenError::Endpoint => "remote.storage.endpoint",
             OpenError::Region => "remote.storage.region",
+            OpenError::Proxy => "remote.storage.proxy",
+            OpenError::KmsKey => "remote.storage.kms.key.id",
             _ => "remote.storage.url",
         };
         bail!("`{key}` from {}: {error}; see `ouzel config --explain`", self.value(key).source)
@@ -242,7 +246,7 @@ mod tests {
                 &[("shards", "33"), ("memory.bytes.max", "512MiB")],
                 "`memory.bytes.max` from flag --set memory.bytes.max",
             ),
-            (&[("remote.storage.url", "gs://b")], "`remote.storage.url` from flag --set remote.storage.url: expected"),
+            (&[("remote.storage.url", "ftp://b")], "`remote.storage.url` from flag --set remote.storage.url: expected"),
             (&[("remote.storage.url", "s3://b"), ("remote.storage.endpoint", "a:1")], "`remote.storage.endpoint` from"),
             (&[("join", "a")], "`join` from flag --set join: joining a cluster needs --node-id"),
             (&[("peer", "0.0.0.0:9492")], "`peer` from flag --set peer: no node can connect"),

@@ -198,11 +198,11 @@ mod tests {
     }
 
     #[test]
-    fn there_are_fewer_than_forty_settings_a_dozen_for_security_ten_for_a_bucket_and_each_is_explained() {
+    fn there_are_fewer_than_forty_settings_a_dozen_each_for_security_and_a_bucket_and_each_is_explained() {
         let of_brokers = SETTINGS.iter().filter(|setting| setting.scope != Scope::Topics);
         let (of_security, others): (Vec<&Setting>, Vec<_>) = of_brokers.partition(|setting| setting.is_of_security());
         let of_bucket = others.iter().filter(|setting| setting.is_of_bucket()).count();
-        assert!(others.len() - of_bucket < 40 && of_security.len() <= 12 && of_bucket <= 10);
+        assert!(others.len() - of_bucket < 40 && of_security.len() <= 12 && of_bucket <= 12);
         for setting in SETTINGS.iter() {
             for words in [unit(setting), &range(setting), setting.explain, setting.why] {
                 assert!(!words.is_empty() && !words.ends_with('.'), "{}: {words}", setting.key);

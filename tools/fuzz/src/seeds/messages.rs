@@ -78,6 +78,12 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
         }
         "health-request" => encoded![HealthRequest { is_thorough: true }],
         "purge-request" => encoded![PurgeRequest { holder: "User:shop".into(), deletes: true }],
+        "import-request" => encoded![ImportRequest {
+            topic_id: TOPIC,
+            partition: PARTITION,
+            previous_end: Offset(1000),
+            batches: Bytes::from_static(b"some batches"),
+        }],
         "describe-topic-request" => encoded![DescribeTopicRequest { name: "orders".into() }],
         _ => return None,
     })

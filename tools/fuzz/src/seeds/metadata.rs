@@ -4,7 +4,7 @@
 use ouzel_broker_core::{Command, Endpoint, ListenerProtocol, MetadataImage, Record, Registration};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{ClusterId, DirectoryId, FeatureLevel, Incarnation, NodeId, Offset, TopicId};
-use ouzel_remote::{Backup, PackId, PartitionBackup, Piece};
+use ouzel_remote::{Backup, BackupLabel, PackId, PartitionBackup, Piece};
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
     let (image, records) = lived();
@@ -36,7 +36,7 @@ fn backup(image: &MetadataImage) -> Vec<u8> {
     let piece = Piece { pack: PackId(3), position: 8, bytes: 100, checksum: 1, from: Offset::ZERO, end: Offset(9) };
     let packed = PartitionBackup { end: piece.end, pieces: vec![piece], ..PartitionBackup::default() };
     let partitions = image.partitions().map(|(.., partition)| (partition.partition_id, packed.clone())).collect();
-    let mut bytes = Backup::new(1, image, partitions, None).encode();
+    let mut bytes = Backup::new(BackupLabel::default(), image, partitions, 0, None).encode();
     bytes.truncate(bytes.len() - size_of::<u32>());
     bytes
 }

@@ -51,6 +51,10 @@ pub(super) fn produce_request(bytes: &[u8]) -> bool {
     exact(Heap::MESSAGE, bytes, |bytes| ProduceRequest::decode(Bytes::copy_from_slice(bytes)), ProduceRequest::encode)
 }
 
+pub(super) fn import_request(bytes: &[u8]) -> bool {
+    exact(Heap::MESSAGE, bytes, |bytes| ImportRequest::decode(&Bytes::copy_from_slice(bytes)), ImportRequest::encode)
+}
+
 pub(super) fn fetch_response(bytes: &[u8]) -> bool {
     settles(Heap::MESSAGE, bytes, |bytes| FetchResponse::decode(Bytes::copy_from_slice(bytes)), FetchResponse::encode)
 }

@@ -42,7 +42,8 @@ pub(super) fn back_up(cluster: &mut Cluster) {
     });
 }
 
-/// Destroys all nodes. Checks that the bucket has every object of every backup, and returns the backups.
+/// Destroys all nodes. Checks that the bucket has every object of every backup. Returns the backups that claim to
+/// have reached every partition.
 pub(super) fn destroy(cluster: &mut Cluster) -> Vec<Backup> {
     for node in 0..cluster.node_count() {
         cluster.count(node);
@@ -50,7 +51,8 @@ pub(super) fn destroy(cluster: &mut Cluster) -> Vec<Backup> {
     }
     let objects = &cluster.bucket().objects;
     let listed = block_on_thread(list_backups(objects, None)).expect("the bucket has no faults");
-    listed.into_iter().map(|listed| block_on_thread(verify(objects, listed))).collect()
+    let backups = listed.into_iter().map(|listed| block_on_thread(verify(objects, listed)));
+    backups.filter(|backup| backup.header.omissions.stale_count + backup.header.omissions.unpaused_count == 0).collect()
 }
 
 async fn verify(objects: &MemoryBucket, listed: ListedBackup) -> Backup {
@@ -64,7 +66,7 @@ async fn verify(objects: &MemoryBucket, listed: ListedBackup) -> Backup {
 /// Restores a backup, cuts the power, and starts node 0 on it. Returns the age of the world before the backup's cut.
 pub(super) fn restore(cluster: &mut Cluster, backup: Backup) -> Duration {
     // The time of a backup has whole milliseconds.
-    let age_ms = (cluster.clients.shard.wall_ms() - backup.header.time_ms).cast_unsigned() + 1;
+    let age_ms = (cluster.clients.shard.wall_ms() - backup.header.label.time_ms).cast_unsigned() + 1;
     let begun_at = World::last_turn().0.saturating_sub(Duration::from_millis(age_ms));
     tracing::info!(?begun_at, "restore");
 

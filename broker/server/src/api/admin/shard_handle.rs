@@ -17,6 +17,7 @@ use ouzel_broker_core::planner::Usage;
 use ouzel_broker_core::unclean_election::{ElectionScope, UncleanElection};
 use ouzel_protocol::peer::MoveEstimate;
 use ouzel_protocol::{ErrorCode, IsolationLevel, NodeId};
+use ouzel_remote::DescribedBackup;
 use ouzel_runtime::remote_oneshot::Receiver;
 use ouzel_runtime::{Mailbox, SendError};
 
@@ -264,6 +265,13 @@ impl ShardHandle {
     pub fn create_backup(&self, is_full: bool) -> PendingResponse<Result<MadeBackup, String>> {
         self.send(Call::<ShardParts>::in_task(async move |here| {
             backups::create(&here.state, is_full).await.map_err(|error| error.message)
+        }))
+    }
+
+    /// Lists up to `count_max` backups, the newest first, and counts the older ones. This sends requests to the bucket.
+    pub fn backups(&self, count_max: usize) -> PendingResponse<Result<(Vec<DescribedBackup>, usize), String>> {
+        self.send(Call::<ShardParts>::in_task(async move |here| {
+            backups::list(&here.state, count_max).await.map_err(|error| error.message)
         }))
     }
 

@@ -37,7 +37,7 @@ impl<'a> TierReader<'a> {
     pub(crate) fn new(state: &'a ShardState, id: PartitionId) -> Option<Self> {
         let tier = state.topics.tier(id)?;
         let bucket = state.bucket.as_deref()?;
-        let chunks = ChunkReader::new(bucket, state.cluster_id(), id);
+        let chunks = ChunkReader::new(bucket, state.cluster_id(), id).bridging_gaps();
         Some(Self { state, reads: &bucket.reads, tier, id, newest: tier.newest?, chunks })
     }
 

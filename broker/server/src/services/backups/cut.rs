@@ -5,11 +5,11 @@
 //! commits are paused meanwhile, so that no transaction is split, and the groups' offsets are cut before the records,
 //! so that no group is ahead of its records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_protocol::mutation::Mutation;
@@ -38,6 +38,20 @@ pub(super) struct Cut {
     pub(super) image: Arc<MetadataImage>,
     /// The partitions, by the node that has pinned them.
     pub(super) partitions: BTreeMap<NodeId, Vec<PartitionCut>>,
+    pub(super) mode: Mode,
+    /// The partitions that are unavailable, and get no new records in this backup.
+    pub(super) skipped: BTreeSet<PartitionId>,
+    /// The transaction coordinators that have no leader, or that could not finish their commits.
+    pub(super) unpaused: BTreeSet<PartitionId>,
+}
+
+/// What a round does about a partition that is unavailable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// It fails, because the next attempt may find the partition again.
+    Strict,
+    /// It goes on without that partition (rule K15).
+    Partial,
 }
 
 /// A set of topics whose ends are requested together. Records may depend on those of a later stage.
@@ -61,18 +75,32 @@ impl Stage {
 }
 
 /// Takes a cut. Cancel-safe, because holds and pins expire by themselves.
-pub(super) async fn take(state: &ShardState, term: Option<u64>) -> Result<Cut, RoundError> {
+pub(super) async fn take(state: &ShardState, term: Option<u64>, mode: Mode) -> Result<Cut, RoundError> {
     let before = current_image(state, term).await?;
+    let mut cut = Cut {
+        id: CutId(state.shard.random()),
+        time_ms: 0,
+        image: Arc::clone(&before),
+        partitions: BTreeMap::new(),
+        mode,
+        skipped: BTreeSet::new(),
+        unpaused: BTreeSet::new(),
+    };
     // Fail early if a partition has no leader, so that commits are not paused for nothing.
-    by_leader(state, &before, |_| true).await?;
+    cut.group_by_leader(state, |_| true).await?;
 
-    let id = CutId(state.shard.random());
+    let mut coordinators = partition_ids(&before, TRANSACTIONS_TOPIC);
+    cut.unpaused.extend(coordinators.extract_if(.., |id| cut.skipped.remove(id)));
+
+    let id = cut.id;
     let begun = state.shard.now();
-    let cut = Box::pin(hold_and_cut(state, term, id, &before, begun)).await;
-    let released = tell_coordinators(state, &before, |coordinator| ReleaseCommits { coordinator, cut: id }).await;
+    let taken = Box::pin(cut.hold_and_add_all(state, term, &coordinators, begun)).await;
+    let released = tell_coordinators(state, &coordinators, |coordinator| ReleaseCommits { coordinator, cut: id }).await;
     log_step(state, begun, "release");
-    let cut = cut?;
-    released?;
+    taken?;
+    if let Some((coordinator, code)) = released.into_iter().next() {
+        return Err(RoundError::NotHeld { partition: name_of(&before, coordinator), code });
+    }
 
     // If one of these topics is new, its coordinators did not pause their commits, or its groups were not cut.
     let after = current_image(state, term).await?;
@@ -108,93 +136,123 @@ pub(super) async fn current_image(state: &ShardState, led_term: Option<u64>) -> 
     if leads && term(state) == led_term { Ok(state.topics.image()) } else { Err(RoundError::Deposed) }
 }
 
-/// Pauses transaction commits, and collects the ends of all stages. The caller resumes the commits, even after an
-/// error.
-async fn hold_and_cut(
-    state: &ShardState,
-    term: Option<u64>,
-    id: CutId,
-    before: &Arc<MetadataImage>,
-    begun: Instant,
-) -> Result<Cut, RoundError> {
-    tell_coordinators(state, before, |coordinator| HoldCommits { coordinator, cut: id }).await?;
-    log_step(state, begun, "hold");
-
-    let mut cut = Cut { id, time_ms: 0, image: Arc::clone(before), partitions: BTreeMap::new() };
-    cut.add(state, Stage::Groups).await?;
-    log_step(state, begun, "groups");
-
-    // This image contains every topic that the groups have read or written.
-    cut.image = current_image(state, term).await?;
-    log_step(state, begun, "image");
-
-    cut.time_ms = state.shard.wall_ms();
-    cut.add(state, Stage::Records).await?;
-    cut.add(state, Stage::Schemas).await?;
-    log_step(state, begun, "records");
-    Ok(cut)
-}
-
 fn log_step(state: &ShardState, begun: Instant, step: &str) {
     tracing::debug!(step, after = ?(state.shard.now() - begun), "a cut has made a step");
 }
 
 impl Cut {
+    /// Leaves out a partition that is unavailable, or fails if this attempt has to be complete.
+    pub(super) fn skip(&mut self, id: PartitionId, code: ErrorCode) -> Result<(), RoundError> {
+        if self.mode == Mode::Strict && !self.is_excluded(id) {
+            return Err(RoundError::Unavailable { partition: name_of(&self.image, id), code });
+        }
+        self.skipped.insert(id);
+        Ok(())
+    }
+
+    /// Returns whether the operator has excluded a partition's topic from backups.
+    pub(super) fn is_excluded(&self, id: PartitionId) -> bool {
+        self.image.locate(id).is_some_and(|(topic, ..)| !topic.config.rules().tiering.is_backed_up)
+    }
+
+    /// Pauses transaction commits, and collects the ends of all stages. The caller resumes the commits, even after an
+    /// error.
+    async fn hold_and_add_all(
+        &mut self,
+        state: &ShardState,
+        term: Option<u64>,
+        coordinators: &[PartitionId],
+        begun: Instant,
+    ) -> Result<(), RoundError> {
+        let cut = self.id;
+        for (id, code) in tell_coordinators(state, coordinators, |coordinator| HoldCommits { coordinator, cut }).await {
+            // A commit cannot finish while one of its partitions is unavailable. The pause is in effect all the same.
+            if code != ErrorCode::ConcurrentTransactions || self.skipped.is_empty() {
+                return Err(RoundError::NotHeld { partition: name_of(&self.image, id), code });
+            }
+            self.unpaused.insert(id);
+        }
+        log_step(state, begun, "hold");
+
+        // Each stage finds its unavailable partitions again, because some may have a leader by now.
+        self.skipped.clear();
+        self.add(state, Stage::Groups).await?;
+        log_step(state, begun, "groups");
+
+        // This image contains every topic that the groups have read or written.
+        self.image = current_image(state, term).await?;
+        log_step(state, begun, "image");
+
+        self.time_ms = state.shard.wall_ms();
+        self.add(state, Stage::Records).await?;
+        self.add(state, Stage::Schemas).await?;
+        log_step(state, begun, "records");
+        Ok(())
+    }
+
     /// Asks the leaders for the ends of one stage.
     async fn add(&mut self, state: &ShardState, stage: Stage) -> Result<(), RoundError> {
-        let led = by_leader(state, &self.image, |topic| Stage::for_topic(topic) == Some(stage)).await?;
-        let calls = led.into_iter().map(|(node, partitions)| {
-            let call =
-                CutPartitions { request: CutRequest { cut: self.id, version: self.image.version(), partitions } };
-            async move {
-                let cuts = state.rpc().call(Target::Node(node), call).await;
-                cuts.map(|cuts| (node, cuts)).map_err(|error| RoundError::from_call(state.node, node, error))
-            }
+        let led = self.group_by_leader(state, |topic| Stage::for_topic(topic) == Some(stage)).await?;
+        let calls = led.iter().map(|(node, partitions)| {
+            let request = CutRequest { cut: self.id, version: self.image.version(), partitions: partitions.clone() };
+            state.rpc().call(Target::Node(*node), CutPartitions { request })
         });
-        for (node, cuts) in try_join_all(calls).await? {
-            self.partitions.entry(node).or_default().extend(cuts);
+        let responses = join_all(calls).await;
+
+        for ((node, partitions), response) in led.into_iter().zip(responses) {
+            match response.map_err(|error| RoundError::from_call(state.node, node, error)) {
+                Ok(response) => {
+                    self.partitions.entry(node).or_default().extend(response.cuts);
+                    response.failures.into_iter().try_for_each(|(id, code)| self.skip(id, code))?;
+                }
+                Err(error) if self.mode == Mode::Partial && error.is_partial() => {
+                    self.skipped.extend(partitions.into_iter().map(|(id, _)| id));
+                }
+                Err(error) => return Err(error),
+            }
         }
         Ok(())
     }
-}
 
-/// Returns the partitions of the wanted topics grouped by leader, each with the end of its tier.
-async fn by_leader(
-    state: &ShardState,
-    image: &MetadataImage,
-    is_wanted: impl Fn(&Topic) -> bool,
-) -> Result<BTreeMap<NodeId, Vec<(PartitionId, Offset)>>, RoundError> {
-    let leaders = state.topics.leaders();
-    let mut led = BTreeMap::<_, Vec<_>>::new();
-    for (index, (topic, _, partition)) in image.partitions().enumerate() {
-        if is_wanted(topic) {
-            let id = partition.partition_id;
-            let Some(leader) = leaders.resolve(image, partition).leader else {
-                let partition = name_of(image, id);
-                return Err(RoundError::Unavailable { partition, code: ErrorCode::LeaderNotAvailable });
-            };
-            led.entry(leader).or_default().push((id, image.tier_or_default(id).end));
+    /// Returns the partitions of the wanted topics grouped by leader, each with the end of its tier. Skips those that
+    /// have no leader.
+    async fn group_by_leader(
+        &mut self,
+        state: &ShardState,
+        is_wanted: impl Fn(&Topic) -> bool,
+    ) -> Result<BTreeMap<NodeId, Vec<(PartitionId, Offset)>>, RoundError> {
+        let image = Arc::clone(&self.image);
+        let leaders = state.topics.leaders();
+        let mut led = BTreeMap::<_, Vec<_>>::new();
+        for (index, (topic, _, partition)) in image.partitions().enumerate() {
+            if is_wanted(topic) {
+                let id = partition.partition_id;
+                match leaders.resolve(&image, partition).leader {
+                    Some(leader) => led.entry(leader).or_default().push((id, image.tier_or_default(id).end)),
+                    None => self.skip(id, ErrorCode::LeaderNotAvailable)?,
+                }
+            }
+            pace_at(index).await;
         }
-        pace_at(index).await;
+        Ok(led)
     }
-    Ok(led)
 }
 
-/// Sends a request to every transaction coordinator, even if some of them fail.
+/// Sends a request to transaction coordinators. Returns those that have failed.
 async fn tell_coordinators<C: PeerCall<Response = ()>>(
     state: &ShardState,
-    image: &MetadataImage,
+    coordinators: &[PartitionId],
     call: impl Fn(PartitionId) -> C,
-) -> Result<(), RoundError> {
+) -> Vec<(PartitionId, ErrorCode)> {
     if Mutation::CutWithoutHold.is_active() {
-        return Ok(());
+        return Vec::new();
     }
 
-    let calls = partition_ids(image, TRANSACTIONS_TOPIC).into_iter().map(async |coordinator| {
+    let calls = coordinators.iter().map(async |&coordinator| {
         let response = state.rpc().call(Target::LeaderOf(coordinator), call(coordinator)).await;
-        response.map_err(|error| RoundError::NotHeld { partition: name_of(image, coordinator), code: error.code() })
+        response.err().map(|error| (coordinator, error.code()))
     });
-    join_all(calls).await.into_iter().collect()
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 fn partition_ids(image: &MetadataImage, topic: &str) -> Vec<PartitionId> {

@@ -3,9 +3,9 @@
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
 use ouzel_remote::{BACKUP_BYTES_MAX, BackupError, Bucket, BucketError};
-use ouzel_storage::StorageError;
 
 use crate::peers::call::{CallError, RpcError};
+use crate::peers::calls::MadeBackup;
 use crate::shard::calls::ShardGone;
 use crate::shard::state::ShardState;
 
@@ -23,7 +23,7 @@ pub(super) enum RoundError {
     NotApplied,
     #[error("the node is stopping")]
     Stopping,
-    #[error("cannot determine the backup's end offset for {partition}: {code}; see `ouzel cluster status`")]
+    #[error("{partition} is unavailable: {code}; see `ouzel cluster status`")]
     Unavailable { partition: String, code: ErrorCode },
     #[error(
         "{partition} could not pause transaction commits long enough for a consistent backup: {code}; check for a slow \
@@ -32,8 +32,6 @@ pub(super) enum RoundError {
     NotHeld { partition: String, code: ErrorCode },
     #[error("{0} changed during the backup; try again")]
     Changed(String),
-    #[error("{partition} cannot be read: {source}")]
-    Read { partition: String, source: StorageError },
     #[error("the backup object would be {0} bytes, but the limit is {BACKUP_BYTES_MAX}; raise backup.interval.ms")]
     TooLarge(usize),
     #[error("the partitions that the nodes reported for the backup do not match the metadata")]
@@ -43,7 +41,7 @@ pub(super) enum RoundError {
     #[error(
         "the backup was written, but a chunk of {partition} is missing from the bucket; see `ouzel cluster status`"
     )]
-    MissingChunk { partition: String, time_ms: i64 },
+    MissingChunk { partition: String, made: MadeBackup },
     #[error("node {node}: {source}")]
     Node { node: NodeId, source: RpcError },
     /// An error from one of this node's own handlers.
@@ -66,10 +64,15 @@ impl RoundError {
         matches!(self.code(), ErrorCode::LeaderNotAvailable | ErrorCode::RequestTimedOut)
     }
 
+    /// Returns whether the error concerns only some partitions, so that the others can still be backed up (rule K15).
+    pub(super) fn is_partial(&self) -> bool {
+        matches!(self, Self::Unavailable { .. } | Self::Node { .. })
+    }
+
     fn code(&self) -> ErrorCode {
         match self {
             Self::NoBucket | Self::TooLarge(_) | Self::Inconsistent(_) => ErrorCode::InvalidRequest,
-            Self::Bucket(_) | Self::Read { .. } | Self::TooSlow | Self::MissingChunk { .. } => ErrorCode::StorageError,
+            Self::Bucket(_) | Self::TooSlow | Self::MissingChunk { .. } => ErrorCode::StorageError,
             Self::Deposed => ErrorCode::NotController,
             Self::Stopping => ErrorCode::ShuttingDown,
             // `ReadOnly` can be temporary, because a node may not write until it has read the `owner` object.

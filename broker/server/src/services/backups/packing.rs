@@ -4,9 +4,9 @@
 use std::rc::Rc;
 
 use ouzel_broker_core::ClusterKey;
-use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{Caller, CutId, PackId, PackOutcome, PackRange, PackRequest};
+use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_remote::{ObjectName, PackWriter, has_every_offset};
 use ouzel_runtime::pace;
 use ouzel_storage::{ProvenRange, StorageError};
@@ -14,6 +14,7 @@ use ouzel_storage::{ProvenRange, StorageError};
 use super::error::{RoundError, name_of, writable_bucket};
 use super::pinning;
 use crate::peers::call::{Queue, ShardCall};
+use crate::requests::error_map;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
 
@@ -46,6 +47,8 @@ pub(super) enum Found {
     Batches(ProvenRange),
     /// The partition now starts at this offset.
     Deleted(Offset),
+    /// The records are damaged, or the disk has failed.
+    Failed(ErrorCode),
 }
 
 /// Packs ranges until the pack is full, and uploads it. Returns their outcomes. Cancel-safe.
@@ -83,6 +86,7 @@ impl OpenPack<'_> {
                 match self.read(PackRange { from: piece.end, ..range }, bytes_max).await? {
                     Found::Batches(proven) => proven,
                     Found::Deleted(start) => return Ok(PackOutcome::Deleted(start)),
+                    Found::Failed(error) => return Ok(PackOutcome::Failed(error)),
                 };
             // The missing record may be a tombstone or a marker that an earlier piece needs (rule K5).
             let must_be_complete = range.is_increment && !Mutation::CompactionPassesCut.is_active();
@@ -156,6 +160,9 @@ pub(super) async fn read_pinned(state: Rc<ShardState>, call: ReadPinned, _: Call
     match read {
         Ok(proven) if proven.end > from => Ok(Found::Batches(proven)),
         Ok(_) | Err(StorageError::UnknownPartition { .. }) => Err(RoundError::Changed(name_of(&image, id))),
-        Err(source) => Err(RoundError::Read { partition: name_of(&image, id), source }),
+        Err(error) => {
+            tracing::warn!(partition = id.0, offset = from.0, %error, "could not read records for a backup");
+            Ok(Found::Failed(error_map::of_storage(&error)))
+        }
     }
 }

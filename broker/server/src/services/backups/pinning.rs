@@ -7,11 +7,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use ouzel_protocol::peer::{Caller, CutId, CutRequest, PartitionCut};
+use ouzel_protocol::peer::{Caller, CutId, CutRequest, CutResponse, PartitionCut};
 use ouzel_protocol::{ErrorCode, Offset, PartitionId, ShardIndex};
 use ouzel_runtime::{pace, timeout_at};
 
-use super::error::{RoundError, name_of};
+use super::error::RoundError;
 use crate::peers::call::{PeerCall, Queue, ShardCall};
 use crate::peers::calls::{CutPartitions, WritePack};
 use crate::requests::error_map;
@@ -51,7 +51,7 @@ pub(super) struct PinPartitions {
 }
 
 impl ShardCall for PinPartitions {
-    type Output = Result<Vec<PartitionCut>, RoundError>;
+    type Output = CutResponse;
     const QUEUE: Queue = Queue::Requests;
 }
 
@@ -71,7 +71,7 @@ impl ShardCall for UpdatePins {
 }
 
 /// Pins partitions and returns their ends, as of some time after the call. Deleted partitions are left out.
-pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<PartitionCut>, RoundError> {
+pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<CutResponse, RoundError> {
     let CutRequest { cut, version, partitions } = request;
     // A node without a bucket does not run the task that expires pins.
     if state.bucket.is_none() {
@@ -82,18 +82,24 @@ pub(super) async fn cut(state: &ShardState, request: CutRequest) -> Result<Vec<P
         timeout_at(&state.shard, state.shard.now() + CutPartitions::TIME_LIMIT, state.topics.reached(version));
     reached.await.map_err(|_| RoundError::Changed("the metadata".to_owned()))?;
 
+    let mut response = CutResponse::default();
     let mut by_shard = BTreeMap::<ShardIndex, Vec<_>>::new();
     for (index, (id, tier_end)) in partitions.into_iter().enumerate() {
         let Ok((at, _)) = state.topics.locate(id) else { continue };
-        let shard = state.topics.route(at).map_err(|code| unavailable(state, id, code))?.shard;
-        by_shard.entry(shard).or_default().push(WantedPartition { id, at, tier_end });
+        match state.topics.route(at) {
+            Ok(route) => by_shard.entry(route.shard).or_default().push(WantedPartition { id, at, tier_end }),
+            Err(code) => response.failures.push((id, code)),
+        }
         pace_at(index).await;
     }
 
-    let calls = by_shard
-        .into_iter()
-        .map(|(shard, wanted)| async move { state.rpc().call_shard(shard, PinPartitions { cut, wanted }).await? });
-    Ok(try_join_all(calls).await?.concat())
+    let calls =
+        by_shard.into_iter().map(|(shard, wanted)| state.rpc().call_shard(shard, PinPartitions { cut, wanted }));
+    for part in try_join_all(calls).await? {
+        response.cuts.extend(part.cuts);
+        response.failures.extend(part.failures);
+    }
+    Ok(response)
 }
 
 /// Keeps the pins of a cut from expiring, on all shards.
@@ -126,11 +132,7 @@ pub(super) async fn update_pins(state: Rc<ShardState>, call: UpdatePins, _: Call
     }
 }
 
-pub(super) async fn pin_partitions(
-    state: Rc<ShardState>,
-    call: PinPartitions,
-    _: Caller,
-) -> Result<Vec<PartitionCut>, RoundError> {
+pub(super) async fn pin_partitions(state: Rc<ShardState>, call: PinPartitions, _: Caller) -> CutResponse {
     let state = &*state;
     let PinPartitions { cut, wanted } = call;
 
@@ -142,32 +144,35 @@ pub(super) async fn pin_partitions(
     join_all(by_set.values().map(|one| leader_wait.confirmed(state, one.at))).await;
 
     // With one replica and the durability `written`, acknowledged records may be above the high watermark.
-    if let Some(one) = by_set.get(&None) {
-        state.store.flush().await.map_err(|error| unavailable(state, one.id, error_map::of_storage(&error)))?;
+    if by_set.contains_key(&None)
+        && let Err(error) = state.store.flush().await
+    {
+        let code = error_map::of_storage(&error);
+        return CutResponse { cuts: Vec::new(), failures: wanted.iter().map(|one| (one.id, code)).collect() };
     }
 
     let repair_count = state.store.stats().segments_repaired;
     let pinning = Pinning { state, leader_wait, cut, repair_count };
-    let mut cuts = Vec::with_capacity(wanted.len());
+    let mut response = CutResponse::default();
     for batch in wanted.chunks(END_COUNT_MAX) {
-        cuts.extend(try_join_all(batch.iter().map(|partition| pinning.pin(*partition))).await?.into_iter().flatten());
+        for (partition, pinned) in batch.iter().zip(join_all(batch.iter().map(|one| pinning.pin(*one))).await) {
+            match pinned {
+                Ok(end) => response.cuts.push(end),
+                Err(_) if state.topics.locate(partition.id).is_err() => {}
+                Err(code) => response.failures.push((partition.id, code)),
+            }
+        }
         pace().await;
     }
-    Ok(cuts)
+    response
 }
 
 impl Pinning<'_> {
-    /// Pins a partition and returns its end, or `None` if it has been deleted.
-    async fn pin(&self, wanted: WantedPartition) -> Result<Option<PartitionCut>, RoundError> {
-        let state = self.state;
-        match self.find_end(wanted).await {
-            Ok((end, pin)) => {
-                state.partitions.pins.insert(wanted.id, pin, state.shard.now());
-                Ok(Some(end))
-            }
-            Err(_) if state.topics.locate(wanted.id).is_err() => Ok(None),
-            Err(code) => Err(unavailable(state, wanted.id, code)),
-        }
+    /// Pins a partition and returns its end.
+    async fn pin(&self, wanted: WantedPartition) -> Result<PartitionCut, ErrorCode> {
+        let (end, pin) = self.find_end(wanted).await?;
+        self.state.partitions.pins.insert(wanted.id, pin, self.state.shard.now());
+        Ok(end)
     }
 
     async fn find_end(&self, wanted: WantedPartition) -> Result<(PartitionCut, Pin), ErrorCode> {
@@ -198,8 +203,4 @@ impl Pinning<'_> {
             Pin { cut, tier_end, last_stable: offsets.last_stable, first_epoch, repair_count },
         ))
     }
-}
-
-fn unavailable(state: &ShardState, id: PartitionId, code: ErrorCode) -> RoundError {
-    RoundError::Unavailable { partition: name_of(&state.topics.image(), id), code }
 }

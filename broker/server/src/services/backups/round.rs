@@ -9,20 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use ouzel_broker_core::MetadataImage;
+use ouzel_broker_core::{ClusterKey, MetadataImage};
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
-use ouzel_protocol::peer::{BackupStatus, PackId, PackRequest, PartitionCut};
-use ouzel_protocol::{NodeId, PartitionId};
-use ouzel_remote::{BACKUP_BYTES_MAX, Backup, ObjectName, PartitionPlan, ReusedPacks, find_gaps};
+use ouzel_protocol::peer::{PackId, PackOutcome, PackRequest, PartitionCut};
+use ouzel_protocol::{ErrorCode, NodeId, PartitionId};
+use ouzel_remote::{
+    BACKUP_BYTES_MAX, Backup, BackupLabel, BackupRetention, CatalogError, Coverage, ListedBackup, ObjectName,
+    PartitionBackup, PartitionPlan, ReusedPacks, find_gaps, list_backups,
+};
 use ouzel_runtime::sync::Semaphore;
 use ouzel_runtime::{Instant, timeout_at};
 use ouzel_transactions::limits::HOLD_MS_MAX;
 
-use super::cut::{self, Cut};
+use super::backlog;
+use super::cut::{self, Cut, Mode};
 use super::error::{RoundError, name_of, writable_bucket};
 use super::status::KnownStatus;
-use crate::peers::calls::{BACKUP_TIME_MAX, EndBackup, MadeBackup, WritePack};
+use crate::peers::calls::{BACKUP_TIME_MAX, BackupStatus, EndBackup, MadeBackup, WritePack};
 use crate::requests::paced::{Paced, pace_at};
+use crate::services::tiers::Tiers;
 use crate::shard::rpc::Target;
 use crate::shard::state::ShardState;
 
@@ -49,6 +54,7 @@ pub(super) enum Trigger {
 pub(super) struct Rounds {
     state: Rc<ShardState>,
     status: Rc<KnownStatus>,
+    tiers: Rc<Tiers>,
     /// Allows one round at a time. A round holds the permit from before its cut until it has announced its result.
     turn: Semaphore,
     plans: RefCell<Plans>,
@@ -75,13 +81,16 @@ struct Round<'a> {
     plans: RefCell<BTreeMap<PartitionId, PartitionPlan>>,
     cut_time: Duration,
     overtaken_count: usize,
+    /// The cluster's backups in the bucket when the round began, ordered by number.
+    earlier: Vec<ListedBackup>,
 }
 
 impl Rounds {
-    pub(super) fn new(state: &Rc<ShardState>, status: &Rc<KnownStatus>) -> Rc<Self> {
+    pub(super) fn new(state: &Rc<ShardState>, status: &Rc<KnownStatus>, tiers: &Rc<Tiers>) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
             status: Rc::clone(status),
+            tiers: Rc::clone(tiers),
             turn: Semaphore::new(1),
             plans: RefCell::default(),
             next_cut_at: Cell::new(None),
@@ -95,13 +104,23 @@ impl Rounds {
         let term = cut::term(state);
         let Plans { since_ms, partitions, .. } = self.take_reusable_plans(trigger, term);
         let plans = RefCell::new(partitions);
-        let mut round = Round { rounds: self, state, term, plans, cut_time: Duration::ZERO, overtaken_count: 0 };
+        let mut round = Round {
+            rounds: self,
+            state,
+            term,
+            plans,
+            cut_time: Duration::ZERO,
+            overtaken_count: 0,
+            earlier: Vec::new(),
+        };
 
         let attempts = timeout_at(&state.shard, state.shard.now() + BACKUP_TIME_MAX, round.attempts(trigger));
         let made = match select(Box::pin(attempts), pin!(state.stopping.wait())).await {
             Either::Left((made, _)) => made.unwrap_or(Err(RoundError::TooSlow)),
             Either::Right(_) => return Err(RoundError::Stopping),
         };
+
+        self.status.awaited_bytes.set(None);
 
         // A deposed leader must stay silent, because its announcement would release the pins of its successor.
         if cut::term(state) == term && !matches!(made, Err(RoundError::Deposed)) {
@@ -119,6 +138,31 @@ impl Rounds {
     /// Drops the plans of the last round, so that the next one packs everything again.
     pub(super) fn forget_plans(&self) {
         self.plans.take();
+    }
+
+    /// Returns what decides whether a backup has expired. A running round may continue the newest one (rule K15).
+    pub(super) fn retention(&self) -> BackupRetention {
+        let topics = &self.state.topics;
+        BackupRetention {
+            now_ms: self.state.shard.wall_ms(),
+            retention_ms: topics.setting(ClusterKey::BackupRetentionMs),
+            keeps_newest: topics.setting(ClusterKey::BackupIntervalMs) > 0 || !self.is_idle(),
+        }
+    }
+
+    /// Forgets a backup if it is still the newest one, because it is no longer in the bucket. Its plans would otherwise
+    /// keep its packs forever.
+    pub(super) async fn forget_backup(&self, gone: MadeBackup) {
+        let _turn = self.turn.acquire(1).await;
+        if self.status.get().newest == Some(gone) {
+            self.forget_plans();
+            self.state.rpc().call_all_nodes(EndBackup { status: BackupStatus::default() }).await;
+        }
+    }
+
+    /// Returns the newest backup that this node knows of.
+    pub(super) fn newest(&self) -> Option<MadeBackup> {
+        self.status.get().newest
     }
 
     /// Waits until no round is running. Then calls `keep` with each pack that the next round may reuse, and returns the
@@ -150,18 +194,23 @@ impl Rounds {
         let before = self.status.get();
         let mut status = BackupStatus { failure: None, ..before };
         match made {
-            Ok(MadeBackup { time_ms, .. }) => {
-                if before.failure.is_some() || before.newest_ms.is_none() {
-                    tracing::info!(time_ms, "backup completed");
+            Ok(made) => {
+                if before.failure.is_some() || before.newest.is_none() {
+                    tracing::info!(number = made.label.number, "backup completed");
                 }
-                status.newest_ms = Some(*time_ms);
+                if before.newest.is_none_or(|newest| newest.omissions != made.omissions) {
+                    made.omissions.warnings("the backup").iter().for_each(|warning| tracing::warn!("{warning}"));
+                }
+                status.newest = Some(*made);
             }
             Err(error) => {
                 if before.failure.is_none() {
                     tracing::warn!(%error, "backup failed");
                 }
-                if let RoundError::MissingChunk { time_ms, .. } = error {
-                    status.newest_ms = Some(*time_ms);
+                if let RoundError::MissingChunk { made, .. } = error {
+                    status.newest = Some(*made);
+                    // An audit can have the missing chunk uploaded again (rule B16).
+                    self.tiers.request_audit();
                 }
                 let text = status.failure.insert(error.to_string());
                 text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
@@ -169,25 +218,44 @@ impl Rounds {
         }
 
         // If a node misses this call, its pins expire, and the next round brings its status up to date.
-        let overtaken_count = made.as_ref().map_or(self.status.overtaken_count(), |made| made.overtaken_count);
-        self.state.rpc().call_all_nodes(EndBackup { status, overtaken_count }).await;
+        self.state.rpc().call_all_nodes(EndBackup { status }).await;
     }
 }
 
 impl Round<'_> {
-    /// Retries for as long as the errors are temporary. Each attempt reuses the packs of the earlier ones.
+    /// Retries for as long as the errors are temporary, and then goes on without the partitions that are still
+    /// unavailable. Each attempt reuses the packs of the earlier ones.
     async fn attempts(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+        let state = self.state;
+        let bucket = state.bucket.as_deref().ok_or(RoundError::NoBucket)?;
+        self.earlier = list_backups(bucket, Some(state.cluster_id())).await?;
         Box::pin(self.check_packs()).await?;
 
+        // Otherwise there is only as much to pack as the cluster has received since the last round.
+        let mut may_have_backlog = self.plans.get_mut().is_empty() || self.rounds.status.get().failure.is_some();
         let cut_time_max = if trigger == Trigger::Schedule { CUT_TIME_MAX } else { Duration::MAX };
         let mut pauses_ms = RETRY_PAUSES_MS.into_iter();
+        let mut mode = Mode::Strict;
         loop {
-            match (Box::pin(self.attempt(trigger)).await, pauses_ms.next()) {
-                (Err(error), Some(pause_ms)) if error.is_retriable() && self.cut_time < cut_time_max => {
-                    tracing::debug!(%error, "a backup needs another cut");
-                    self.state.shard.sleep(Duration::from_millis(pause_ms)).await;
-                }
-                (made, _) => return made,
+            if may_have_backlog && backlog::wait(state, &self.rounds.status).await {
+                may_have_backlog = false;
+            }
+
+            let error = match Box::pin(self.attempt(trigger, mode)).await {
+                Ok(made) => return Ok(made),
+                Err(error) => error,
+            };
+            tracing::debug!(%error, "an attempt at a backup failed");
+            if error.is_retriable()
+                && self.cut_time < cut_time_max
+                && let Some(pause_ms) = pauses_ms.next()
+            {
+                state.shard.sleep(Duration::from_millis(pause_ms)).await;
+            } else if mode == Mode::Strict && error.is_partial() {
+                mode = Mode::Partial;
+                pauses_ms = RETRY_PAUSES_MS.into_iter();
+            } else {
+                return Err(error);
             }
         }
     }
@@ -210,15 +278,15 @@ impl Round<'_> {
         Ok(())
     }
 
-    async fn attempt(&mut self, trigger: Trigger) -> Result<MadeBackup, RoundError> {
+    async fn attempt(&mut self, trigger: Trigger, mode: Mode) -> Result<MadeBackup, RoundError> {
         writable_bucket(self.state)?;
-        let cut = self.cut().await?;
+        let mut cut = self.cut(mode).await?;
         self.plan(&cut).await?;
-        self.plan_deleted(&cut).await;
-        let packed = join_all(cut.partitions.iter().map(|(node, led)| self.pack(&cut, *node, led))).await;
-        packed.into_iter().collect::<Result<(), _>>()?;
+        self.pack_all(&mut cut).await?;
+        self.plan_deleted(&mut cut).await;
 
-        let overtaken = self.plans.get_mut().iter().filter_paced(|(_, plan)| plan.backup().is_overtaken).await;
+        let plans = self.plans.get_mut();
+        let overtaken = plans.iter().filter_paced(|(_, plan)| plan.backup().coverage == Coverage::Overtaken).await;
         if let Some(first) = overtaken.first().map(|(id, _)| name_of(&cut.image, **id)) {
             self.overtaken_count += 1;
             if self.overtaken_count <= OVERTAKEN_COUNT_MAX {
@@ -238,20 +306,20 @@ impl Round<'_> {
         let incomplete = gap.map(|(id, _)| name_of(&cut.image, id));
         let made = self.publish(cut).await?;
         match incomplete {
-            Some(partition) => Err(RoundError::MissingChunk { partition, time_ms: made.time_ms }),
+            Some(partition) => Err(RoundError::MissingChunk { partition, made }),
             None => Ok(made),
         }
     }
 
     /// Takes a cut, but first lets transaction commits run for as long as the last cut paused them.
-    async fn cut(&mut self) -> Result<Cut, RoundError> {
+    async fn cut(&mut self, mode: Mode) -> Result<Cut, RoundError> {
         let shard = &self.state.shard;
         if let Some(at) = self.rounds.next_cut_at.get() {
             shard.sleep_until(at).await;
         }
 
         let begun = shard.now();
-        let cut = Box::pin(cut::take(self.state, self.term)).await;
+        let cut = Box::pin(cut::take(self.state, self.term, mode)).await;
         let time = shard.now() - begun;
         self.cut_time += time;
         self.rounds.next_cut_at.set(Some(shard.now() + time.min(Duration::from_millis(HOLD_MS_MAX.into()))));
@@ -271,6 +339,9 @@ impl Round<'_> {
             }
             let mut plan = earlier.remove(&led.partition).unwrap_or_default();
             plan.advance(*led, tier_end);
+            if cut.is_excluded(led.partition) {
+                plan.exclude();
+            }
             plans.insert(led.partition, plan);
             pace_at(index).await;
         }
@@ -279,9 +350,10 @@ impl Round<'_> {
 
     /// Gives empty plans to the partitions that were deleted after the cut's image was taken, but before they
     /// could report their ends.
-    async fn plan_deleted(&mut self, cut: &Cut) {
+    async fn plan_deleted(&mut self, cut: &mut Cut) {
         let plans = self.plans.get_mut();
         let image = self.state.topics.image();
+        cut.skipped.retain(|id| image.locate(*id).is_some());
         let ids = cut.image.partitions().map(|(.., partition)| partition.partition_id);
         let deleted = ids.filter_paced(|id| !plans.contains_key(id) && image.locate(*id).is_none()).await;
         deleted
@@ -290,9 +362,36 @@ impl Round<'_> {
             .await;
     }
 
-    /// Has a node write packs until all of its partitions are complete.
-    async fn pack(&self, cut: &Cut, node: NodeId, led: &[PartitionCut]) -> Result<(), RoundError> {
+    /// Has all nodes write their packs, and drops the plans of the partitions that they cannot complete.
+    async fn pack_all(&mut self, cut: &mut Cut) -> Result<(), RoundError> {
+        let packed = join_all(cut.partitions.iter().map(|(node, led)| self.pack(cut, *node, led))).await;
+
+        let plans = self.plans.get_mut();
+        let mut unreadable = Vec::new();
+        for (led, result) in cut.partitions.values().zip(packed) {
+            match result {
+                Ok(failures) => unreadable.extend(failures),
+                Err(error) if cut.mode == Mode::Partial && error.is_partial() => {
+                    let ids = led.iter().map(|partition_cut| partition_cut.partition);
+                    cut.skipped.extend(ids.filter(|id| plans[id].missing(*id).is_some()));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        unreadable.into_iter().try_for_each(|(id, code)| cut.skip(id, code))?;
+        cut.skipped.iter().for_each_paced(|id| _ = plans.remove(id)).await;
+        Ok(())
+    }
+
+    /// Has a node write packs until all of its partitions are complete. Returns those that it cannot read.
+    async fn pack(
+        &self,
+        cut: &Cut,
+        node: NodeId,
+        led: &[PartitionCut],
+    ) -> Result<Vec<(PartitionId, ErrorCode)>, RoundError> {
         let state = self.state;
+        let mut unreadable = Vec::new();
         let mut waiting = VecDeque::new();
         let ids = led.iter().map(|partition_cut| partition_cut.partition);
         ids.for_each_paced(|id| waiting.extend(self.plans.borrow()[&id].missing(id))).await;
@@ -310,6 +409,11 @@ impl Round<'_> {
             for (index, outcome) in outcomes.into_iter().enumerate() {
                 pace_at(index).await;
                 let id = waiting.pop_front().expect("the outcomes were counted").partition;
+                if let PackOutcome::Failed(code) = outcome {
+                    unreadable.push((id, code));
+                    continue;
+                }
+
                 let mut plans = self.plans.borrow_mut();
                 let plan = plans.get_mut(&id).expect("each partition of the cut has a plan");
                 if !plan.note(outcome) {
@@ -318,32 +422,71 @@ impl Round<'_> {
                 waiting.extend(plan.missing(id));
             }
         }
-        Ok(())
+        Ok(unreadable)
+    }
+
+    /// Returns the newest backup that is intact, and that no sweep can be deleting (rule K15).
+    async fn read_previous(&self) -> Result<Option<Backup>, RoundError> {
+        let state = self.state;
+        let bucket = writable_bucket(state)?;
+        let is_scheduled = state.topics.setting(ClusterKey::BackupIntervalMs) > 0;
+        for &listed in self.earlier.iter().rev() {
+            if !is_scheduled && self.rounds.retention().is_past(&listed) {
+                continue;
+            }
+            match listed.download(bucket).await {
+                Ok(bytes) => {
+                    if let Ok(backup) = state.shard.offload(async move { listed.decode(&bytes) }).await {
+                        return Ok(Some(backup));
+                    }
+                }
+                Err(CatalogError::Bucket(error)) if !error.fault.is_of_object() => return Err(error.into()),
+                Err(_) => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the number and the times of a new backup.
+    fn label(&self, cut: &Cut) -> BackupLabel {
+        // The operator may have deleted the newest backup, whose number must not be used again.
+        let listed = self.earlier.last().map(|backup| backup.label.number);
+        let known = self.rounds.newest().map(|backup| backup.label.number);
+        let retention_ms = self.state.topics.setting(ClusterKey::BackupRetentionMs);
+        BackupLabel {
+            number: listed.max(known).unwrap_or(0).saturating_add(1),
+            time_ms: cut.time_ms,
+            expires_ms: cut.time_ms.saturating_add_unsigned(retention_ms),
+        }
     }
 
     /// Writes the backup object.
     async fn publish(&mut self, cut: Cut) -> Result<MadeBackup, RoundError> {
         let state = self.state;
-        // Backups are sorted by the time in their names, so it has to rise even if the clock goes back.
-        let newest_ms = self.rounds.status.get().newest_ms;
-        let time_ms = cut.time_ms.max(newest_ms.map_or(0, |newest_ms| newest_ms.saturating_add(1)));
-        let partitions =
+        let label = self.label(&cut);
+        let previous =
+            if cut.skipped.iter().all(|id| cut.is_excluded(*id)) { None } else { self.read_previous().await? };
+        let planned: Vec<_> =
             self.plans.get_mut().iter().map(|(id, plan)| (*id, plan.backup().clone())).collect_paced().await;
 
         let token = state.security.keys().map(|keys| keys.keyring.newest().clone());
         let encode = async move {
-            let backup = Backup::new(time_ms, &cut.image, partitions.into_iter().collect(), token.as_ref());
-            backup.check().map(|()| (backup.encode(), backup.header.overtaken_count))
+            let mut partitions = BTreeMap::from_iter(planned);
+            for &id in &cut.skipped {
+                partitions.insert(id, PartitionBackup::carried_over(id, &cut.image, previous.as_ref()));
+            }
+            let backup = Backup::new(label, &cut.image, partitions, cut.unpaused.len() as u32, token.as_ref());
+            backup.check().map(|()| (backup.encode(), backup.header.omissions))
         };
-        let (object, overtaken_count) = state.shard.offload(encode).await?;
+        let (object, omissions) = state.shard.offload(encode).await?;
         if object.len() > BACKUP_BYTES_MAX {
             return Err(RoundError::TooLarge(object.len()));
         }
 
         // Check that we still lead, because a successor does not wait for this round before it deletes chunks.
         cut::current_image(state, self.term).await?;
-        let name = ObjectName::backup(state.cluster_id(), time_ms, state.shard.random());
+        let name = ObjectName::backup(state.cluster_id(), label, state.shard.random());
         writable_bucket(state)?.put(name, vec![object.into()]).await?;
-        Ok(MadeBackup { time_ms, overtaken_count })
+        Ok(MadeBackup { label, omissions })
     }
 }

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::ClusterKey;
-use ouzel_protocol::peer::BackupStatus;
-use ouzel_remote::{Bucket, BucketError, list_backups};
+use ouzel_remote::{Bucket, BucketError, describe_backups, list_backups};
 use ouzel_runtime::Instant;
 
 use super::round::{Rounds, Trigger};
 use super::status::KnownStatus;
+use crate::peers::calls::{BackupStatus, MadeBackup};
 use crate::shard::bucket::ShardBucket;
 use crate::shard::state::ShardState;
 
@@ -43,8 +43,10 @@ pub(super) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>, rounds: 
         }
 
         let now = state.shard.now();
-        let newest_backup_age =
-            status.get().newest_ms.map(|ms| Duration::from_millis(state.shard.wall_ms().abs_diff(ms)));
+        let newest_backup_age = status
+            .get()
+            .newest
+            .map(|newest| Duration::from_millis(state.shard.wall_ms().abs_diff(newest.label.time_ms)));
         let can_start = is_listed && bucket.may_write() && rounds.is_idle();
         if state.rpc().metadata_leader() != Some(state.node) {
             rounds.forget_plans();
@@ -63,11 +65,15 @@ pub(super) async fn run(state: Rc<ShardState>, bucket: Rc<ShardBucket>, rounds: 
 
 /// Looks in the bucket for the newest backup from before this node started.
 async fn load_newest(state: &ShardState, bucket: &dyn Bucket, status: &KnownStatus) -> Result<(), BucketError> {
-    if let Some(newest) = list_backups(bucket, Some(state.cluster_id())).await?.pop() {
-        // If the backup is damaged, the next sweep reports it.
-        let overtaken_count = newest.header(bucket).await?.map_or(0, |header| header.overtaken_count);
-        status.update(BackupStatus { newest_ms: Some(newest.time_ms), ..status.get() }, overtaken_count);
-    }
+    let Some(listed) = list_backups(bucket, Some(state.cluster_id())).await?.pop() else { return Ok(()) };
+    // If the backup is damaged, the next sweep reports it.
+    let header = describe_backups(bucket, &[listed]).await?.pop().and_then(|described| described.header.ok());
+    let found =
+        MadeBackup { label: listed.label, omissions: header.map(|header| header.omissions).unwrap_or_default() };
+
+    // The metadata leader may have announced a newer one meanwhile.
+    let known = status.get();
+    status.set(BackupStatus { newest: known.newest.or(Some(found)), ..known });
     Ok(())
 }
 

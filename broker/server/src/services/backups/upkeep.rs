@@ -11,12 +11,15 @@ use futures_util::{StreamExt, stream};
 use ouzel_broker_core::{ClusterKey, Command};
 use ouzel_protocol::PartitionId;
 use ouzel_protocol::native::Finding;
-use ouzel_remote::{BackupNeeds, Bucket, ListedBackup, Mark, SweepCounts, SweepError, Sweeper, TierTable, take_over};
+use ouzel_remote::{
+    BackupNeeds, Bucket, GapFinder, ListedBackup, Mark, SweepCounts, SweepError, Sweeper, TierTable, take_over,
+};
 use ouzel_runtime::pace;
 
 use super::error::{RoundError, name_of, writable_bucket};
 use super::round::Rounds;
 use crate::requests::paced::Paced;
+use crate::services::tiers::Tiers;
 use crate::shard::lost_chunk;
 use crate::shard::metadata_changes::propose;
 use crate::shard::state::ShardState;
@@ -32,15 +35,17 @@ const TAKEOVER_COUNT_MAX: usize = 4;
 pub(super) struct Upkeep {
     state: Rc<ShardState>,
     rounds: Rc<Rounds>,
+    tiers: Rc<Tiers>,
     takeover_failure: RefCell<Option<String>>,
     deletion_failure: RefCell<Option<String>>,
 }
 
 impl Upkeep {
-    pub(super) fn new(state: &Rc<ShardState>, rounds: &Rc<Rounds>) -> Rc<Self> {
+    pub(super) fn new(state: &Rc<ShardState>, rounds: &Rc<Rounds>, tiers: &Rc<Tiers>) -> Rc<Self> {
         Rc::new(Self {
             state: Rc::clone(state),
             rounds: Rc::clone(rounds),
+            tiers: Rc::clone(tiers),
             takeover_failure: RefCell::default(),
             deletion_failure: RefCell::default(),
         })
@@ -65,7 +70,7 @@ impl Upkeep {
         if let Some(reason) = &*self.deletion_failure.borrow() {
             warnings.push(Finding {
                 what: format!("unused objects could not be deleted from the bucket: {reason}"),
-                advice: "the next cleanup will try again; if a backup is damaged, delete it by hand or let it expire"
+                advice: "the next cleanup will try again; if a backup is damaged, run `ouzel backup delete` or let it expire"
                     .to_owned(),
             });
         }
@@ -115,10 +120,38 @@ impl Upkeep {
 
             // A mark only fails because of an election or a bucket outage, and the status already shows both.
             if let Ok(mark) = marked {
-                let failure = sweep(state, bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
+                let failure = self.sweep(bucket, &mut sweeper, mark).await.err().map(|error| error.to_string());
                 record_failure(&self.deletion_failure, failure, "could not delete unused objects from the bucket");
             }
         }
+    }
+
+    async fn sweep(&self, bucket: &dyn Bucket, sweeper: &mut Sweeper<'_>, mark: Mark) -> Result<(), SweepError> {
+        let state = &*self.state;
+        let read = async |listed: ListedBackup| {
+            let bytes = listed.download(bucket).await?;
+            state.shard.offload(async move { listed.decode(&bytes).map(|backup| BackupNeeds::of(&backup)) }).await
+        };
+
+        // The same listing that shows the unused chunks also shows the missing ones.
+        let image = state.topics.image();
+        let mut gaps = GapFinder::new(&image);
+        let newest = self.rounds.newest();
+        let swept = sweeper.sweep(mark, self.rounds.retention(), read, |name| gaps.add(name)).await;
+        let SweepCounts { backups, packs, chunks } = swept?;
+        if backups + packs + chunks.unwrap_or(0) > 0 {
+            tracing::info!(backups, packs, chunks, "deleted unused objects from the bucket");
+        }
+
+        if chunks.is_some() && image.predecessors().is_empty() {
+            self.tiers.report_gaps(gaps.finish());
+        }
+        if let Some(newest) = newest
+            && !sweeper.has_backups()
+        {
+            self.rounds.forget_backup(newest).await;
+        }
+        Ok(())
     }
 
     /// Records the tiers, and the packs that no future backup can use (rule K12).
@@ -156,26 +189,6 @@ async fn copy_chunks(state: &ShardState, bucket: &dyn Bucket, done: &mut BTreeSe
         return Err(format!("{}: {error}; {remedy}", name_of(&image, id)));
     }
     propose(state, Command::ForgetPredecessors).await.map(drop).map_err(|(_, text)| text)
-}
-
-async fn sweep(
-    state: &ShardState,
-    bucket: &dyn Bucket,
-    sweeper: &mut Sweeper<'_>,
-    mark: Mark,
-) -> Result<(), SweepError> {
-    let read = async |listed: ListedBackup| {
-        let bytes = listed.download(bucket).await?;
-        state.shard.offload(async move { listed.decode(&bytes).map(|backup| BackupNeeds::of(&backup)) }).await
-    };
-    let retention_ms = state.topics.setting(ClusterKey::BackupRetentionMs);
-    let kept_since_ms = state.shard.wall_ms().saturating_sub_unsigned(retention_ms);
-
-    let SweepCounts { backups, packs, chunks } = sweeper.sweep(mark, kept_since_ms, read).await?;
-    if backups + packs + chunks > 0 {
-        tracing::info!(backups, packs, chunks, "deleted unused objects from the bucket");
-    }
-    Ok(())
 }
 
 /// Waits for the deletion interval, but no longer than `time_max`. Returns whether this node is still the leader, and

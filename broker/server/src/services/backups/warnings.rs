@@ -5,13 +5,12 @@
 
 use ouzel_broker_core::{ClusterKey, MetadataImage};
 use ouzel_protocol::native::Finding;
-use ouzel_protocol::peer::BackupStatus;
-use ouzel_protocol::units::human_age;
+use ouzel_protocol::units::{human_age, human_bytes};
 use ouzel_protocol::{NodeId, SetId};
-use ouzel_remote::overtaken_warning;
 
 use super::status::KnownStatus;
 use super::upkeep::Upkeep;
+use crate::peers::calls::BackupStatus;
 use crate::shard::bucket::status::{BucketStatus, Outage};
 use crate::shard::state::ShardState;
 
@@ -28,7 +27,13 @@ pub(super) fn collect(state: &ShardState, status: &KnownStatus, upkeep: &Upkeep)
 
     if state.replica(SetId::METADATA).is_none() || state.topics.leaders().leader(SetId::METADATA) == Some(state.node) {
         let interval_ms = image.setting(ClusterKey::BackupIntervalMs);
-        warnings.extend(backup_warnings(&status.get(), status.overtaken_count(), interval_ms, now_ms));
+        warnings.extend(backup_warnings(&status.get(), interval_ms, now_ms));
+        if let Some(bytes) = status.awaited_bytes.get() {
+            warnings.push(Finding {
+                what: format!("the next backup is waiting for {} to be uploaded", human_bytes(bytes)),
+                advice: "it starts by itself once the existing records are in the bucket".to_owned(),
+            });
+        }
         warnings.extend(upkeep.warnings());
     }
     warnings
@@ -61,13 +66,17 @@ fn access_warnings(node: NodeId, status: &BucketStatus, now_ms: i64) -> Vec<Find
     warnings
 }
 
-fn backup_warnings(status: &BackupStatus, overtaken_count: u32, interval_ms: u64, now_ms: i64) -> Vec<Finding> {
+fn backup_warnings(status: &BackupStatus, interval_ms: u64, now_ms: i64) -> Vec<Finding> {
     let mut warnings = Vec::new();
 
-    let age_ms = status.newest_ms.map(|newest_ms| now_ms.abs_diff(newest_ms));
+    let newest_ms = status.newest.map(|newest| newest.label.time_ms);
+    let age_ms = newest_ms.map(|newest_ms| now_ms.abs_diff(newest_ms));
     if interval_ms > 0 && age_ms.is_none_or(|age_ms| age_ms / interval_ms >= MISSED_BACKUP_COUNT_MAX) {
         warnings.push(Finding {
             what: match age_ms {
+                Some(age_ms) if newest_ms > Some(now_ms) => {
+                    format!("the last backup is dated {} in the future, so a clock is wrong", human_age(age_ms))
+                }
                 Some(age_ms) => format!("the last backup is {} old", human_age(age_ms)),
                 None => "no backup has been found yet".to_owned(),
             },
@@ -82,9 +91,9 @@ fn backup_warnings(status: &BackupStatus, overtaken_count: u32, interval_ms: u64
         });
     }
 
-    if let Some(what) = overtaken_warning("the last backup", overtaken_count) {
-        let advice = "`ouzel backup verify` lists the partitions; take another backup while no client is deleting \
-            records from them";
+    for what in status.newest.iter().flat_map(|newest| newest.omissions.warnings("the last backup")) {
+        let advice = "`ouzel backup verify` lists the partitions; take another backup once they are available and no \
+            client is deleting their records";
         warnings.push(Finding { what, advice: advice.to_owned() });
     }
     warnings
@@ -92,7 +101,10 @@ fn backup_warnings(status: &BackupStatus, overtaken_count: u32, interval_ms: u64
 
 #[cfg(test)]
 mod tests {
+    use ouzel_remote::{BackupLabel, Omissions};
+
     use super::*;
+    use crate::peers::calls::MadeBackup;
 
     #[test]
     fn a_backup_is_late_after_three_intervals_and_the_first_one_immediately() {
@@ -100,11 +112,14 @@ mod tests {
         for (newest_ms, interval_ms, expected) in [
             (Some(7_001), 1_000, None),
             (Some(7_000), 1_000, Some("the last backup is 3s old")),
+            (Some(13_000), 1_000, Some("the last backup is dated 3s in the future, so a clock is wrong")),
             (Some(0), 0, None),
             (None, 0, None),
             (None, 60_000, Some("no backup has been found yet")),
         ] {
-            let found = backup_warnings(&BackupStatus { newest_ms, failure: None }, 0, interval_ms, now_ms);
+            let label = newest_ms.map(|time_ms| BackupLabel { time_ms, ..BackupLabel::default() });
+            let newest = label.map(|label| MadeBackup { label, omissions: Omissions::default() });
+            let found = backup_warnings(&BackupStatus { newest, failure: None }, interval_ms, now_ms);
             assert_eq!(found.first().map(|finding| finding.what.as_str()), expected, "{newest_ms:?}, {interval_ms}");
         }
     }

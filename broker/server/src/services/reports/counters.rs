@@ -13,6 +13,7 @@ use super::tables;
 use crate::memory::state_memory::StateUsage;
 use crate::peers::call::{CallResult, Queue, ShardCall};
 use crate::peers::calls::GetRequestsReport;
+use crate::peers::calls::MadeBackup;
 use crate::peers::encoded::Encoded;
 use crate::peers::reports::RequestsReport;
 use crate::services::transactions::TransactionStats;
@@ -70,8 +71,8 @@ pub struct BucketSnapshot {
     pub untiered_bytes: u64,
     /// The partitions in which a read has run into a missing or damaged chunk.
     pub unreadable_partitions: usize,
-    /// The time of the newest backup, in milliseconds since 1970. Only shard 0 knows it.
-    pub last_backup_ms: Option<i64>,
+    /// The newest backup. Only shard 0 knows it.
+    pub last_backup: Option<MadeBackup>,
 }
 
 impl Reporter {
@@ -98,7 +99,7 @@ impl Reporter {
                 status: bucket.status(),
                 untiered_bytes: self.tiers.untiered_bytes(),
                 unreadable_partitions: self.tiers.unreadable_partition_count(),
-                last_backup_ms: self.backups.newest_ms(),
+                last_backup: self.backups.newest(),
             }),
             last_stable_age_ms: u64::try_from(age_ms).unwrap_or(0),
             tables: tables::of_shard(state),

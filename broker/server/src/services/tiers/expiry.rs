@@ -107,7 +107,8 @@ impl Expiry {
                 Err(error) if error.is_damage() => {
                     let problem = format!("cannot apply its retention to the bucket: {error}");
                     let remedy = lost_chunk::remedy(state, id, &error);
-                    self.stuck.borrow_mut().insert(id, Stuck { problem, remedy, attempted_at: state.shard.now() });
+                    let stuck = Stuck { problem, remedy, has_unreadable_chunk: true, attempted_at: state.shard.now() };
+                    self.stuck.borrow_mut().insert(id, stuck);
                 }
                 Err(_) => deadline.set(state.shard.now()),
             }
@@ -143,7 +144,10 @@ impl Expiry {
                 let problem = format!("is not compacted, because {reason}");
                 let remedy =
                     format!("with cleanup.policy=compact,delete, delete the records before offset {}", tier.end);
-                stuck.insert(id, Stuck { problem, remedy, attempted_at: state.shard.now() });
+                stuck.insert(
+                    id,
+                    Stuck { problem, remedy, has_unreadable_chunk: false, attempted_at: state.shard.now() },
+                );
                 if !rules.is_deleting {
                     continue;
                 }

@@ -16,6 +16,7 @@ pub(super) struct Stuck {
     /// The rest of a sentence that starts with the partition's name, such as "cannot upload: ...".
     pub(super) problem: String,
     pub(super) remedy: String,
+    pub(super) has_unreadable_chunk: bool,
     pub(super) attempted_at: Instant,
 }
 

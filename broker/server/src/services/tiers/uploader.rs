@@ -2,7 +2,7 @@
 //! every shard of a node with a bucket, so producers never wait for it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::{ChunkEntry, ClusterKey, MetadataImage, PendingChunks, Tier, TierChange, TopicRules};
 use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, batches};
 use ouzel_remote::{Bucket, BucketError, CHUNK_BYTES_MAX, ChunkError, ChunkReader, ChunkWriter, Manifest, ObjectName};
 use ouzel_runtime::pace;
@@ -17,6 +18,8 @@ use ouzel_storage::{RangeSize, StorageError};
 
 use super::stuck::Stuck;
 use crate::partitions::retention::cleanup_pause;
+use crate::peers::call::{CallResult, Queue, ShardCall};
+use crate::peers::calls::GetUploadBacklog;
 use crate::shard::bucket::ShardBucket;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::lost_chunk;
@@ -41,7 +44,19 @@ pub(super) struct Uploader {
     /// The chunks that are in the bucket, but not in the metadata yet.
     pending: RefCell<BTreeMap<PartitionId, PendingChunks>>,
     stuck: RefCell<BTreeMap<PartitionId, Stuck>>,
+    /// The partitions whose last request to the bucket failed. They go last, because an error that looks like an outage
+    /// may concern only one object.
+    failed: RefCell<BTreeSet<PartitionId>>,
     untiered_bytes: Cell<u64>,
+}
+
+/// Asks a shard for its part of the node's [`GetUploadBacklog`].
+#[derive(Clone)]
+pub(super) struct GetShardBacklog;
+
+impl ShardCall for GetShardBacklog {
+    type Output = u64;
+    const QUEUE: Queue = Queue::Requests;
 }
 
 /// The plan for the next chunk of a partition.
@@ -51,6 +66,8 @@ struct DueChunk {
     tier: Tier,
     /// The offsets to upload. The chunk takes as many as fit.
     offsets: Range<Offset>,
+    /// An estimate of their size.
+    bytes: u64,
     /// A time before the first of these records was appended.
     since_ms: i64,
     /// Set if a leader deleted the records before it knew about the tier, so that the chunk is empty (rule B8).
@@ -84,6 +101,7 @@ impl Uploader {
             state: Rc::clone(state),
             pending: RefCell::default(),
             stuck: RefCell::default(),
+            failed: RefCell::default(),
             untiered_bytes: Cell::new(0),
         })
     }
@@ -95,6 +113,27 @@ impl Uploader {
 
     pub(super) fn stuck(&self) -> BTreeMap<PartitionId, Stuck> {
         self.stuck.borrow().clone()
+    }
+
+    pub(super) async fn node_backlog(self: Rc<Self>, _: GetUploadBacklog, _: Caller) -> CallResult<u64> {
+        Ok(self.state.rpc().call_all_shards(GetShardBacklog).await?.into_iter().sum())
+    }
+
+    /// Returns an estimate of the bytes that are due for an upload, and that this shard is able to upload.
+    pub(super) async fn shard_backlog(self: Rc<Self>, _: GetShardBacklog, _: Caller) -> u64 {
+        if !self.state.bucket.as_ref().is_some_and(|bucket| bucket.may_write()) {
+            return 0;
+        }
+
+        let image = self.state.topics.image();
+        let mut bytes = 0;
+        for (.., partition) in image.partitions() {
+            pace().await;
+            if !self.stuck.borrow().contains_key(&partition.partition_id) {
+                bytes += self.due_chunk(partition.partition_id).map_or(0, |chunk| chunk.bytes);
+            }
+        }
+        bytes
     }
 
     /// Returns the changes that add the pending chunks to their tiers.
@@ -159,7 +198,7 @@ impl Uploader {
 
             let stuck = self.stuck.borrow().get(&id).cloned();
             if stuck.as_ref().is_none_or(|stuck| state.shard.now() >= stuck.attempted_at + interval(state)) {
-                due.push((chunk.since_ms, id));
+                due.push((self.failed.borrow().contains(&id), chunk.since_ms, id));
             }
             still_stuck.extend(stuck.map(|stuck| (id, stuck)));
         }
@@ -167,7 +206,8 @@ impl Uploader {
         self.untiered_bytes.set(untiered_bytes);
         self.stuck.replace(still_stuck);
         due.sort_unstable();
-        due.into_iter().map(|(_, id)| id).collect()
+        self.failed.replace(due.iter().filter(|(has_failed, ..)| *has_failed).map(|(.., id)| *id).collect());
+        due.into_iter().map(|(.., id)| id).collect()
     }
 
     /// Plans the next chunk of a partition, if this shard should upload one now.
@@ -192,15 +232,23 @@ impl Uploader {
         let end = if Mutation::ChunkPassesStable.is_active() { log.high_watermark } else { log.last_stable };
         let first_epoch = partition.leader_epoch;
         if base < log.log_start {
-            return Some(DueChunk { first_epoch, tier, offsets: base..log.log_start, since_ms: 0, is_deleted: true });
+            return Some(DueChunk {
+                first_epoch,
+                tier,
+                offsets: base..log.log_start,
+                bytes: 0,
+                since_ms: 0,
+                is_deleted: true,
+            });
         }
 
         let size = state.store.range_size(id, base..end)?;
         let since_ms = tier.newest.map_or(size.since_ms, |newest| newest.uploaded_ms.max(size.since_ms));
         // A time in the future comes from a wrong clock, and must not keep records out of the bucket.
         let age_ms = state.shard.wall_ms().abs_diff(since_ms);
-        let chunk = DueChunk { first_epoch, tier, offsets: base..end, since_ms, is_deleted: false };
-        is_due(&image, rules, estimated_bytes(&tier, size), age_ms).then_some(chunk)
+        let bytes = estimated_bytes(&tier, size);
+        let chunk = DueChunk { first_epoch, tier, offsets: base..end, bytes, since_ms, is_deleted: false };
+        is_due(&image, rules, bytes, age_ms).then_some(chunk)
     }
 
     /// Returns the pending chunks of a partition that can still join its tier in `image`, and forgets the others.
@@ -296,6 +344,7 @@ impl Round<'_> {
         let new_chain = || PendingChunks::new(id, due.first_epoch, due.tier.newest_id());
         self.uploader.pending.borrow_mut().entry(id).or_insert_with(new_chain).push(entry);
         self.uploader.stuck.borrow_mut().remove(&id);
+        self.uploader.failed.borrow_mut().remove(&id);
 
         // A migrated topic may have had the setting long before the cluster had a bucket.
         if due.tier == Tier::default()
@@ -320,10 +369,19 @@ impl Round<'_> {
                 lost_chunk::remedy(state, id, error)
             }
             // The bucket logs and reports its own outages.
-            UploadError::Manifest(_) | UploadError::Bucket(_) => return self.is_bucket_down.set(true),
+            UploadError::Manifest(_) | UploadError::Bucket(_) => {
+                self.uploader.failed.borrow_mut().insert(id);
+                return self.is_bucket_down.set(true);
+            }
         };
 
-        let stuck = Stuck { problem: format!("cannot upload: {error}"), remedy, attempted_at: state.shard.now() };
+        let has_unreadable_chunk = matches!(error, UploadError::Manifest(_));
+        let stuck = Stuck {
+            problem: format!("cannot upload: {error}"),
+            remedy,
+            has_unreadable_chunk,
+            attempted_at: state.shard.now(),
+        };
         if self.uploader.stuck.borrow_mut().insert(id, stuck).is_none() {
             tracing::warn!(shard = state.index.0, partition = id.0, %error, "could not upload records");
         }

@@ -13,7 +13,7 @@ use ouzel_protocol::{ErrorCode, PartitionId, ProducerId};
 
 use super::Transactions;
 use super::group_log::GroupLog;
-use crate::partitions::log::ongoing_transactions;
+use crate::partitions::log::{PartitionLog, ongoing_transactions};
 use crate::partitions::owner::parked::RecordLog;
 use crate::peers::call::CallResult;
 use crate::peers::calls::WriteMarkers;
@@ -95,6 +95,11 @@ impl Transactions {
                 ParticipantWork::Mark(request) => log.leader().mark(request).await,
                 ParticipantWork::Resolve => log.leader().resolve().await,
             };
+        }
+
+        // A producer may have added a topic that is being restored, but a marker would take a restored record's offset.
+        if topic.config.rules().is_restoring && !PartitionLog::new(state, id).has_ongoing_transaction(producer) {
+            return Ok(());
         }
 
         let participant = state.partitions.participants.of(at, &partition, producer, state.shard.now());

@@ -1,11 +1,17 @@
 //! The flags of `ouzel backup`. This module only parses.
 
-use clap::{Args, Subcommand};
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
 use ouzel_protocol::ClusterId;
+use ouzel_protocol::units::parse_ms;
+use ouzel_remote::BackupSelector;
+use ouzel_toolkit::flags::parse_pair;
 
 use crate::bucket::BucketArgs;
+use crate::confirm::ConfirmArgs;
 use crate::connect::AdminArgs;
-use crate::units::{parse_cluster_id, parse_time};
+use crate::units::{parse_cluster_id, parse_time, parse_timestamp_ms};
 
 const CREATE_EXAMPLES: &str = "\
 Examples:
@@ -27,6 +33,23 @@ Examples:
 This command reads the bucket directly, so it needs the bucket's credentials. With a token, it also checks that the \
 token decrypts the users, ACLs and quotas.";
 
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  ouzel backup restore --topic orders                               bring back a deleted topic
+  ouzel backup restore --topic orders --as orders-old --backup 42   next to the existing one
+  ouzel backup restore --from s3://acme/ouzel --data-dir /var/lib/ouzel --token-file token
+
+This command reads the bucket directly, so it needs the bucket's credentials. If it is interrupted, run it again and it \
+continues where it stopped.";
+
+const DELETE_EXAMPLES: &str = "\
+Examples:
+  ouzel backup delete 41 42
+  ouzel backup delete --before 2026-01-31T08:00:00Z --yes
+
+This command changes the bucket directly, so it needs the bucket's credentials rather than a cluster login. The cluster \
+deletes the records that only these backups needed during its next cleanup.";
+
 /// The subcommands of `ouzel backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -41,6 +64,12 @@ pub(crate) enum BackupCommand {
     /// Reads every record in the backup, and exits with 0 only if there are no problems.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(VerifyArgs),
+    /// Restore one topic into a running cluster, or a whole cluster into an empty data directory
+    #[command(after_help = RESTORE_EXAMPLES)]
+    Restore(Box<RestoreArgs>),
+    /// Delete backups before they expire
+    #[command(after_help = DELETE_EXAMPLES)]
+    Delete(DeleteArgs),
 }
 
 /// `ouzel backup create`.
@@ -61,7 +90,7 @@ pub(crate) struct SourceArgs {
     pub(crate) from: Option<String>,
     /// Only use this cluster's backups [default: the running cluster, unless you pass --from]
     ///
-    /// To verify a backup with --from, this is required if the bucket has backups of more than one cluster.
+    /// With --from, this is required if the bucket has backups of more than one cluster.
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true)]
     pub(crate) cluster: Option<ClusterId>,
     #[command(flatten)]
@@ -73,12 +102,85 @@ pub(crate) struct SourceArgs {
 /// `ouzel backup verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// Verify the latest backup taken at or before this time [default: the latest]
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    pub(crate) backup: Option<i64>,
+    /// Number of the backup, or a time that selects the last one up to then [default: the latest]
+    #[arg(long, value_name = "NUMBER|TIME", value_parser = parse_selector)]
+    pub(crate) backup: Option<BackupSelector>,
     /// Only check each chunk's footer, without reading its records
     #[arg(long)]
     pub(crate) quick: bool,
     #[command(flatten)]
     pub(crate) source: SourceArgs,
+}
+
+/// `ouzel backup restore`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("target").required(true)))]
+pub(crate) struct RestoreArgs {
+    /// Restore this topic into the running cluster, with its original offsets
+    ///
+    /// Uses the latest backup that has the topic, unless you pass --backup.
+    #[arg(long, value_name = "NAME", group = "target", conflicts_with_all = ["without_users", "verify"])]
+    pub(crate) topic: Option<String>,
+    /// Give the restored topic another name
+    #[arg(long = "as", value_name = "NAME", conflicts_with = "data_dir")]
+    pub(crate) new_name: Option<String>,
+    /// Override a setting of the restored topic, such as retention.ms=-1 (can be repeated)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair, conflicts_with = "data_dir")]
+    pub(crate) config: Vec<(String, String)>,
+    /// Number of replicas of the restored topic [default: as in the backup]
+    #[arg(long, value_name = "N", conflicts_with = "data_dir")]
+    pub(crate) replication_factor: Option<u16>,
+    /// Restore the whole cluster into this empty directory, as the first node of a new cluster
+    #[arg(long, value_name = "DIR", group = "target")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Id of the restored node [default: 0]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u32).range(..1 << 31), conflicts_with = "topic")]
+    pub(crate) node_id: Option<u32>,
+    /// Finish without the records of any objects that are missing or damaged
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
+    #[command(flatten)]
+    pub(crate) options: RestoreOptions,
+    #[command(flatten)]
+    pub(crate) source: SourceArgs,
+}
+
+/// The flags that `ouzel backup restore` shares with `ouzel cluster recover --from URL`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreOptions {
+    /// Number of the backup, or a time that selects the last one up to then [default: the latest]
+    #[arg(long, value_name = "NUMBER|TIME", value_parser = parse_selector)]
+    pub(crate) backup: Option<BackupSelector>,
+    /// Leave out the users, ACLs and quotas, for example because the backup's token is lost
+    #[arg(long)]
+    pub(crate) without_users: bool,
+    /// Read all tiered records to find damaged ones, instead of only checking that their objects exist
+    #[arg(long)]
+    pub(crate) verify: bool,
+    /// How long to keep retrying a request while the bucket is unavailable
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms, default_value = "10m")]
+    pub(crate) retry_for: u64,
+}
+
+/// `ouzel backup delete`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("backups").required(true)))]
+pub(crate) struct DeleteArgs {
+    /// Numbers of the backups, as `ouzel backup list` shows them
+    #[arg(value_name = "NUMBER", group = "backups")]
+    pub(crate) numbers: Vec<u64>,
+    /// Delete all backups that were taken before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_time, group = "backups")]
+    pub(crate) before: Option<i64>,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
+    #[command(flatten)]
+    pub(crate) source: SourceArgs,
+}
+
+fn parse_selector(text: &str) -> Result<BackupSelector, &'static str> {
+    if let Ok(number) = text.parse() {
+        return Ok(BackupSelector::Number(number));
+    }
+    parse_timestamp_ms(text).map(BackupSelector::Until).ok_or("expected a number, or a time like 2026-01-31T08:00:00Z")
 }

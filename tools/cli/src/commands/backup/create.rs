@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 use ouzel_admin_api::{NewBackup, RequestedBackup};
-use ouzel_remote::overtaken_warning;
+use ouzel_remote::Omissions;
 use serde_json::json;
 
 use super::args::CreateArgs;
@@ -29,14 +29,29 @@ pub(super) async fn run(args: &CreateArgs, json: bool) -> Result<()> {
         backup = parse(&body.context("cannot tell whether the backup finished; see `ouzel backup list`")?)?;
     }
 
-    let Some(time_ms) = backup.time_ms else { bail!("the backup failed: {}", backup.error.unwrap_or_default()) };
+    let Some((number, time_ms)) = backup.number.zip(backup.time_ms) else {
+        bail!("the backup failed: {}", backup.error.unwrap_or_default())
+    };
     let time = rfc_3339(time_ms);
-    let overtaken = backup.overtaken_partitions;
     if json {
-        return print_json(&json!({ "time": time, "time_ms": time_ms, "overtaken_partitions": overtaken }));
+        return print_json(&json!({
+            "number": number,
+            "time": time,
+            "time_ms": time_ms,
+            "expires_ms": backup.expires_ms,
+            "overtaken_partitions": backup.overtaken_partitions,
+            "stale_partitions": backup.stale_partitions,
+            "unpaused_coordinators": backup.unpaused_coordinators,
+        }));
     }
-    if let Some(warning) = overtaken_warning("the backup", overtaken) {
-        print_note(&format!("warning: {warning}; `ouzel backup verify` lists them"));
+
+    let omissions = Omissions {
+        overtaken_count: backup.overtaken_partitions,
+        stale_count: backup.stale_partitions,
+        unpaused_count: backup.unpaused_coordinators,
+    };
+    for warning in omissions.warnings("the backup") {
+        print_note(&format!("warning: {warning}; `ouzel backup verify` has the details"));
     }
-    print_line(&format!("created backup {time}"))
+    print_line(&format!("created backup {number} at {time}"))
 }

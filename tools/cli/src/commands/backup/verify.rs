@@ -2,17 +2,15 @@
 
 use anyhow::{Result, ensure};
 use ouzel_protocol::units::counted;
-use ouzel_remote::{
-    BackupChoice, CatalogError, Depth, ListedBackup, PartitionFault, Verification, choose_backup, verify_backup,
-};
+use ouzel_remote::{CatalogError, Depth, ListedBackup, PartitionFault, Verification, verify_backup};
 use serde_json::json;
 
 use super::args::VerifyArgs;
-use super::source::Source;
+use super::source::{Source, identity_json, name_of};
 use crate::output::{print_json, print_line};
 use crate::printable::printable;
 use crate::progress::Progress;
-use crate::units::{human_bytes, rfc_3339};
+use crate::units::human_bytes;
 
 /// The result for one backup.
 #[derive(Default)]
@@ -26,33 +24,29 @@ struct Report {
 /// Runs the command. Fails unless the backup is intact.
 pub(super) async fn run(args: &VerifyArgs, json: bool) -> Result<()> {
     let source = Source::open(&args.source).await?;
-    let choice = BackupChoice { cluster: source.cluster, time_ms_max: args.backup };
-    let listed = match choose_backup(&source.bucket, choice).await {
-        Err(CatalogError::Bucket(error)) => return Err(source.failure(&error)),
-        chosen => chosen?,
-    };
+    let listed = source.select(args.backup).await?[0];
     let report = check(&source, listed, args, Progress::new(json)).await?;
 
-    let time = rfc_3339(listed.time_ms);
+    let name = name_of(listed.label);
     let printed = if json {
-        print_json(&json!({
-            "cluster_id": listed.cluster.to_string(),
-            "time": time,
-            "time_ms": listed.time_ms,
-            "is_intact": report.problems.is_empty(),
-            "problems": report.problems,
-            "partitions": report.read.partition_count,
-            "packed_bytes": report.read.packed_bytes,
-            "chunks": report.read.chunk_count,
-            "tiered_bytes": report.read.chunk_bytes,
-            "unchecked_token": report.unchecked_token,
-        }))
+        print_json(&identity_json(
+            &listed,
+            json!({
+                "is_intact": report.problems.is_empty(),
+                "problems": report.problems,
+                "partitions": report.read.partition_count,
+                "packed_bytes": report.read.packed_bytes,
+                "chunks": report.read.chunk_count,
+                "tiered_bytes": report.read.chunk_bytes,
+                "unchecked_token": report.unchecked_token,
+            }),
+        ))
     } else {
-        print_line(&text(&report, &time, args.quick))
+        print_line(&text(&report, &name, args.quick))
     };
     ensure!(
         report.problems.is_empty(),
-        "backup {time} has {}; see \"Verify a backup\" in docs/guides/backups.md",
+        "{name} has {}; see \"Verify a backup\" in docs/guides/backups.md",
         counted(report.problems.len(), "problem")
     );
     printed
@@ -62,7 +56,7 @@ async fn check(source: &Source, listed: ListedBackup, args: &VerifyArgs, mut pro
     let keyring = args.source.port.cluster()?.login.keyring()?;
     let backup = match listed.read(&source.bucket).await {
         Ok(backup) => backup,
-        Err(CatalogError::Bucket(error)) => return Err(source.failure(&error)),
+        Err(CatalogError::Bucket(error)) if !error.fault.is_of_object() => return Err(source.failure(&error)),
         Err(damage) => return Ok(Report { problems: vec![damage.to_string()], ..Report::default() }),
     };
 
@@ -73,7 +67,8 @@ async fn check(source: &Source, listed: ListedBackup, args: &VerifyArgs, mut pro
     let read =
         verify_backup(&source.bucket, &backup, depth, &mut show).await.map_err(|error| source.failure(&error))?;
     let mut problems: Vec<_> = read.faults.iter().map(ToString::to_string).collect();
-    problems.extend(PartitionFault::overtaken(&backup).map(|fault| fault.to_string()));
+    problems.extend(PartitionFault::omitted(&backup).map(|fault| fault.to_string()));
+    problems.extend(backup.header.omissions.transaction_warning("the backup"));
 
     let unchecked_token = backup.header.token.clone().filter(|_| keyring.is_none());
     if unchecked_token.is_none() {
@@ -83,11 +78,11 @@ async fn check(source: &Source, listed: ListedBackup, args: &VerifyArgs, mut pro
     Ok(Report { read, problems, unchecked_token })
 }
 
-fn text(Report { read, problems, unchecked_token }: &Report, time: &str, is_quick: bool) -> String {
+fn text(Report { read, problems, unchecked_token }: &Report, name: &str, is_quick: bool) -> String {
     let mut lines: Vec<_> = problems.iter().map(|problem| format!("problem: {}", printable(problem))).collect();
     if problems.is_empty() {
         lines.push(format!(
-            "backup {time} {}: {}, {} in packs, {} in {}",
+            "{name} {}: {}, {} in packs, {} in {}",
             if is_quick { "has no missing objects" } else { "is intact" },
             counted(read.partition_count, "partition"),
             human_bytes(read.packed_bytes),
@@ -95,10 +90,8 @@ fn text(Report { read, problems, unchecked_token }: &Report, time: &str, is_quic
             counted(read.chunk_count, "chunk"),
         ));
     }
-    lines.extend(
-        unchecked_token
-            .iter()
-            .map(|token| format!("a restore needs the token {token}; pass --token-file to check yours")),
-    );
+    lines.extend(unchecked_token.iter().map(|token| {
+        format!("restoring the users and ACLs needs the token {token}; pass --token-file to check yours")
+    }));
     lines.join("\n")
 }

@@ -7,10 +7,11 @@ use ouzel_protocol::ClusterId;
 use ouzel_toolkit::flags::parse_pair;
 
 use crate::bucket::BucketArgs;
+use crate::commands::backup::args::RestoreOptions;
 use crate::confirm::ConfirmArgs;
 use crate::connect::{AdminArgs, BrokerArgs};
 use crate::logging::parse_level;
-use crate::units::{parse_cluster_id, parse_time};
+use crate::units::parse_cluster_id;
 
 /// `ouzel cluster ...`.
 #[derive(Debug, Subcommand)]
@@ -108,7 +109,7 @@ pub(crate) enum ClusterCommand {
     Rescue(RescueArgs),
     /// Rebuild a cluster from a backup or from its surviving nodes
     ///
-    /// With --from, restores a backup from a bucket into an empty data directory.
+    /// With --from, does the same as `ouzel backup restore --data-dir DIR`.
     ///
     /// Without it, turns the surviving nodes of a cluster that has lost its quorum into a new cluster. Stop all nodes
     /// first. This can lose data, so it is a dry run unless you add --accept-loss.
@@ -160,7 +161,7 @@ pub(crate) struct RecoverArgs {
     pub(crate) inventories: Option<PathBuf>,
     /// Go ahead with the recovery, and accept the loss of data that is not on any survivor
     ///
-    /// With --from, truncates each partition at its first missing or damaged backup pack.
+    /// With --from, finishes without the records of any packs that are missing or damaged.
     #[arg(long)]
     pub(crate) accept_loss: bool,
     #[command(flatten, next_help_heading = "Restore from a bucket")]
@@ -173,9 +174,6 @@ pub(crate) struct RestoreArgs {
     /// Bucket to restore from, in the same format as remote.storage.url; it is never written to
     #[arg(long, value_name = "URL", conflicts_with_all = ["peer", "save_inventory", "inventories"])]
     pub(crate) from: Option<String>,
-    /// Restore the latest backup taken at or before this time [default: the latest]
-    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "from")]
-    pub(crate) backup: Option<i64>,
     /// Id of the cluster to restore; required if the bucket has backups of more than one
     #[arg(long, value_name = "ID", value_parser = parse_cluster_id, allow_hyphen_values = true, requires = "from")]
     pub(crate) cluster: Option<ClusterId>,
@@ -185,6 +183,8 @@ pub(crate) struct RestoreArgs {
     /// Token that the cluster used when the backup was taken, if it had one
     #[arg(long, value_name = "FILE", env = "OUZEL_TOKEN_FILE")]
     pub(crate) token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) options: RestoreOptions,
     #[command(flatten)]
     pub(crate) bucket: BucketArgs,
 }

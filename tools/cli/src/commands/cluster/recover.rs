@@ -9,14 +9,15 @@ use ouzel_broker_core::recovery::Recovery;
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 
-use super::args::RecoverArgs;
-use super::restore;
+use super::args::{RecoverArgs, RestoreArgs};
+use crate::commands::backup::restore_cluster::ClusterRestore;
+use crate::commands::backup::source::Source;
 use crate::output::{listed, print_json, print_line, table};
 
 /// Runs the command. Without `--accept-loss` or `--from`, it only prints, and fails.
 pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
     if let Some(url) = &args.restore.from {
-        return restore::run(url, args, json);
+        return restore(url, args, json);
     }
 
     ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "pass --peer once for each --data-dir, or not at all");
@@ -50,6 +51,20 @@ pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
             listed(nodes)
         ),
     })
+}
+
+/// Does the same as `ouzel backup restore --data-dir DIR`.
+fn restore(url: &str, args: &RecoverArgs, json: bool) -> Result<()> {
+    ensure!(args.data_dir.len() == 1, "--from takes only one --data-dir; restore one node, and let the others join it");
+    let RestoreArgs { cluster, node_id, token_file, options, bucket, .. } = &args.restore;
+    let restore = ClusterRestore {
+        data_dir: &args.data_dir[0],
+        node_id: *node_id,
+        token_file: token_file.as_deref(),
+        accept_loss: args.accept_loss,
+        options,
+    };
+    restore.run(&Source::at(url, bucket.clone(), *cluster)?.retrying(options, json), json)
 }
 
 fn save(survivors: &Survivors, to: &Path, json: bool) -> Result<()> {

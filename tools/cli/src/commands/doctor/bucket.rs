@@ -33,7 +33,7 @@ pub(super) fn look(remote: &RemoteConfig) -> Option<Finding> {
     let bucket = match crate::bucket::open(&config) {
         Ok(bucket) => bucket,
         Err(error) => {
-            return Some(Finding::blocking(CHECK, format!("{error:#}"), "check the AWS_* environment variables"));
+            return Some(Finding::blocking(CHECK, format!("{error:#}"), "check the bucket's credentials"));
         }
     };
 

@@ -1,75 +1,31 @@
-//! A bucket in a store with the API of S3. `object_store` signs, retries, and finds the credentials of a role.
+//! A bucket in S3, Google Cloud Storage or Azure. `object_store` signs the requests, retries them briefly, and finds
+//! the credentials of a role.
 
 use std::error::Error;
 use std::ops::Range;
-use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, RetryError};
+use object_store::{GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryError};
 use ouzel_remote::{BucketFault, Folder, ObjectName, PAGE_OBJECT_COUNT_MAX, Page};
 
-use crate::config::{BucketConfig, OpenError, is_endpoint};
-use crate::credentials::CredentialsFile;
 use crate::store::{Failure, IfTaken, Store};
-use crate::transport::Connector;
 
-/// The retries bridge a lost connection or a short throttle. The callers outlast an outage.
-const RETRY_COUNT_MAX: usize = 3;
-const RETRY_WAIT_MAX: Duration = Duration::from_secs(5);
-
-pub(crate) struct S3 {
-    client: AmazonS3,
-    prefix: String,
+pub(crate) struct Cloud {
+    pub(crate) client: Box<dyn ObjectStore>,
+    pub(crate) prefix: String,
 }
 
-impl S3 {
-    pub(crate) fn open(config: &BucketConfig, bucket: &str, prefix: String) -> Result<Self, OpenError> {
-        let mut builder = from_environment().with_bucket_name(bucket).with_http_connector(Connector);
-        // Not every store has the request for several objects.
-        builder = builder.with_disable_bulk_delete(true);
-        if let Some(endpoint) = &config.endpoint {
-            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
-        }
-        if let Some(region) = &config.region {
-            builder = builder.with_region(region);
-        }
-        if let Some(path) = &config.credentials_file {
-            builder = builder.with_credentials(Arc::new(CredentialsFile(path.clone())));
-        }
-
-        let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
-        let endpoint = keys.iter().find_map(|key| builder.get_config_value(key));
-        if !endpoint.as_deref().is_none_or(is_endpoint) {
-            return Err(OpenError::Endpoint);
-        }
-        let has_tls = endpoint.is_none_or(|endpoint| endpoint.starts_with("https://"));
-        let retry = RetryConfig { max_retries: RETRY_COUNT_MAX, retry_timeout: RETRY_WAIT_MAX, ..Default::default() };
-        // TLS protects the content, so its hash would only take time.
-        let client = builder.with_allow_http(!has_tls).with_unsigned_payload(has_tls).with_retry(retry).build()?;
-        Ok(Self { client, prefix })
-    }
-
+impl Cloud {
     fn path(&self, key: impl std::fmt::Display) -> object_store::Result<Path> {
         Ok(Path::parse(format!("{}{key}", self.prefix))?)
     }
 }
 
-/// Applies the `AWS_*` variables. An empty one counts as not set, because Compose passes an unset one in that way.
-fn from_environment() -> AmazonS3Builder {
-    let settings = std::env::vars_os().filter_map(|(name, value)| {
-        let key = name.to_str().filter(|name| name.starts_with("AWS_"))?.to_ascii_lowercase().parse().ok()?;
-        Some((key, value.into_string().ok().filter(|value| !value.is_empty())?))
-    });
-    settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(key, value))
-}
-
 #[async_trait]
-impl Store for S3 {
+impl Store for Cloud {
     async fn put(&self, name: ObjectName, parts: Vec<Bytes>, if_taken: IfTaken) -> Result<bool, Failure> {
         let mode = if if_taken == IfTaken::Keep { PutMode::Create } else { PutMode::Overwrite };
         match self.client.put_opts(&self.path(name)?, parts.into_iter().collect(), mode.into()).await {
@@ -107,10 +63,14 @@ impl Store for S3 {
 
     async fn list(&self, folder: Folder, after: Option<String>) -> Result<Page, Failure> {
         let folder = self.path(folder)?;
-        let objects = match after {
-            Some(after) => self.client.list_with_offset(Some(&folder), &self.path(after)?),
+        let after = after.map(|after| self.path(after)).transpose()?;
+        let objects = match &after {
+            Some(after) => self.client.list_with_offset(Some(&folder), after),
             None => self.client.list(Some(&folder)),
         };
+        // Some stores ignore the offset, and others include it.
+        let is_new = |object: &ObjectMeta| after.as_ref().is_none_or(|after| object.location.as_ref() > after.as_ref());
+        let objects = objects.try_filter(|object| std::future::ready(is_new(object)));
         let objects: Vec<ObjectMeta> = objects.take(PAGE_OBJECT_COUNT_MAX).try_collect().await?;
         Ok(Page::of(objects.iter().map(|object| {
             // The marker of the prefix's own folder has no key below the prefix.
@@ -135,6 +95,8 @@ impl From<object_store::Error> for Failure {
         let cause = causes().last().expect("the error itself");
         match error {
             object_store::Error::Unauthenticated { .. } => Self::new(BucketFault::Denied, cause),
+            // Azure deletes in batches, whose parts have statuses of their own.
+            object_store::Error::NotFound { .. } => Self::new(BucketFault::Missing, ""),
             // The role of the host is the last source of credentials. This is the path of its first request.
             _ if request.is_some_and(|request| request.to_string().contains("/latest/api/token")) => Self::new(
                 BucketFault::Denied,
@@ -153,14 +115,16 @@ fn of_response(status: u16, body: &str) -> Failure {
     let code = element("<Code>");
     let fault = match (status, code) {
         // Any other 404 is about the bucket, or comes from a proxy.
-        (404, Some("NoSuchKey")) => return Failure::new(BucketFault::Missing, ""),
+        (404, Some("NoSuchKey" | "BlobNotFound")) => return Failure::new(BucketFault::Missing, ""),
+        (_, Some("InvalidObjectState" | "BlobArchived" | "BlobBeingRehydrated")) => BucketFault::Unreadable,
         (416, _) => BucketFault::Short,
         (401 | 403, _) | (_, Some("ExpiredToken" | "InvalidToken")) => BucketFault::Denied,
-        (429, _) | (_, Some("SlowDown")) => BucketFault::Throttled,
+        (429, _) | (_, Some("SlowDown" | "ServerBusy")) => BucketFault::Throttled,
         _ => BucketFault::Unavailable,
     };
     let words = [code, element("<Message>")].into_iter().flatten();
-    Failure::new(fault, words.fold(format!("HTTP {status}"), |text, word| text + ": " + word))
+    let detail = words.fold(format!("HTTP {status}"), |text, word| text + ": " + word);
+    Failure { is_server_error: status >= 500 || status == 429, ..Failure::new(fault, detail) }
 }
 
 #[cfg(test)]
@@ -173,6 +137,8 @@ mod tests {
             (404, "<Code>NoSuchKey</Code>", BucketFault::Missing, ""),
             (404, "<Code>NoSuchBucket</Code>", BucketFault::Unavailable, "HTTP 404: NoSuchBucket"),
             (404, "<h1>Not Found</h1>", BucketFault::Unavailable, "HTTP 404"),
+            (404, "<Code>BlobNotFound</Code>", BucketFault::Missing, ""),
+            (403, "<Code>InvalidObjectState</Code>", BucketFault::Unreadable, "HTTP 403: InvalidObjectState"),
             (503, "<Code>SlowDown</Code>", BucketFault::Throttled, "HTTP 503: SlowDown"),
             (403, "<Code>A</Code><Message>b</Message><Token-0>secret</Token-0>", BucketFault::Denied, "HTTP 403: A: b"),
         ] {
