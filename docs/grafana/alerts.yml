@@ -202,6 +202,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has not seen a new backup for three backup intervals'
           description: A restore would lose everything since the last backup. Run `ouzel backup create` to see what is wrong.
+      - alert: OuzelBackupIncomplete
+        expr: ouzel_backup_stale_partitions > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} reports that the last backup is missing the newest records of some partitions'
+          description: '`ouzel backup verify` lists them. See "When a partition is unavailable" in docs/guides/backups.md.'
       - alert: OuzelCertificateExpires
         expr: ouzel_certificate_expiry_time_seconds - time() < 14 * 24 * 3600
         for: 10m
