@@ -19,13 +19,14 @@ def bucket(testbed):
     return Backups(testbed)
 
 
-def test_one_setting_makes_backups_and_one_command_restores_them(testbed):
+@pytest.mark.parametrize("restore", ["backup restore", "cluster recover"])
+def test_one_setting_makes_backups_and_one_command_restores_them(testbed, restore):
     url = f"file://{testbed.path('bucket')}"
     node = with_orders(testbed.ouzel(settings={"remote.storage.url": url}))
 
-    time = ouzel(node, "backup create").split()[-1]
+    number, time = re.search(r"created backup (\d+) at (\S+)", ouzel(node, "backup create")).groups()
     assert time in ouzel(node, "backup list")
-    assert f"backup {time} is intact" in ouzel(node, "backup verify")
+    assert f"backup {number} ({time}) is intact" in ouzel(node, "backup verify")
 
     node.kill()
     shutil.rmtree(node.data)
@@ -33,7 +34,7 @@ def test_one_setting_makes_backups_and_one_command_restores_them(testbed):
     assert as_json(node, f"backup list --from {url}")["backups"][-1]["time"] == time
     assert as_json(node, f"backup verify --from {url} --backup {time}")["is_intact"]
 
-    ouzel(node, f"cluster recover --from {url} --data-dir {node.data}")
+    ouzel(node, f"{restore} --from {url} --data-dir {node.data}")
     node.start()
     assert node.run("consume", "orders", "-e") == LINES
 
@@ -84,6 +85,60 @@ def test_a_verification_names_the_token_that_a_restore_needs(testbed, bucket):
     assert fingerprint in ouzel(node, verify)
     assert fingerprint in ouzel(node, f"{verify} --token-file {other}", status=1)
     assert fingerprint not in ouzel(node, f"{verify} --token-file {token}")
+
+
+def test_a_backup_restores_without_its_token_only_if_the_users_are_left_out(testbed, bucket):
+    token, other = (logins.create_token(testbed.binary, testbed.path(name)) for name in ("token", "other"))
+    node = testbed.ouzel(settings=bucket.settings, extra=["--token-file", token])
+    ouzel(node, f"user create alice --token-file {token}")
+    ouzel(node, f"topic create orders --partitions 1 --token-file {token}")
+    node.run("produce", "orders", "--token-file", token, lines=LINES)
+    ouzel(node, f"backup create --token-file {token}")
+    node.kill()
+    shutil.rmtree(node.data)
+
+    restore = f"backup restore --from {bucket.url} --data-dir {node.data} --token-file {other}"
+    assert "--without-users" in ouzel(node, restore, status=1)
+    ouzel(node, f"{restore} --without-users")
+    node.extra = ["--token-file", other]
+    node.start()
+    assert node.run("consume", "orders", "-e", "--token-file", other) == LINES
+    assert "alice" not in ouzel(node, f"user list --token-file {other}")
+    with pytest.raises(RuntimeError):
+        node.run("consume", "orders", "-e")
+
+
+def test_a_restore_with_a_token_rejects_a_backup_that_has_none(testbed, bucket):
+    node = with_orders(testbed.ouzel(settings=bucket.settings))
+    ouzel(node, "backup create")
+    token = logins.create_token(testbed.binary, testbed.path("token"))
+
+    restore = f"backup restore --from {bucket.url} --data-dir {testbed.path('restored')} --token-file {token}"
+    assert "--without-users" in ouzel(node, restore, status=1)
+    ouzel(node, f"{restore} --without-users")
+
+
+def test_lowering_the_retention_only_expires_later_backups(testbed, bucket):
+    def numbers():
+        return [backup["number"] for backup in bucket.listed()]
+
+    settings = {"backup.interval.ms": 0, "remote.storage.delete.interval.ms": 100}
+    node = with_orders(testbed.ouzel(settings=bucket.settings | settings))
+    first = as_json(node, "backup create")
+    assert (first["number"], first["expires_ms"] - first["time_ms"]) == (1, 24 * 3_600_000)
+
+    node.run("topic", "delete", "orders", "--yes")
+    node.run("cluster", "config", "backup.retention.ms=1")
+    assert as_json(node, "backup create")["number"] == 2
+    assert until([1], numbers) == [1], "with backups switched off, even the newest one expires"
+    ouzel(node, "backup verify --backup 1")
+
+    assert "--yes" in ouzel(node, f"backup delete --before 2999-01-01T00:00:00Z --from {bucket.url}", status=1)
+    ouzel(node, f"backup delete 7 --yes --from {bucket.url}", status=1)
+    assert numbers() == [1]
+    ouzel(node, f"backup delete 1 --yes --from {bucket.url}")
+    assert not bucket.objects("backups")
+    assert until(set(), lambda: bucket.objects("packs")) == set()
 
 
 def test_a_shorter_interval_holds_at_once(testbed, bucket):
@@ -157,7 +212,8 @@ def with_orders(node):
 def ouzel(node, line, status=0):
     """Runs a command, which must end with `status`. Returns stderr and then stdout."""
     environment = {**os.environ, "OUZEL_ADMIN": node.admin, "OUZEL_BOOTSTRAP": node.native}
-    done = subprocess.run([node.binary, *line.split()], env=environment, capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
+    done = subprocess.run([node.binary, *line.split()], env=environment, stdin=subprocess.DEVNULL,
+                          capture_output=True, text=True, timeout=brokers.COMMAND_WITHIN_S)
     assert done.returncode == status, done.stderr
     return done.stderr + done.stdout
 

@@ -12,7 +12,8 @@ producers, consumers, groups, queues, and a compacted topic. One seed draws the 
   clock                     the time of day jumps by up to six hours, and back
   bucket, chunks            the bucket is down; some of its objects are damaged, short or missing for a while
 
-Most topics keep their older records only in a bucket. In the end, two backups are restored beside the cluster.
+Most topics keep their older records only in a bucket. In the end, two backups are restored beside the cluster,
+and one topic is deleted and restored into it.
 By default, faults overlap each other and the actions of an operator, on 3 to 5 nodes. The load has the clients of
 --transactions, producers that abort after errors, and slow consumers with default settings.
 With --aged, short-lived clients first fill the tables of producers, transactional ids, groups, their settings, fetch

@@ -123,7 +123,7 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
         shutil.rmtree(node.data)
 
     def recover(node, *flags):
-        return deployment.ouzel("cluster", "recover", "--from", url, "--data-dir", node.data, *flags)
+        return deployment.ouzel("backup", "restore", "--from", url, "--data-dir", node.data, *flags)
 
     drill = deployment.node(start=False, settings={"remote.storage.url": url, "remote.storage.read.only": "true"})
     assert "need the token" in recover(drill).stderr

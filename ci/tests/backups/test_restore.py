@@ -1,110 +1,13 @@
 """Restores, drills, the takeover of chunks, and deletion in the bucket (rules K9 to K14)."""
-import contextlib
 import json
 import shutil
-import subprocess
 
 import pytest
 
-from harness import brokers, kafka, nodes
-from harness.backups import Backups
+from harness import nodes
 from harness.program import execute
 from harness.results import until
-
-# A chunk has a few records, and a sweep follows its mark at once.
-SETTINGS = {"remote.storage.chunk.bytes": 2048, "remote.storage.upload.interval.ms": 50, "remote.storage.delete.interval.ms": 100,
-            "log.retention.check.interval.ms": 100}
-TOPIC = "orders"
-WITHIN_S = 60
-
-
-class Site:
-    """A running broker or cluster, with its folder in the bucket."""
-
-    def __init__(self, backups, broker):
-        self.backups, self.broker, self.client = backups, broker, kafka.Client(broker.bootstrap, len(nodes.nodes_of(broker)))
-        self.folder = backups.directory / self.client.admin.list_topics(timeout=WITHIN_S).cluster_id
-
-    def produce(self, numbers, topic=TOPIC):
-        records = [{"key": b"%d" % number, "value": bytes(200)} for number in numbers]
-        assert self.client.produce(topic, records, **{"batch.num.messages": 5, "enable.idempotence": True}) == []
-
-    def numbers(self, topic=TOPIC):
-        return [int(key) for key, _ in self.client.read(topic)]
-
-    def wait_for_tier(self, end, topic=TOPIC):
-        def tier_end():
-            return json.loads(self.broker.run("topic", "describe", topic, "--json"))["partitions"][0]["remote_end"] or 0
-        assert until(True, lambda: tier_end() >= end, WITHIN_S), "the tier grows"
-
-    def objects(self, kind):
-        """Returns the files of `packs`, `backups` or `chunks`, in the order of their names."""
-        return sorted(self.folder.glob("chunks/*/*" if kind == "chunks" else f"{kind}/*"))
-
-    def back_up(self, *flags):
-        try:
-            return self.backups.create(self.broker, *flags)
-        except RuntimeError as error:
-            # A node that has restarted takes the lead of the metadata back.
-            if "the metadata leader changed" not in str(error):
-                raise
-            return self.backups.create(self.broker, *flags)
-
-    def warns(self, words):
-        status = [self.broker.binary, "cluster", "status", "--admin", self.broker.admin]
-        output = subprocess.run(status, stdout=subprocess.PIPE, text=True, timeout=WITHIN_S).stdout
-        assert self.folder.name in output
-        return words in output
-
-
-@pytest.fixture
-def backups(testbed):
-    return Backups(testbed)
-
-
-@pytest.fixture
-def production(request, testbed, backups):
-    """A site whose topic has the numbers below 103, most of them in chunks. A parameter gives it more nodes."""
-    settings = SETTINGS | backups.settings | {"log.retention.ms": -1}
-    broker = nodes.ouzel(testbed.binary, testbed.mkdir("production"), getattr(request, "param", 1), shards=2, settings=settings)
-    site = Site(backups, testbed.start(broker))
-    site.client.create(TOPIC)
-    site.produce(range(100))
-    site.wait_for_tier(90)
-    site.produce(range(100, 103))
-    return site
-
-
-def new_node(backups, **settings):
-    """Returns a node that knows nothing but the bucket. It does not run yet."""
-    settings = {"remote.storage.url": backups.url, **settings}
-    return brokers.Ouzel(backups.testbed.binary, backups.testbed.mkdir("restored"), shards=3, settings=settings)
-
-
-def recover(backups, node, *flags):
-    return backups.run("cluster", "recover", "--from", backups.url, "--data-dir", node.data, *flags)
-
-
-def restore(backups, *flags, **settings):
-    node = new_node(backups, **settings)
-    recover(backups, node, *flags)
-    return Site(backups, backups.testbed.start(node))
-
-
-def drill(backups, *flags):
-    return restore(backups, *flags, **{"remote.storage.read.only": "true"})
-
-
-def content(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-@contextlib.contextmanager
-def missing(path):
-    saved = path.read_bytes()
-    path.unlink()
-    yield
-    path.write_bytes(saved)
+from tests.backups.sites import TOPIC, WITHIN_S, Site, add_prices, content, drill, missing, new_node, recover, restore
 
 
 def test_a_drill_has_a_deleted_topic_with_its_groups_and_settings_and_writes_nothing(backups, production):
@@ -168,22 +71,15 @@ def test_a_restored_node_takes_the_chunks_over_and_deletes_only_its_own(backups,
     assert site.numbers() == drill(backups, *backup).numbers() == list(range(200))
     away.rename(production.folder)
 
-    site.broker.run("cluster", "config", "backup.retention.ms=1", "backup.interval.ms=100")
+    site.stop_keeping_backups()
+    site.broker.run("cluster", "config", "backup.interval.ms=100")
     site.broker.run("topic", "delete", TOPIC, "--yes")
     assert until([], lambda: site.objects("chunks") + site.objects("packs"), WITHIN_S) == []
     assert content(production.folder) == before
 
 
 def test_a_failed_restore_cannot_start_but_can_be_repeated_and_replaces_no_data(backups, production):
-    production.client.create("prices", **{"cleanup.policy": "compact"})
-    production.back_up()
-    packs = []
-    # A round would join pieces of a similar size.
-    for numbers in (range(9), range(9, 12), [12]):
-        before = production.objects("packs")
-        production.produce(numbers, "prices")
-        production.back_up()
-        packs += set(production.objects("packs")) - set(before)
+    packs = add_prices(production)
     production.broker.kill()
     with pytest.raises(RuntimeError, match="needs an empty data directory"):
         recover(backups, production.broker)
@@ -195,7 +91,7 @@ def test_a_failed_restore_cannot_start_but_can_be_repeated_and_replaces_no_data(
         with pytest.raises(RuntimeError, match="was interrupted"):
             backups.run(*map(str, node.command()[1:-1]))
         partial = drill(backups, "--accept-loss")
-        assert (partial.numbers("prices"), partial.client.range("prices")) == (list(range(9)), (0, 13))
+        assert (partial.numbers("prices"), partial.client.range("prices")) == ([*range(9), 12], (0, 13))
 
     assert "warning" not in recover(backups, node)
     with pytest.raises(RuntimeError, match="needs an empty data directory"):
@@ -243,7 +139,7 @@ def test_after_kills_and_deletions_each_kept_backup_restores_and_in_the_end_only
         backup = production.back_up()
         needed = json.loads(backups.run("backup", "verify", "--json", "--from", backups.url, *backup))["chunks"]
         return len(production.objects("chunks")) - needed
-    broker.run("cluster", "config", "backup.retention.ms=1")
+    production.stop_keeping_backups()
     assert until(0, unneeded, WITHIN_S) == 0
     earlier = set(production.objects("packs"))
     production.back_up("--full")

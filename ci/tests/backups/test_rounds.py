@@ -10,7 +10,6 @@ import time
 import pytest
 
 from harness import nodes, wire
-from harness.backups import Backups
 from harness.results import until
 from harness.transactions import launch, records
 from harness.transactions.client import Client
@@ -22,11 +21,6 @@ TURN_S = 0.06
 SETTINGS = {"log.retention.check.interval.ms": 100, "remote.storage.upload.interval.ms": 200}
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": 100, "max.compaction.lag.ms": 100, "delete.retention.ms": 1,
              "min.cleanable.dirty.ratio": 0.01}
-
-
-@pytest.fixture
-def backups(testbed):
-    return Backups(testbed)
 
 
 @pytest.fixture
@@ -267,7 +261,7 @@ def test_each_view_of_a_backup_says_that_it_lacks_deleted_records(testbed, backu
     assert backup("list")["backups"][-1]["overtaken_partitions"] > 0
     with pytest.raises(RuntimeError, match=words):
         backup("verify")
-    assert words in backups.run("cluster", "recover", "--from", backups.url, "--data-dir", testbed.path("restored"))
+    assert words in backups.run("backup", "restore", "--from", backups.url, "--data-dir", testbed.path("restored"))
     broker.restart()
     assert until(True, lambda: words in status())
 

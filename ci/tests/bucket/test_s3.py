@@ -1,4 +1,5 @@
 """A broker on SeaweedFS: credentials, TLS, outages, damage, and a restore."""
+import concurrent.futures
 import contextlib
 import json
 import time
@@ -143,7 +144,7 @@ def test_a_restored_node_copies_its_chunks_and_a_listing_has_several_pages(testb
     assert made["time"] in [backup["time"] for backup in listed]
     assert len(listed) == len([key for key in s3.keys() if "/backups/0" in key])
     execute(testbed.binary, "backup", "verify", *source, "--cluster", cluster)
-    advice = execute(testbed.binary, "cluster", "recover", *source, "--region=us-east-1", "--cluster", cluster, "--data-dir", node.data)
+    advice = execute(testbed.binary, "backup", "restore", *source, "--region=us-east-1", "--cluster", cluster, "--data-dir", node.data)
     for key, value in {**s3.settings(), "remote.storage.region": "us-east-1"}.items():
         assert f"--set {key}={value}" in advice
 
@@ -152,4 +153,25 @@ def test_a_restored_node_copies_its_chunks_and_a_listing_has_several_pages(testb
     for key in s3.keys():
         if key.startswith(f"{cluster}/chunks/"):
             s3.delete(key)
+    topic.check()
+
+
+def test_a_restore_outlasts_a_store_that_responds_with_503(testbed, s3):
+    node, topic, cluster = start_tiered(testbed, s3.settings())
+    run(node, "backup", "create")
+    node.kill()
+    brokers.remove(node.data)
+
+    proxy = testbed.enter_context(buckets.FaultyProxy(s3.endpoint))
+    proxy.fault = "throttle"
+    restore = [testbed.binary, "backup", "restore", "--from", s3.url, f"--cluster={cluster}", "--data-dir", node.data,
+               "--endpoint", proxy.endpoint, "--credentials-file", str(s3.credentials)]
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        restoring = pool.submit(execute, *restore)
+        # A node gives a request up after four attempts.
+        assert eventually(lambda: restoring.done() or proxy.requests["GET"] > 12)
+        proxy.fault = None
+        restoring.result()
+
+    node.start()
     topic.check()

@@ -1,7 +1,11 @@
 """The bucket in the console."""
+import re
+
 import pytest
 
 from harness.backups import Backups
+
+from .console import LARGE_SCREEN, SMALL_SCREEN
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("console")]
 
@@ -21,3 +25,22 @@ def test_the_pages_have_the_tiered_bytes_and_the_age_of_the_last_backup(console,
         console.page(page, "In bucket")
         console.cells(table, "In bucket", ["1.0 MiB"])
     console.page("overview", "In bucket", "Last backup", " ago")
+
+
+def test_the_backups_page_creates_a_backup_and_shows_how_to_restore_it(console, browser):
+    console.page("overview", "Last backup")
+    # Each refresh replaces the link, so one script finds it and clicks it.
+    browser.run("document.querySelector('main a[href$=backups]').click()")
+    browser.see("ouzel backup restore --topic NAME")
+    browser.see("--data-dir DIR")
+
+    browser.click("#back-up")
+    browser.see("Created backup")
+
+    number = re.search(r"Created backup (\d+)\.", browser.find("main .notice.good").text)[1]
+    assert number in console.texts("[aria-label=Backups] [data-name=Number]")
+    assert set(console.texts("[aria-label=Backups] [data-name=State]")) == {"ok"}
+    for width, height in (SMALL_SCREEN, LARGE_SCREEN):
+        browser.size(width, height)
+        browser.screenshot(f"backups-with-bucket-{width}")
+        assert browser.run("return document.documentElement.scrollWidth") <= width, "the page fits the screen"

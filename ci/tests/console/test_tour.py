@@ -278,7 +278,8 @@ def test_each_page_fits_each_screen_and_each_control_has_a_label(console, browse
              "messages": f"topics/{TOPIC}/messages?partition=1", "groups": "groups", "group": f"groups/{GROUP}",
              "group-settings": f"groups/{GROUP}/settings", "acls": f"topics/{TOPIC}/acls",
              "decoded": "topics/typed/messages?first=0", "readers": f"topics/{TOPIC}/groups", "settings": f"topics/{TOPIC}/settings",
-             "cluster": "cluster", "limits": "cluster/limits", "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
+             "cluster": "cluster", "limits": "cluster/limits", "backups": "backups",
+             "shards": "shards", "configuration": "configuration", "quotas": "quotas"}
     wide, unnamed = [], []
     for width, height in (SMALL_SCREEN, LARGE_SCREEN):
         browser.size(width, height)

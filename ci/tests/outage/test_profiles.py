@@ -25,6 +25,7 @@ COMMANDS = [
     ("quota set", "--client-id slow --produce 1MiB"), ("quota list", ""), ("quota delete", "--client-id slow"),
     ("cluster lag", ""),
     *((f"backup {action}", "", "remote.storage.url") for action in ("create", "list", "verify")),
+    ("backup restore", "--topic lost", "remote.storage.url"), ("backup delete", "1 --yes", "remote.storage.url"),
     ("cluster config", "num.partitions=2"), ("cluster usage", ""), ("cluster moves", ""), ("cluster upgrade", ""), ("cluster rescue", ""),
     ("cluster log-level", "--node 2,3"), ("cluster verify", "orders", "not compared"), ("cluster balance", "--dry-run", "node 1 is down"),
     ("cluster maintenance", "1"), ("cluster drain", "1 --cancel"), ("cluster remove", "1 --cancel"), ("cluster shrink", "--from-id 4"),

@@ -47,6 +47,19 @@ tests:
             exp_annotations:
               summary: Records waiting to be uploaded take up over 10% of the disk on a
               description: Local retention cannot free them. See "While the bucket is down" in docs/guides/tiered-storage.md.
+  - interval: 1m
+    input_series:
+      - { series: 'ouzel_backup_stale_partitions{instance="a"}', values: 2x20 }
+      - { series: 'ouzel_backup_stale_partitions{instance="recovers"}', values: 2x5 0x15 }
+    alert_rule_test:
+      - { alertname: OuzelBackupIncomplete, eval_time: 14m }
+      - alertname: OuzelBackupIncomplete
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { instance: a, severity: warning }
+            exp_annotations:
+              summary: a reports that the last backup is missing the newest records of some partitions
+              description: '`ouzel backup verify` lists them. See "When a partition is unavailable" in docs/guides/backups.md.'
   # A real fault fires this alert too. Here the group gets a new coordinator at an exact moment of the wait.
   - interval: 1m
     input_series:

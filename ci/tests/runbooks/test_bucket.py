@@ -105,13 +105,18 @@ def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucke
     cluster.run("topic", "delete", "orders")
     bucket.create(cluster)
     with Section(BACKUPS, "Get a deleted topic back") as steps:
-        for _ in range(3):
-            steps.run(node, replaced=real | {"2026-01-31T08:00:00Z": time})
-        drill.start()
-        steps.run_rest(node, replaced={"drill.lan": drill.bootstrap})
-        drill.kill()
-    assert orders_of(cluster) == orders
-    assert len(list(bucket.directory.iterdir())) == 1, "the drills have written nothing"
+        steps.run_rest(node, replaced={"2026-01-31T08:00:00Z": time})
+    assert orders_of(cluster) == orders_of(cluster, "orders-old") == orders
+    assert len(list(bucket.directory.iterdir())) == 1, "the drill has written nothing"
+
+    cluster.run("topic", "create", "scratch")
+    cluster.run("produce", "scratch", lines="cached\n")
+    with Section(BACKUPS, "Exclude a topic") as steps:
+        steps.run(node)
+
+    with Section(BACKUPS, "Expiry and deletion") as steps:
+        steps.run(node)
+        assert 1 not in [backup["number"] for backup in bucket.listed()]
 
     cluster.application.drain()
     bucket.create(cluster)
@@ -125,6 +130,7 @@ def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucke
         steps.run_rest(node)
     cluster.application.start()
     assert orders_of(cluster) == orders
+    assert orders_of(cluster, "scratch") == []
 
 
 def test_a_restored_node_gives_up_its_bucket_and_keeps_a_copy_of_the_records(testbed, bucket):
@@ -134,7 +140,7 @@ def test_a_restored_node_gives_up_its_bucket_and_keeps_a_copy_of_the_records(tes
     records = topic.broker.run("consume", "t", "-e")
 
     node = brokers.Ouzel(testbed.binary, testbed.mkdir("restored"), settings=bucket.settings | FAST)
-    bucket.run("cluster", "recover", "--from", bucket.url, *bucket.create(topic.broker), "--data-dir", node.data)
+    bucket.run("backup", "restore", "--from", bucket.url, *bucket.create(topic.broker), "--data-dir", node.data)
     topic.broker = testbed.start(node)
     with Section(TIERS, "Give up the bucket") as steps:
         assert topic.offset(EARLIEST) < topic.offset(EARLIEST_LOCAL)
@@ -155,5 +161,5 @@ def test_a_restored_node_gives_up_its_bucket_and_keeps_a_copy_of_the_records(tes
     assert "bucket" not in steps.execute(node, "ouzel cluster status --wait 30")
 
 
-def orders_of(broker):
-    return sorted(broker.run("consume", "orders", "-e", "--print", "partition,timestamp").splitlines())
+def orders_of(broker, topic="orders"):
+    return sorted(broker.run("consume", topic, "-e", "--print", "partition,offset,timestamp").splitlines())

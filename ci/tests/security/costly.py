@@ -372,6 +372,15 @@ def native_produce(scope):
     yield "distinct partitions", head(count) + rows + batch * count, 1
 
 
+def native_import(scope):
+    head = native_id(scope.topic_ids["native"]) + struct.pack("<IQ", 0, 0)
+    yield "a compressed batch", head + costly_batches.native(scope.unpacked_bytes_max), 1
+
+    batch = wire.batch(b"x")
+    count = min(scope.row_count_max, NATIVE_ROW_COUNT_MAX)
+    yield "the most batches", head + b"".join(struct.pack(">q", offset) + batch[8:] for offset in range(count)), 1
+
+
 def native_fetch(scope):
     count, rows = native_rows(scope, struct.pack("<QI", 0, 1 << 20))
     head = struct.pack("<IIII", 0, 1, 1 << 30, count)
@@ -398,4 +407,5 @@ NATIVE = {
                               ("pipelined", schemas.request("ApiVersions", 0, {}), 2000)],
     "Health": lambda _: [("pipelined", b"\1", 100)],
     "Purge": lambda _: [("pipelined", native_text("User:nobody") + b"\0", 100)],
+    "Import": native_import,
 }

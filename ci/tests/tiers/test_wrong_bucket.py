@@ -88,7 +88,7 @@ def test_a_restored_node_claims_no_other_bucket_and_keeps_a_tier_that_its_disk_l
     uploaded(node, {})
     wrong = node.settings | {"remote.storage.url": f"file://{testbed.mkdir('typo')}"}
     restored = brokers.Ouzel(testbed.binary, testbed.mkdir("restored"), settings=wrong)
-    backups.run("cluster", "recover", "--from", backups.url, *backups.create(node), "--data-dir", restored.data)
+    backups.run("backup", "restore", "--from", backups.url, *backups.create(node), "--data-dir", restored.data)
     assert "delete-records" not in status_with(testbed.start(restored), "`owner` object is missing")
 
     restored.extra = [*restored.extra, "--moved"]

@@ -11,8 +11,8 @@ from programs.nemesis.transactions.checker import COMMITTED, name_of
 CHECKS = {"restore": "a backup restores with all earlier records, whole transactions and the positions of the groups",
           "tiers": "old records leave the disks, and a fetch gets them or a retriable error"}
 
-# `time` names the backup. `began` and `ended` are the times of its request and its response, by the monotonic clock.
-Backup = collections.namedtuple("Backup", "time began ended")
+# `number` names the backup. `began` and `ended` are the times of its request and its response, by the monotonic clock.
+Backup = collections.namedtuple("Backup", "number began ended")
 
 
 @dataclass

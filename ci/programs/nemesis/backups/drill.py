@@ -1,4 +1,4 @@
-"""An operator who asks for backups during the faults, and restores two of them beside the cluster in the end."""
+"""An operator who asks for backups during the faults, and in the end restores two of them and a deleted topic."""
 import concurrent.futures
 import contextlib
 import json
@@ -51,14 +51,18 @@ class Drill:
                     thread.result()
 
     def back_up(self):
-        """Asks any node for a backup. Returns whether it has made one."""
+        """Asks any node for a backup. Returns whether it has made a complete one."""
         began = time.monotonic()
         try:
             made = json.loads(self.order("backup", "create", "--json", within_s=BACKUP_S_MAX))
         except (RuntimeError, subprocess.TimeoutExpired) as error:
             self.failure = error
             return False
-        self.backups.append(Backup(made["time"], began, time.monotonic()))
+        if made["stale_partitions"] or made["unpaused_coordinators"]:
+            # The backup itself says that it is incomplete, so the checker's rules do not apply to it.
+            self.failure = f"the backup is incomplete: {made}"
+            return False
+        self.backups.append(Backup(made["number"], began, time.monotonic()))
         return True
 
     def order(self, *words, within_s=brokers.COMMAND_WITHIN_S):
@@ -84,7 +88,7 @@ class Drill:
                     self.history.note("tiers", f"node {node.id} denies or changes offset {offset} of {log.name}: error {error}", time.monotonic())
 
     def judge(self, transactions=(), loops=()):
-        """Checks the tiers and two backups. Call it when the cluster is whole and idle. See `Promises` for the arguments."""
+        """Checks the tiers and the restores. Call it when the cluster is whole and idle. See `Promises` for the arguments."""
         with self.noting("tiers"):
             self.judge_tiers()
         with self.noting("restore"):
@@ -114,7 +118,7 @@ class Drill:
         keys = {(log.topic, log.index): log for log in self.run.records.ledgers[load.KEYS]}
         promises = Promises(self.state_of(self.cluster, inputs), self.history.watermarks, keys, time.monotonic(), transactions, loops)
         if not self.backups:
-            self.history.note("progress", f"no backup was made under load: {self.failure}")
+            self.history.note("progress", f"no complete backup was made under load: {self.failure}")
         under_load = self.chance.sample(self.backups[len(self.backups) // 2:], min(1, len(self.backups)))
         if not until(True, self.back_up, WITHIN_S, LOOK_S):
             raise RuntimeError(f"the whole cluster makes no backup: {self.failure}")
@@ -123,7 +127,22 @@ class Drill:
             print(f"{time.monotonic() - self.run.began:4.0f} s  of {len(self.backups)} backups, that of {backup.began - self.run.began:.0f} s is restored")
             with self.restored(backup) as cluster:
                 for text in [*promises.violations(self.state_of(cluster, inputs), backup.began), *self.run.queues.restore_faults(cluster, backup)]:
-                    self.history.note("restore", f"backup {backup.time}: {text}", min(backup.began, self.run.ended))
+                    self.history.note("restore", f"backup {backup.number}: {text}", min(backup.began, self.run.ended))
+
+        # Deleting a topic also deletes its committed offsets, so this has to be one that no group reads.
+        topic = self.chance.choice([load.BULK, load.KEYS, *(target for _, target in loops.values())])
+        began = self.backups[-1].began
+        self.delete_and_restore(topic)
+        for text in promises.violations(self.state_of(self.cluster, inputs), began):
+            self.history.note("restore", f"after the restore of the topic {topic}: {text}", self.run.ended)
+
+    def delete_and_restore(self, topic):
+        """Deletes a topic, and restores it into the running cluster once the newest backup no longer has it."""
+        print(f"{time.monotonic() - self.run.began:4.0f} s  the topic {topic} is deleted and restored")
+        self.order("topic", "delete", topic, "--yes")
+        if not until(True, self.back_up, WITHIN_S, LOOK_S):
+            raise RuntimeError(f"the cluster makes no backup after {topic} was deleted: {self.failure}")
+        self.order("backup", "restore", "--topic", topic, within_s=VERIFY_S_MAX)
 
     @contextlib.contextmanager
     def restored(self, backup):
@@ -134,7 +153,8 @@ class Drill:
         [node] = cluster.nodes
         node.stand_alone()
         brokers.remove(node.data)
-        self.order("cluster", "recover", "--from", url, "--backup", backup.time, "--data-dir", node.data, "--node-id", str(node.id))
+        self.order("backup", "restore", "--from", url, "--backup", str(backup.number), "--data-dir", node.data,
+                   "--node-id", str(node.id))
         with cluster:
             yield cluster
 

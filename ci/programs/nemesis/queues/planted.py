@@ -30,7 +30,7 @@ FAULTS = [
     ("key order", "a job overtakes a released one", "overtakes", deliver(SECOND, 4)),
     ("key order", "a key is freed before its job is stored", "returns after", deliver(FIRST, 10)),
 ]
-BACKUP = Backup("", 12, 13)
+BACKUP = Backup(1, 12, 13)
 # The name of a case, the jobs that the restored queue delivers, and words of the fault.
 RESTORES = [("an unfinished job is skipped", {FIRST}, "skips 1"), ("a finished job returns", {SECOND, THIRD}, "repeats 1")]
 
