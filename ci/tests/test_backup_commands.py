@@ -136,9 +136,18 @@ def test_lowering_the_retention_only_expires_later_backups(testbed, bucket):
     assert "--yes" in ouzel(node, f"backup delete --before 2999-01-01T00:00:00Z --from {bucket.url}", status=1)
     ouzel(node, f"backup delete 7 --yes --from {bucket.url}", status=1)
     assert numbers() == [1]
-    ouzel(node, f"backup delete 1 --yes --from {bucket.url}")
+    assert as_json(node, f"backup delete 1 --yes --from {bucket.url}") == {"deleted": [1]}
     assert not bucket.objects("backups")
     assert until(set(), lambda: bucket.objects("packs")) == set()
+
+
+def test_both_kinds_of_restore_report_in_json(testbed, bucket, tmp_path):
+    node = with_orders(testbed.ouzel(settings=bucket.settings))
+    node.run("backup", "create")
+
+    topic = as_json(node, "backup restore --topic orders --as copy")
+    assert (topic["topic"], topic["losses"]) == ("copy", []) and topic["records"] > 0
+    assert isinstance(as_json(node, f"backup restore --from {bucket.url} --data-dir {tmp_path / 'restored'}"), dict)
 
 
 def test_a_shorter_interval_holds_at_once(testbed, bucket):

@@ -107,7 +107,9 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
         "security replace-ca",
         "migration check",
         "backup create",
+        "backup delete",
         "backup list",
+        "backup restore",
         "backup verify",
     ]);
     tried.extend(SECURE_COMMANDS.map(|(name, _)| name));
