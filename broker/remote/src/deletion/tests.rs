@@ -62,8 +62,10 @@ fn a_chunk_goes_only_when_the_mark_proves_that_it_is_unused() {
 fn a_damaged_manifest_or_backup_proves_nothing() {
     let mut cluster = SampleCluster::new();
     cluster.upload(5);
-    let [_, newest] = [10, 20].map(|end| cluster.extend(end));
-    cluster.bucket.insert(newest, Bytes::new());
+    // One damaged footer would be salvaged from the one before (rule B15).
+    for chunk in [10, 20].map(|end| cluster.extend(end)) {
+        cluster.bucket.insert(chunk, Bytes::new());
+    }
     assert_eq!(deleted(&cluster, mark(&cluster), 0), []);
 
     cluster.bucket.insert(cluster.back_up(1, &[1]), Bytes::new());
