@@ -84,6 +84,17 @@ def test_a_copy_of_a_topic_has_only_its_committed_records(testbed, production, p
     assert client.append("copy", ("next", "x")) == ends[0]
 
 
+def test_a_topic_that_became_compacted_after_a_deletion_can_be_restored(production):
+    production.client.create("prices", **{"cleanup.policy": "compact,delete"})
+    production.produce(range(9), "prices")
+    production.broker.run("topic", "delete-records", "prices", "--before", 4, "--yes")
+    production.client.configure("prices", "cleanup.policy", "compact")
+    production.back_up()
+
+    production.restore_topic("prices", "--as", "copy")
+    assert production.numbers("copy") == offsets_of(production, "copy") == list(range(4, 9))
+
+
 def test_an_unfinished_topic_rejects_producers_until_the_restore_is_repeated(production):
     packs = add_prices(production)
     with missing(packs[1]):
@@ -92,7 +103,8 @@ def test_an_unfinished_topic_rejects_producers_until_the_restore_is_repeated(pro
     with pytest.raises(RuntimeError):
         production.broker.run("produce", "copy", "--format", "json", lines=json.dumps({"key": "k", "value": "v"}))
 
-    production.restore_topic("prices", "--as", "copy")
+    production.restore_topic("prices", "--as", "copy", "--config", "retention.ms=-1")
+    assert production.client.config("copy", "retention.ms") == "-1"
     assert SOURCE not in production.broker.run("topic", "describe", "copy")
     production.produce([13], "copy")
     assert production.numbers("copy") == offsets_of(production, "copy") == list(range(14))
