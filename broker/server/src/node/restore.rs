@@ -77,9 +77,9 @@ pub enum RestoreError {
     #[error("{}; {}; then run the command again", .0, .0.fault.remedy())]
     Bucket(BucketError),
     #[error(
-        "some records cannot be read:\n{}\nput the objects back and run the command again, choose another backup with \
+        "some records cannot be read: {}; put the objects back and run the command again, choose another backup with \
          --backup, or add --accept-loss to finish without these records",
-        Vec::from_iter(.0.iter().map(ToString::to_string)).join("\n")
+        Vec::from_iter(.0.iter().map(ToString::to_string)).join("; ")
     )]
     Packs(Vec<PartitionFault>),
     #[error(transparent)]
