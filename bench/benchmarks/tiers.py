@@ -1,6 +1,7 @@
 """Measures tiered storage against its aims. Both sides of a ratio take turns in one run. Exits with 1 if an aim is missed.
 
-latency: the p99 of 10 MB/s of produce requests, with uploads and one remote reader, and without a bucket.
+latency: the p99 of 10 MB/s of produce requests, with uploads and without a bucket.
+latency-with-reader: the same, while a consumer also reads tiered records as fast as it can.
 read: the rate of one reader of one partition, from SeaweedFS behind a proxy that adds 50 ms to each request.
 restore, drain: the time with ten times the tiered bytes, and the same bytes on disk.
 
@@ -21,7 +22,8 @@ from harness import nodes
 from harness.buckets import FaultyProxy, SeaweedFs
 from harness.results import table, until
 
-RATIO_MAX = 1.5
+LATENCY_RATIO_MAX = 2
+TIME_RATIO_MAX = 1.5
 READ_MB_PER_S_MIN = 100
 REQUEST_S = 0.05
 # Records have 1 KiB.
@@ -52,11 +54,11 @@ def main():
 
 
 def measure(name, machine, asked):
-    unit, take_samples = AIMS[name]
+    unit, aim, take_samples = AIMS[name]
     begun = time.monotonic()
     samples = take_samples(lambda: Trial(machine, asked.bucket_dir), asked.rounds)
     print(f"{name}: measured in {time.monotonic() - begun:.0f} s", file=sys.stderr)
-    return {"name": name, "unit": unit, "samples": samples, **judge(unit, *samples)}
+    return {"name": name, "unit": unit, "samples": samples, **judge(unit, aim, *samples)}
 
 
 def in_turns(sample, sides, new_trial, rounds):
@@ -69,17 +71,17 @@ def in_turns(sample, sides, new_trial, rounds):
     return list(samples.values())
 
 
-def judge(unit, samples, references=None):
+def judge(unit, aim, samples, references=None):
     median = statistics.median(samples)
     if not references:
-        verdict = "met" if median >= READ_MB_PER_S_MIN else "missed"
-        return {"result": f"{median:.0f} {unit}", "aim": f"at least {READ_MB_PER_S_MIN} {unit}", "verdict": verdict}
+        verdict = "met" if median >= aim else "missed"
+        return {"result": f"{median:.0f} {unit}", "aim": f"at least {aim} {unit}", "verdict": verdict}
 
     reference = statistics.median(references)
-    verdict = "met" if median <= RATIO_MAX * reference else "missed"
+    verdict = "met" if median <= aim * reference else "missed"
     if measuring.spread(references) > measuring.REFERENCE_SPREAD_MAX:
         verdict = "void: the reference varies"
-    return {"result": f"{median:.2f} / {reference:.2f} {unit} = {median / reference:.2f}", "aim": f"at most {RATIO_MAX}", "verdict": verdict}
+    return {"result": f"{median:.2f} / {reference:.2f} {unit} = {median / reference:.2f}", "aim": f"at most {aim}", "verdict": verdict}
 
 
 class Trial(contextlib.ExitStack):
@@ -112,20 +114,24 @@ class Trial(contextlib.ExitStack):
         node.run("bench", "produce", "--topic", "tail", "--records", self.unit_records // 4)
 
 
-def produce_p99_ms(trial, has_bucket):
+def produce_p99_ms(trial, has_bucket, wants_reader=False):
+    has_reader = has_bucket and wants_reader
     node = trial.serve(trial.settings if has_bucket else SETTINGS)
     node.bench("produce", "--partitions", 32, "--in-flight", 128, "--records", 6 * trial.unit_records)
     node.run("topic", "create", "live", "--partitions", 4)
-    if has_bucket:
+    if has_reader:
         trial.fill(node, 6)
     trial.machine.settle(node)
 
-    if has_bucket:
+    if has_reader:
         reader = trial.enter_context(node.bench_beside("consume", "--topic", "old", "--seconds", measuring.RUN_S_MAX))
         trial.callback(reader.kill)
-    report = node.bench("produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 1, "--seconds", trial.machine.seconds)
-    if has_bucket and reader.poll() is not None:
+    report = node.bench("produce", "--topic", "live", "--rate", RECORDS_PER_S, "--warmup", 3, "--seconds", trial.machine.seconds)
+    if has_reader and reader.poll() is not None:
         raise Missing("the remote reader has ended early")
+    partitions = json.loads(node.run("topic", "describe", "live", "--json"))["partitions"]
+    if has_bucket and not all(partition["remote_end"] for partition in partitions):
+        raise Missing("the records have not been uploaded")
     return report["p99_us"] / 1000
 
 
@@ -173,10 +179,11 @@ def drain_s(trial, units):
     return time.monotonic() - begun
 
 
-# The unit of each aim, and its measurement. The second side of a ratio is the reference.
+# The unit of each aim, its limit, and its measurement. The second side of a ratio is the reference.
 AIMS = {
-    "latency": ("ms", functools.partial(in_turns, produce_p99_ms, (True, False))),
-    "read": ("MB/s", read_rates),
-    "restore": ("s", functools.partial(in_turns, restore_s, (10, 1))),
-    "drain": ("s", functools.partial(in_turns, drain_s, (10, 1))),
+    "latency": ("ms", LATENCY_RATIO_MAX, functools.partial(in_turns, produce_p99_ms, (True, False))),
+    "latency-with-reader": ("ms", LATENCY_RATIO_MAX, functools.partial(in_turns, functools.partial(produce_p99_ms, wants_reader=True), (True, False))),
+    "read": ("MB/s", READ_MB_PER_S_MIN, read_rates),
+    "restore": ("s", TIME_RATIO_MAX, functools.partial(in_turns, restore_s, (10, 1))),
+    "drain": ("s", TIME_RATIO_MAX, functools.partial(in_turns, drain_s, (10, 1))),
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use ouzel_broker_core::{ChunkEntry, ChunkId};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::{
@@ -32,14 +32,12 @@ pub struct ChunkWriter {
     partition: PartitionId,
     base: Offset,
     end: Offset,
-    bytes: usize,
+    batches: BytesMut,
     bytes_max: usize,
     aborted_count: usize,
     last_epoch: LeaderEpoch,
     is_full: bool,
     blocks: Vec<BlockEntry>,
-    /// The batches of each of `blocks`.
-    parts: Vec<Bytes>,
     open: OpenBlock,
 }
 
@@ -48,15 +46,15 @@ pub struct ChunkWriter {
 pub struct Chunk {
     /// Its description.
     pub entry: ChunkEntry,
-    /// The bytes of the object.
-    pub parts: Vec<Bytes>,
+    /// The bytes of the object: the batches, and then the footer.
+    pub parts: [Bytes; 2],
     /// The chunks up to this one, for the footer of the next.
     pub manifest: Manifest,
 }
 
 #[derive(Debug, Default)]
 struct OpenBlock {
-    batches: Vec<u8>,
+    bytes: usize,
     max_timestamp: Option<i64>,
     aborted: Vec<(AbortedRange, Offset)>,
     /// The index in `aborted` of each transaction whose marker has not come.
@@ -70,15 +68,21 @@ impl ChunkWriter {
             partition,
             base,
             end: base,
-            bytes: 0,
+            batches: BytesMut::new(),
             bytes_max: bytes_max.min(CHUNK_BYTES_MAX),
             aborted_count: 0,
             last_epoch: LeaderEpoch(0),
             is_full: false,
             blocks: Vec::new(),
-            parts: Vec::new(),
             open: OpenBlock::default(),
         }
+    }
+
+    /// Makes a new chunk use the memory of `buffer`, which becomes the first of its [parts](Chunk::parts).
+    #[must_use]
+    pub fn with_buffer(self, buffer: BytesMut) -> Self {
+        assert!(self.batches.is_empty() && buffer.is_empty());
+        Self { batches: buffer, ..self }
     }
 
     /// Returns the offset at which the next read continues.
@@ -88,7 +92,7 @@ impl ChunkWriter {
 
     /// Returns the size of the batches so far.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.batches.len()
     }
 
     /// Returns whether the chunk takes no further batch.
@@ -133,62 +137,61 @@ impl ChunkWriter {
             id,
             base: self.base,
             end: self.end,
-            bytes: narrow(self.bytes + footer.len()),
-            footer_position: narrow(self.bytes),
+            bytes: narrow(self.bytes() + footer.len()),
+            footer_position: narrow(self.bytes()),
             max_timestamp: self.blocks.iter().map(|block| block.max_timestamp).fold(-1, i64::max),
             uploaded_ms: now_ms,
             last_epoch: before.map_or(self.last_epoch, |before| before.last_epoch.max(self.last_epoch)),
         };
 
-        self.parts.push(footer.into());
         earlier.spans.push(Span::of(entry));
-        Chunk { entry, parts: self.parts, manifest: earlier }
+        Chunk { entry, parts: [self.batches.freeze(), footer.into()], manifest: earlier }
     }
 
     /// Appends a batch, unless the chunk is full.
     fn append(&mut self, header: &BatchHeader, batch: &[u8], is_aborted: bool) {
-        let is_first = self.bytes == 0;
-        self.is_full |= !is_first && self.bytes + batch.len() > self.bytes_max;
+        let is_first = self.batches.is_empty();
+        self.is_full |= !is_first && self.bytes() + batch.len() > self.bytes_max;
         if self.is_full {
             return;
         }
         assert!(header.end_offset() > self.end && (is_first || header.base_offset >= self.end), "batches overlap");
 
-        if self.open.batches.len() + batch.len() > BLOCK_BYTES_MAX.min(self.bytes_max / BLOCK_COUNT_MIN) {
+        if self.open.bytes + batch.len() > BLOCK_BYTES_MAX.min(self.bytes_max / BLOCK_COUNT_MIN) {
             self.close_block();
         }
-        self.open.append(header, batch, is_aborted);
+        self.open.add(header, batch.len(), is_aborted);
 
         self.end = header.end_offset();
-        self.bytes += batch.len();
+        self.batches.extend_from_slice(batch);
         if !header.is_placeholder() {
             self.last_epoch = self.last_epoch.max(header.leader_epoch);
         }
         self.is_full =
-            self.bytes >= self.bytes_max || self.aborted_count + self.open.aborted.len() == ABORTED_COUNT_MAX;
+            self.bytes() >= self.bytes_max || self.aborted_count + self.open.aborted.len() == ABORTED_COUNT_MAX;
     }
 
     fn close_block(&mut self) {
-        let OpenBlock { batches, max_timestamp, aborted, .. } = std::mem::take(&mut self.open);
+        let OpenBlock { bytes, max_timestamp, aborted, .. } = std::mem::take(&mut self.open);
         let Some(max_timestamp) = max_timestamp else { return };
 
+        let position = self.bytes() - bytes;
         self.aborted_count += aborted.len();
         self.blocks.push(BlockEntry {
             offsets: self.blocks.last().map_or(self.base, |before| before.offsets.end)..self.end,
-            position: narrow(self.bytes - batches.len()),
-            bytes: narrow(batches.len()),
-            checksum: crc32c(&batches),
+            position: narrow(position),
+            bytes: narrow(bytes),
+            checksum: crc32c(&self.batches[position..]),
             max_timestamp,
             last_epoch: self.last_epoch,
             aborted,
         });
-        self.parts.push(batches.into_boxed_slice().into());
     }
 }
 
 impl OpenBlock {
-    fn append(&mut self, header: &BatchHeader, batch: &[u8], is_aborted: bool) {
-        self.batches.extend_from_slice(batch);
+    fn add(&mut self, header: &BatchHeader, bytes: usize, is_aborted: bool) {
+        self.bytes += bytes;
         self.max_timestamp = self.max_timestamp.max(Some(header.max_timestamp));
 
         let Some(producer) = header.identity().filter(|_| is_aborted).map(|producer| producer.id) else { return };

@@ -12,6 +12,7 @@
 //! | `switch_off` | shard 0 | Verifies the replicas before a client switches tiered storage off. |
 
 mod audit;
+mod buffers;
 mod discard;
 mod expiry;
 mod proposer;

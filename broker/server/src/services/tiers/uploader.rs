@@ -16,6 +16,7 @@ use ouzel_remote::{Bucket, BucketError, CHUNK_BYTES_MAX, ChunkError, ChunkReader
 use ouzel_runtime::pace;
 use ouzel_storage::{RangeSize, StorageError};
 
+use super::buffers::Buffers;
 use super::stuck::Stuck;
 use crate::partitions::retention::cleanup_pause;
 use crate::peers::call::{CallResult, Queue, ShardCall};
@@ -89,6 +90,7 @@ struct Round<'a> {
     uploader: &'a Uploader,
     state: &'a ShardState,
     bucket: &'a ShardBucket,
+    buffers: &'a Buffers<'a>,
     chunk_bytes_max: usize,
     /// Set if a partition has used its whole turn.
     is_behind: Cell<bool>,
@@ -151,18 +153,22 @@ impl Uploader {
     pub(super) async fn run(self: Rc<Self>, bucket: Rc<ShardBucket>) {
         let state = &*self.state;
         let memory_bytes = MEMORY_PART_COUNT * state.memory.budget.part_bytes;
+        let mut buffers = Buffers::new(state, &bucket);
         let mut pause = Duration::ZERO;
         while !state.stops_within(pause).await {
             let due_bytes = state.topics.setting(ClusterKey::ChunkBytes) as usize;
+            let chunk_bytes_max = (CHUNK_GROWTH_MAX * due_bytes).min(CHUNK_BYTES_MAX).min(memory_bytes);
+            buffers.prepare(chunk_bytes_max);
             let round = Round {
                 uploader: &self,
                 state,
                 bucket: &bucket,
-                chunk_bytes_max: (CHUNK_GROWTH_MAX * due_bytes).min(CHUNK_BYTES_MAX).min(memory_bytes),
+                buffers: &buffers,
+                chunk_bytes_max,
                 is_behind: Cell::new(false),
                 is_bucket_down: Cell::new(false),
             };
-            let upload_count = (memory_bytes / round.chunk_bytes_max).min(UPLOAD_COUNT_MAX);
+            let upload_count = (memory_bytes / chunk_bytes_max).min(UPLOAD_COUNT_MAX);
             stream::iter(self.due_partitions().await).for_each_concurrent(upload_count, |id| round.take_turn(id)).await;
 
             pause = if round.is_bucket_down.get() {
@@ -286,7 +292,6 @@ fn interval(state: &ShardState) -> Duration {
 impl Round<'_> {
     async fn take_turn(&self, id: PartitionId) {
         let state = self.state;
-        let memory_bytes = &self.bucket.upload_bytes;
         for _ in 0..TURN_CHUNK_COUNT {
             pace().await;
             if self.is_bucket_down.get() || !self.bucket.may_write() || state.stopping.is_set() {
@@ -294,13 +299,7 @@ impl Round<'_> {
             }
             let Some(due) = self.uploader.due_chunk(id) else { return };
 
-            memory_bytes.update(|bytes| bytes + self.chunk_bytes_max);
-            state.memory_changed();
-            let outcome = self.upload(id, &due).await;
-            memory_bytes.update(|bytes| bytes - self.chunk_bytes_max);
-            state.memory_changed();
-
-            match outcome {
+            match self.upload(id, &due).await {
                 Ok(entry) => self.record_upload(id, &due, entry),
                 Err(error) => return self.record_failure(id, &error),
             }
@@ -313,7 +312,8 @@ impl Round<'_> {
         let cluster = state.cluster_id();
         let earlier = self.manifest(id, &due.tier).await?.since(due.tier.start);
 
-        let mut writer = ChunkWriter::new(id, due.offsets.start, self.chunk_bytes_max);
+        let (lease, buffer) = self.buffers.take();
+        let mut writer = ChunkWriter::new(id, due.offsets.start, self.chunk_bytes_max).with_buffer(buffer);
         if due.is_deleted {
             writer.push(&[], due.offsets.end, Vec::new());
         }
@@ -325,7 +325,9 @@ impl Round<'_> {
         let chunk_id = earlier.next_id(due.tier.generation, state.shard.random() as u64);
         let chunk = writer.finish(chunk_id, state.shard.wall_ms(), earlier);
         let name = ObjectName::chunk(cluster, id, chunk.entry.base, chunk.entry.end, chunk_id.0);
-        self.bucket.put(name, chunk.parts).await?;
+        let [batches, footer] = chunk.parts;
+        self.bucket.put(name, vec![batches.clone(), footer]).await?;
+        lease.give_back(batches);
         Ok(chunk.entry)
     }
 
