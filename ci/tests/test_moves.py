@@ -60,6 +60,20 @@ def test_the_pause_of_a_producer_in_each_move(cluster, sizes):
     print(f"{len(pauses)} moves with a new leader pause for {p50:.0f} ms at p50, and {p99:.0f} ms at p99")
 
 
+def test_a_verification_follows_the_partitions_that_move_while_it_runs(cluster):
+    partition_count = 64
+    cluster.run("topic", "create", TOPIC, "--partitions", partition_count, "--config", "cleanup.policy=compact")
+    cluster.wait_until_whole()
+    cluster.run("produce", TOPIC, "--key-separator", ":", lines="".join(f"{key}:v\n" for key in range(20_000)))
+    for number in range(4):
+        with wire.Client(cluster.bootstrap) as client:
+            client.reassign(TOPIC, [[cluster.nodes[(number + at) % 4].id for at in range(3)]] * partition_count)
+        deadline = time.monotonic() + ENDED_WITHIN_S
+        while cluster.moving():
+            assert time.monotonic() < deadline
+            cluster.order("verify")
+
+
 def await_more(acked, count):
     wanted = len(acked) + count
     until(True, lambda: len(acked) >= wanted, every_s=0.01)

@@ -17,7 +17,7 @@ use ouzel_protocol::{ErrorCode, NodeId, PartitionIndex};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Semaphore;
 
-use super::replicas::{Outcome, Replicas, StopReason};
+use super::replicas::{Outcome, Replicas, StopReason, is_compacted};
 use super::verification_report::{Finding, NodeDifference, VerificationReport};
 use crate::partitions::log::PartitionLog;
 use crate::requests::partition_requests::PartitionRef;
@@ -52,6 +52,14 @@ pub struct VerificationOptions {
 pub(super) struct Verifications {
     all: RefCell<Vec<Rc<Verification>>>,
     partitions: Semaphore,
+}
+
+/// The result of comparing one partition.
+struct Compared {
+    replicas: Replicas,
+    outcome: Outcome,
+    /// The replicas whose logs start too late.
+    late_starts: Vec<Difference>,
 }
 
 struct Verification {
@@ -180,26 +188,14 @@ impl Verification {
     }
 
     async fn verify_replicas(&self, topic: &Topic, at: PartitionRef, permits: &Semaphore) {
-        let Some(replicas) = Replicas::of_any_count(&self.state, at) else {
+        let _permit = permits.acquire(if is_compacted(topic) { COMPACTED_WEIGHT } else { 1 }).await;
+        let compared = self.compare_current(at).await;
+        let Some(Compared { replicas, outcome, late_starts }) =
+            compared.filter(|compared| compared.replicas.nodes.len() > 1 || !compared.outcome.is_agreed())
+        else {
             self.report.borrow_mut().single_copy += 1;
             return;
         };
-        let _permit = permits.acquire(if replicas.is_compacted { COMPACTED_WEIGHT } else { 1 }).await;
-
-        let mut outcome = self.compare(&replicas).await;
-        let mut late_starts = Vec::new();
-        if outcome.obstacle.is_none() && replicas.nodes.len() > 1 {
-            match replicas.late_starts().await {
-                Ok(late) => late_starts = late,
-                Err(reason) => outcome.obstacle = Some(reason),
-            }
-        }
-
-        let is_deleted = outcome.obstacle.is_some() && Replicas::of_any_count(&self.state, at).is_none();
-        if is_deleted || (replicas.nodes.len() == 1 && outcome.is_agreed()) {
-            self.report.borrow_mut().single_copy += 1;
-            return;
-        }
 
         let can_repair = replicas.can_repair(&outcome);
         let is_repaired = self.options.repairs && can_repair && self.repair(&replicas, &outcome.differences).await;
@@ -212,6 +208,31 @@ impl Verification {
             can_repair,
             is_repaired,
         });
+    }
+
+    /// Compares the replicas of a partition, and starts over if a move has replaced one of them meanwhile. Returns
+    /// `None` if the partition has been deleted.
+    async fn compare_current(&self, at: PartitionRef) -> Option<Compared> {
+        let mut replicas = Replicas::of_any_count(&self.state, at)?;
+        loop {
+            let mut outcome = self.compare(&replicas).await;
+            let mut late_starts = Vec::new();
+            if outcome.obstacle.is_none() && replicas.nodes.len() > 1 {
+                match replicas.late_starts().await {
+                    Ok(late) => late_starts = late,
+                    Err(reason) => outcome.obstacle = Some(reason),
+                }
+            }
+
+            if outcome.obstacle.is_some() {
+                let current = Replicas::of_any_count(&self.state, at)?;
+                if current.nodes != replicas.nodes {
+                    replicas = current;
+                    continue;
+                }
+            }
+            return Some(Compared { replicas, outcome, late_starts });
+        }
     }
 
     /// Reads and checks a partition's chunks in the bucket.
