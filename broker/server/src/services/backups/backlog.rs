@@ -17,6 +17,15 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long one upload may take before we assume that the backlog has stopped shrinking.
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Clears the status when a wait ends or is cancelled.
+struct Waiting<'a>(&'a KnownStatus);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.awaited_bytes.set(None);
+    }
+}
+
 /// Waits for as long as the backlog is large and shrinking. Returns whether it has waited. Cancel-safe.
 pub(super) async fn wait(state: &ShardState, status: &KnownStatus) -> bool {
     let interval = Duration::from_millis(state.topics.setting(ClusterKey::UploadIntervalMs));
@@ -25,6 +34,7 @@ pub(super) async fn wait(state: &ShardState, status: &KnownStatus) -> bool {
         return false;
     }
 
+    let _waiting = Waiting(status);
     let mut lowest = bytes;
     let mut shrunk_at = state.shard.now();
     while bytes > state.topics.setting(ClusterKey::ChunkBytes)
@@ -41,7 +51,6 @@ pub(super) async fn wait(state: &ShardState, status: &KnownStatus) -> bool {
 
     // A chunk only counts once its node has reported it to the metadata.
     state.shard.sleep(interval + POLL_INTERVAL_MAX.min(interval)).await;
-    status.awaited_bytes.set(None);
     true
 }
 

@@ -120,8 +120,6 @@ impl Rounds {
             Either::Right(_) => return Err(RoundError::Stopping),
         };
 
-        self.status.awaited_bytes.set(None);
-
         // A deposed leader must stay silent, because its announcement would release the pins of its successor.
         if cut::term(state) == term && !matches!(made, Err(RoundError::Deposed)) {
             self.plans.replace(Plans { term, since_ms, partitions: round.plans.take() });
