@@ -523,7 +523,7 @@ fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCod
         return Err(ErrorCode::InvalidTopic);
     }
     if topic.config.rules().is_restoring {
-        return Err(ErrorCode::PolicyViolation);
+        return Err(ErrorCode::TopicRestoring);
     }
     if batch.len() > batch_bytes_max(state, topic) {
         return Err(ErrorCode::MessageTooLarge);

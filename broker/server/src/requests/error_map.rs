@@ -104,6 +104,7 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
         ErrorCode::Overloaded | ErrorCode::DiskFull => KafkaError::NOT_ENOUGH_REPLICAS,
         ErrorCode::ShardUnavailable | ErrorCode::ShuttingDown => KafkaError::LEADER_NOT_AVAILABLE,
         ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
+        ErrorCode::TopicRestoring => KafkaError::POLICY_VIOLATION,
         ErrorCode::TlsRequired => KafkaError::SASL_AUTHENTICATION_FAILED,
         ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
         code if code.is_storage_error() => KafkaError::KAFKA_STORAGE_ERROR,
