@@ -21,6 +21,7 @@
 //! Deletion must read every kept backup, also after a rotation of the token. So the rest is not encrypted.
 
 mod carry_over;
+mod groups_ahead;
 pub(crate) mod omissions;
 pub(crate) mod partition;
 pub(crate) mod plan;
@@ -84,15 +85,15 @@ pub struct Backup {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum BackupError {
-    #[error("the backup is damaged: {0}; choose another backup")]
+    #[error("the backup is damaged: {0}")]
     Damaged(&'static str),
     #[error("the backup has format version {got}, but this binary reads version {VERSION}; use a newer ouzel")]
     Version { got: u16 },
-    #[error("the backup is damaged: {0}; choose another backup")]
+    #[error("the backup is damaged: {0}")]
     Malformed(#[from] DecodeError),
     #[error("cannot read the backup's metadata: {0}")]
     Metadata(#[from] MetadataError),
-    #[error("the backup is damaged: it is missing offsets for partition {partition}; choose another backup")]
+    #[error("the backup is damaged: it is missing offsets for partition {partition}")]
     Incomplete { partition: PartitionId },
     #[error(
         "the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file, or \

@@ -52,7 +52,7 @@ pub enum BackupSelector {
 pub enum CatalogError {
     #[error("{}; {}", .0, .0.fault.remedy())]
     Bucket(BucketError),
-    #[error("no backup was found; the URL must be the cluster's remote.storage.url, including its prefix")]
+    #[error("no backups were found")]
     NoBackup,
     #[error("every backup is newer than that time; `ouzel backup list` shows their times")]
     NoneSoOld,

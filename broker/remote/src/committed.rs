@@ -33,8 +33,8 @@ pub trait BatchSink {
     /// Takes the next batches. Their offsets rise, but may have gaps.
     async fn write(&mut self, batches: Vec<u8>) -> Result<(), Self::Error>;
 
-    /// Takes the description of records that cannot be read. If this returns `Ok`, the read continues after them.
-    fn lose(&mut self, description: String) -> Result<(), Self::Error>;
+    /// Takes the description of records that cannot be restored. The read continues after them.
+    fn lose(&mut self, description: String);
 }
 
 /// The read of one partition.
@@ -76,6 +76,14 @@ pub async fn read_committed<Sink: BatchSink>(
     Ok(())
 }
 
+/// Describes the loss of a transaction that was open where an unreadable piece begins.
+pub fn doubtful_transaction(first_offset: Offset) -> String {
+    format!(
+        "the transactional records of the producer at offset {first_offset}, up to its next commit after the gap, \
+         because the gap may hide an abort"
+    )
+}
+
 impl<Sink: BatchSink> CommittedRead<'_, Sink> {
     async fn read_chunks(&mut self) -> Result<(), Sink::Error> {
         let backup = self.backup;
@@ -113,17 +121,18 @@ impl<Sink: BatchSink> CommittedRead<'_, Sink> {
         let mut pieces = unpack(self.bucket, self.backup.header.cluster, own);
         while let Some(UnpackedPiece { piece, batches, .. }) = pieces.try_next().await? {
             // If a piece has only become readable since the first pass, we do not know its outcomes.
-            match unreadable.get(&piece.from).cloned().map_or(batches, Err) {
+            match unreadable.get(&piece.from).cloned().map_or(batches.map_err(|error| vec![error]), Err) {
                 Ok(bytes) => self.add(&bytes, from, &mut filter).await?,
                 Err(_) if piece.end <= from => {}
-                Err(description) => self.sink.lose(description)?,
+                Err(descriptions) => descriptions.into_iter().for_each(|description| self.sink.lose(description)),
             }
         }
         Ok(())
     }
 
-    /// Returns the transactions in the pieces that are not known to be committed, and the pieces that cannot be read.
-    async fn find_aborted(&self) -> Result<(Vec<AbortedRange>, BTreeMap<Offset, String>), BucketError> {
+    /// Returns the transactions in the pieces that are not known to be committed, and the losses that each unreadable
+    /// piece causes.
+    async fn find_aborted(&self) -> Result<(Vec<AbortedRange>, BTreeMap<Offset, Vec<String>>), BucketError> {
         let mut aborted = Vec::new();
         let mut unreadable = BTreeMap::new();
         let mut open = BTreeMap::new();
@@ -136,8 +145,9 @@ impl<Sink: BatchSink> CommittedRead<'_, Sink> {
             let bytes = match read {
                 Ok(bytes) => bytes,
                 Err(description) => {
-                    unreadable.insert(piece.from, description);
-                    doubtful.extend(open.keys().copied());
+                    let interrupted = open.iter().filter(|(producer, _)| doubtful.insert(**producer));
+                    let transactions = interrupted.map(|(_, first_offset)| doubtful_transaction(*first_offset));
+                    unreadable.insert(piece.from, [description].into_iter().chain(transactions).collect());
                     continue;
                 }
             };
@@ -184,7 +194,10 @@ impl<Sink: BatchSink> CommittedRead<'_, Sink> {
         match read {
             Ok(value) => Ok(Some(value)),
             Err(ChunkError { fault: ChunkFault::Bucket(error), .. }) => Err(error.into()),
-            Err(damage) => self.sink.lose(damage.to_string()).map(|()| None),
+            Err(damage) => {
+                self.sink.lose(damage.to_string());
+                Ok(None)
+            }
         }
     }
 }

@@ -1,7 +1,9 @@
 """A restore brings back everything that is in the bucket, and reports exactly what is not."""
+import contextlib
 import json
 import pathlib
 import re
+import subprocess
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -144,6 +146,29 @@ def test_a_repeated_restore_does_not_download_the_finished_packs_again(backups, 
     assert (site.numbers("prices"), site.numbers()) == (list(range(13)), list(range(103)))
 
 
+@pytest.mark.slow
+def test_a_restore_that_is_killed_again_and_again_still_finishes_with_every_record(backups, production):
+    production.client.create("large", **{"cleanup.policy": "compact"})
+    for first in range(0, 20_000, 5_000):
+        records = [{"key": b"%d" % number, "value": bytes(1_000)} for number in range(first, first + 5_000)]
+        assert production.client.produce("large", records, **{"enable.idempotence": True}) == []
+        production.back_up()
+    production.broker.kill()
+
+    node = new_node(backups, **READ_ONLY)
+    command = [node.binary, "backup", "restore", "--from", backups.url, "--data-dir", node.data]
+    for kill_count in range(200):
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            done = subprocess.run(command, capture_output=True, text=True, timeout=0.02 * 1.2 ** kill_count)
+            break
+    # The last kill may have come between the end of the restore and that of its process.
+    assert done.returncode == 0 or "already contains" in done.stderr, done.stderr
+    assert kill_count > 0
+
+    site = Site(backups, backups.testbed.start(node))
+    assert (site.numbers("large"), site.numbers()) == (list(range(20_000)), list(range(103)))
+
+
 def test_an_excluded_topic_is_restored_empty_and_its_offsets_continue(backups, production):
     production.client.create("cache", **{"ouzel.backup.enable": "false"})
     assert production.client.produce("cache", [{"value": b"volatile" * 100}] * 20) == []
@@ -167,6 +192,7 @@ def test_a_dead_partition_stops_no_backup_and_keeps_its_earlier_records(testbed,
     site.produce(range(10), "scratch")
     site.back_up()
     site.produce(range(10, 20), "scratch")
+    site.client.commit("readers", "scratch", 0, 17, "")
 
     [[home]] = cluster.replicas_of("scratch")
     cluster.node(home).end()
@@ -180,9 +206,14 @@ def test_a_dead_partition_stops_no_backup_and_keeps_its_earlier_records(testbed,
     assert any("ouzel_backup_stale_partitions 1\n" in node.get("/metrics")[1] for node in survivors)
 
     node = new_node(backups, **READ_ONLY)
-    assert "partition 0 of scratch: it was unavailable, so any records from offset 10 on" in recover(backups, node)
+    report = recover(backups, node)
+    assert "partition 0 of scratch: it was unavailable, so any records from offset 10 on" in report
     restored = Site(backups, testbed.start(node))
     assert (restored.numbers("scratch"), restored.numbers()) == (list(range(10)), list(range(50)))
+
+    # The group is ahead of the restored records, but must not skip any new ones.
+    assert restored.client.send("scratch", [{"key": b"new"}]) == [17]
+    assert "partition 0 of scratch: new records start at offset 17" in report
 
     cluster.start()
     site.back_up()

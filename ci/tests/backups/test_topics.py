@@ -100,7 +100,7 @@ def test_an_unfinished_topic_rejects_producers_until_the_restore_is_repeated(pro
     with missing(packs[1]):
         assert packs[1].name in production.restore_topic("prices", "--as", "copy", status=1)
     assert SOURCE in production.broker.run("topic", "describe", "copy")
-    with pytest.raises(RuntimeError):
+    with pytest.raises(RuntimeError, match="is being restored from a backup"):
         production.broker.run("produce", "copy", "--format", "json", lines=json.dumps({"key": "k", "value": "v"}))
 
     production.restore_topic("prices", "--as", "copy", "--config", "retention.ms=-1")
@@ -120,3 +120,36 @@ def test_a_topic_restore_that_accepts_a_loss_skips_only_the_lost_objects(product
             assert "--accept-loss" in production.restore_topic(topic, "--as", copy, status=1)
             assert lost.name in production.restore_topic(topic, "--as", copy, "--accept-loss")
         assert production.numbers(copy) == offsets_of(production, copy) == rest
+
+
+def test_a_topic_restore_lists_every_loss_before_it_asks_to_accept_them(production):
+    lost = production.objects("chunks")[1:4:2]
+    production.back_up()
+    with missing(lost[0]), missing(lost[1]):
+        report = production.restore_topic(TOPIC, "--as", "copy", status=1)
+    assert [chunk.name in report for chunk in lost] == [True, True]
+
+
+def test_a_restore_does_not_silently_continue_one_that_may_have_skipped_records(production):
+    packs = add_prices(production)
+    with missing(packs[1]):
+        production.restore_topic("prices", "--as", "copy", status=1)
+    # This is what a run with --accept-loss leaves if it is killed.
+    production.client.configure("copy", SOURCE, production.client.config("copy", SOURCE) + "/accept-loss")
+
+    assert "may have skipped records" in production.restore_topic("prices", "--as", "copy", status=1)
+    assert "may have skipped records" in production.restore_topic("prices", "--as", "copy", "--accept-loss")
+
+
+def test_a_restore_warns_of_a_recreated_topic_and_names_a_damaged_backup(production):
+    production.back_up()
+    production.client.create("events")
+    *_, first = production.back_up()
+    production.broker.run("topic", "delete", "events", "--yes")
+    production.client.create("events")
+    production.back_up()
+    assert f"backup {first} " in production.restore_topic("events", "--as", "copy")
+
+    for path in production.objects("backups")[-2:]:
+        path.write_bytes(path.read_bytes()[:-1])
+    assert "damaged" in production.restore_topic("events", "--as", "other", status=1)

@@ -16,7 +16,7 @@ from harness import brokers, buckets, emulators
 from harness.ports import free_ports
 from harness.program import execute
 from harness.security.ca import NEW_KEY, openssl
-from harness.tiered_topic import eventually
+from harness.tiered_topic import TieredTopic, eventually
 
 from .findings import doctor, expect_status, run
 from .test_s3 import OUTAGE, Reader, start_tiered
@@ -158,6 +158,22 @@ def test_an_archived_blob_is_damage_and_not_an_outage(testbed, azure):
 
     azure.set_tier(key, "Hot")
     assert eventually(old.has_all)
+
+
+def test_partitions_whose_newest_chunks_are_archived_do_not_stop_the_uploads_of_others(testbed, azure):
+    node, quiet, cluster = start_tiered(testbed, azure.settings())
+    for key in azure.keys():
+        if key.startswith(f"{cluster}/chunks/"):
+            azure.set_tier(key, "Archive")
+    # A restart empties the caches, so the next upload has to read the footer of the newest chunk.
+    node.stop()
+    node.start()
+    quiet.produce(1)
+
+    busy = TieredTopic(node, name="busy")
+    busy.produce(4)
+    busy.wait_until_tiered()
+    assert OUTAGE not in run(node, "cluster", "status", status=None)
 
 
 def test_an_aws_profile_supplies_the_key_and_the_region(testbed, s3):

@@ -373,7 +373,7 @@ def native_produce(scope):
 
 
 def native_import(scope):
-    head = native_id(scope.topic_ids["native"]) + struct.pack("<IQ", 0, 0)
+    head = native_id(scope.topic_ids["native"]) + struct.pack("<IQQ", 0, 0, 0)
     yield "a compressed batch", head + costly_batches.native(scope.unpacked_bytes_max), 1
 
     batch = wire.batch(b"x")

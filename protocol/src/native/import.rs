@@ -22,6 +22,9 @@ pub struct ImportRequest {
     /// The end of the batches before these. The request fails if the log is shorter, so that a lost request cannot pass
     /// for a gap.
     pub previous_end: Offset,
+    /// The offset to which the log start is raised once the batches are durable. Unlike DeleteRecords, this cannot hit
+    /// a later topic with the same name.
+    pub log_start: Offset,
     /// The rest of the body: whole batches with rising offsets. Gaps between them stay empty.
     pub batches: Bytes,
 }
@@ -32,6 +35,7 @@ impl ImportRequest {
         self.topic_id.write(out);
         self.partition.write(out);
         self.previous_end.write(out);
+        self.log_start.write(out);
         out.extend_from_slice(&self.batches);
     }
 
@@ -45,6 +49,7 @@ impl ImportRequest {
             topic_id: reader.read("topic id")?,
             partition: reader.read("partition")?,
             previous_end: reader.read("previous end")?,
+            log_start: reader.read("log start")?,
             batches: body.slice(reader.location().1..),
         })
     }
@@ -75,4 +80,31 @@ pub fn check_imported(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         native::check_archive(&header, bytes, &DecodeLimits::default())?;
     }
     Ok(header)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::native::testing::hex;
+
+    #[test]
+    fn import_has_its_golden_bytes() {
+        let request = ImportRequest {
+            topic_id: TopicId(1),
+            partition: PartitionIndex(2),
+            previous_end: Offset(3),
+            log_start: Offset(4),
+            batches: Bytes::from_static(&[0xab]),
+        };
+        let mut body = Vec::new();
+        request.encode(&mut body);
+        assert_eq!(
+            hex(&body),
+            ["01000000000000000000000000000000", "02000000", "0300000000000000", "0400000000000000", "ab"].concat()
+        );
+
+        let body = Bytes::from(body);
+        assert_eq!(ImportRequest::decode(&body), Ok(request));
+        assert!((0..body.len() - 1).all(|cut| ImportRequest::decode(&body.slice(..cut)).is_err()));
+    }
 }

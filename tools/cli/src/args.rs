@@ -111,7 +111,7 @@ pub(crate) enum Command {
     /// Monitor and manage a cluster, or try one out on this host
     #[command(subcommand, after_help = "Examples:\n  ouzel cluster status\n  ouzel cluster try")]
     Cluster(ClusterCommand),
-    /// Create, list and verify backups in object storage
+    /// Create, verify, restore and delete backups in object storage
     #[command(subcommand, after_help = "Examples:\n  ouzel backup create\n  ouzel backup list\n  ouzel backup verify")]
     Backup(BackupCommand),
     /// Create or rotate the cluster token, or print its CA certificate

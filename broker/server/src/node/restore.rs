@@ -11,10 +11,13 @@ use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
 use ouzel_broker_core::MetadataImage;
 use ouzel_protocol::{
-    BatchHeader, ClusterId, DirectoryId, Incarnation, LeaderEpoch, Marker, MetadataVersion, NodeId, Outcome,
+    BatchHeader, ClusterId, DirectoryId, Incarnation, LeaderEpoch, Marker, MetadataVersion, NodeId, Offset, Outcome,
     PartitionId, ProducerId, batches,
 };
-use ouzel_remote::{Backup, BackupError, Bucket, BucketError, Faults, PartitionFault, Progress, UnpackedPiece, unpack};
+use ouzel_remote::{
+    Backup, BackupError, Bucket, BucketError, Faults, PartitionFault, Progress, UnpackedPiece, doubtful_transaction,
+    unpack,
+};
 use ouzel_runtime::{RunConfig, Shard, probe};
 use ouzel_security::Token;
 use ouzel_storage::format::node_state::{FILE_NAME, Fingerprint, NodeState};
@@ -64,6 +67,8 @@ pub struct RestoredCluster {
     pub cluster_id: ClusterId,
     /// The losses that were accepted.
     pub losses: Vec<PartitionFault>,
+    /// The partitions whose offsets continue after a gap, because a group was ahead of their last record.
+    pub gaps: Vec<PartitionFault>,
 }
 
 /// The reason why a backup was not restored.
@@ -128,24 +133,31 @@ impl Restore {
         };
         let image = image.restored(cluster_id, self.node, cuts);
 
+        let ahead = self.backup.groups_ahead(bucket).await.map_err(RestoreError::Bucket)?;
         let mut directory = Directory { restore: self, shard, file: None };
         let store = directory.open_store(setup, &image).await?;
-        let imported = Box::pin(self.import(&mut directory, &store, bucket, progress)).await;
+        let imported = Box::pin(self.import(&mut directory, &store, bucket, &ahead, progress)).await;
         let closed = store.close().await;
         let losses = imported?;
         closed?;
 
         let incarnation = directory.incarnation();
         directory.write_state(cluster_id, DirectoryId(shard.random()), incarnation, image.version()).await?;
-        Ok(RestoredCluster { cluster_id, losses })
+        let gaps = ahead.into_iter().map(|(id, end)| {
+            let description = format!("new records start at offset {end}, because a group had already read that far");
+            PartitionFault::new(&self.backup, id, description)
+        });
+        Ok(RestoredCluster { cluster_id, losses, gaps: gaps.collect() })
     }
 
-    /// Gives each partition its offsets from the end of its tier to the cut, durably. Returns the accepted losses.
+    /// Gives each partition its offsets from the end of its tier to the cut, or to its offset in `ahead`, durably.
+    /// Returns the accepted losses.
     async fn import(
         &self,
         directory: &mut Directory<'_>,
         store: &Store,
         bucket: &dyn Bucket,
+        ahead: &BTreeMap<PartitionId, Offset>,
         progress: &mut dyn FnMut(Progress),
     ) -> Result<Vec<PartitionFault>, RestoreError> {
         let backup = &self.backup;
@@ -174,9 +186,15 @@ impl Restore {
                     losses.add(id, description);
                     if self.accept_loss {
                         directory.prevent_resuming().await?;
-                        store.flush().await?;
-                        let open = store.producers(id)?.into_iter().filter(|(_, producer)| producer.open.is_some());
-                        doubtful.extend(open.map(|(producer, _)| (id, producer)));
+                    }
+
+                    store.flush().await?;
+                    for (producer, state) in store.producers(id)? {
+                        if let Some(open) = state.open
+                            && doubtful.insert((id, producer))
+                        {
+                            losses.add(id, doubtful_transaction(open.first_offset));
+                        }
                     }
                 }
             }
@@ -190,7 +208,7 @@ impl Restore {
         }
 
         for (id, partition) in &backup.partitions {
-            store.fill(*id, partition.end).await?;
+            store.fill(*id, ahead.get(id).copied().unwrap_or(partition.end)).await?;
         }
         store.flush().await?;
         for some in Vec::from_iter(&backup.partitions).chunks(LOG_START_COUNT_MAX) {

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use ouzel_broker_core::Topic;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::native::{ImportRequest, check_imported};
 use ouzel_protocol::peer::Caller;
@@ -14,6 +15,7 @@ use ouzel_runtime::pace;
 use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::inspection::{inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
+use crate::partitions::owner;
 use crate::partitions::owners::routes;
 use crate::peers::call::{CallError, CallResult, Queue, ShardCall};
 use crate::requests::error_map;
@@ -29,6 +31,7 @@ const PENDING_COUNT_MAX: usize = 4_096;
 pub(super) struct AppendImported {
     at: PartitionRef,
     previous_end: Offset,
+    log_start: Offset,
     batches: Bytes,
 }
 
@@ -39,7 +42,7 @@ impl ShardCall for AppendImported {
 
 /// Checks the batches of a request, has the owner append them, and waits until they are durable.
 pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallResult<()> {
-    let ImportRequest { topic_id, partition, previous_end, batches } = request;
+    let ImportRequest { topic_id, partition, previous_end, log_start, batches } = request;
     let at = PartitionRef { topic_id, partition };
     let route = routes(state, std::iter::once(at)).await.remove(0)?;
 
@@ -59,12 +62,12 @@ pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallRe
         pace().await;
     }
 
-    state.rpc().call_shard(route.shard, AppendImported { at, previous_end, batches }).await?
+    state.rpc().call_shard(route.shard, AppendImported { at, previous_end, log_start, batches }).await?
 }
 
 pub(super) async fn append(state: Rc<ShardState>, call: AppendImported, _: Caller) -> CallResult<()> {
     let state = &*state;
-    let AppendImported { at, previous_end, mut batches } = call;
+    let AppendImported { at, previous_end, log_start, mut batches } = call;
     let mut pending = Vec::new();
     while let Some(batch) = split_batch(&mut batches)? {
         let header = parse_header(&batch).map_err(invalid)?;
@@ -80,7 +83,20 @@ pub(super) async fn append(state: Rc<ShardState>, call: AppendImported, _: Calle
     settle(state, &mut pending).await?;
 
     // This also covers the batches of an earlier attempt that we have skipped, and topics that acknowledge early.
-    Ok(PartitionLeader::find(state, at)?.flush(state).await?)
+    PartitionLeader::find(state, at)?.flush(state).await?;
+
+    if log_start > Offset::ZERO {
+        check_restoring(&state.topics.owned_with_topic(at)?.1)?;
+        Box::pin(owner::delete_records(state, &[(at, Some(log_start))])).await.remove(0)?;
+    }
+    Ok(())
+}
+
+fn check_restoring(topic: &Topic) -> CallResult<()> {
+    if topic.config.rules().is_restoring {
+        return Ok(());
+    }
+    Err(CallError::new(ErrorCode::PolicyViolation, "the topic is not being restored"))
 }
 
 /// Appends a batch, or a placeholder for the gap before it. Returns `None` once the log has the batch.
@@ -97,9 +113,7 @@ async fn append_towards(
 
     // Nothing waits from here on, so the batch gets exactly the offset that we check.
     let (partition, topic) = state.topics.owned_with_topic(at)?;
-    if !topic.config.rules().is_restoring {
-        return Err(CallError::new(ErrorCode::PolicyViolation, "the topic is not being restored"));
-    }
+    check_restoring(&topic)?;
     let leader = PartitionLeader::of(state, at, partition)?;
     let next = leader.next_offset(state);
     if next >= header.end_offset() {

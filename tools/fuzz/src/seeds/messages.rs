@@ -82,6 +82,7 @@ fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
             topic_id: TOPIC,
             partition: PARTITION,
             previous_end: Offset(1000),
+            log_start: Offset(10),
             batches: Bytes::from_static(b"some batches"),
         }],
         "describe-topic-request" => encoded![DescribeTopicRequest { name: "orders".into() }],

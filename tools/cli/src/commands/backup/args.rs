@@ -47,8 +47,9 @@ Examples:
   ouzel backup delete 41 42
   ouzel backup delete --before 2026-01-31T08:00:00Z --yes
 
-This command changes the bucket directly, so it needs the bucket's credentials rather than a cluster login. The cluster \
-deletes the records that only these backups needed during its next cleanup.";
+This command changes the bucket directly, so it needs the bucket's credentials rather than a cluster login (without \
+--from, it only logs in to find the bucket). The cluster deletes the records that only these backups needed during its \
+next cleanup.";
 
 /// The subcommands of `ouzel backup`.
 #[derive(Debug, Subcommand)]

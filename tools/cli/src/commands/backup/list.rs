@@ -23,7 +23,7 @@ pub(super) async fn run(args: &SourceArgs, json: bool) -> Result<()> {
         return print_json(&json!({ "backups": backups.iter().map(as_json).collect::<Value>() }));
     }
     if backups.is_empty() {
-        return print_line(&format!("no backups found in {}", source.url));
+        return print_line(&source.no_backups().await);
     }
 
     print_line(&table(&COLUMNS, &[0, 2, 3, 5, 6, 7, 8], backups.iter().map(cells)))?;
@@ -68,7 +68,7 @@ fn cells(backup: &DescribedBackup) -> Vec<String> {
         number.to_string(),
         rfc_3339(time_ms),
         between(time_ms, now_ms()),
-        between(now_ms(), expires_ms),
+        if now_ms() < expires_ms { between(now_ms(), expires_ms) } else { "expired".to_owned() },
         backup.listed.cluster.to_string(),
     ];
     if let Ok(header) = &backup.header {

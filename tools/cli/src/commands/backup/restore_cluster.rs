@@ -62,6 +62,7 @@ impl ClusterRestore<'_> {
             unreadable.iter().map(|fault| format!("{fault}, so those records cannot be read until it is back")),
         );
         warnings.extend(self.warnings(&restore.backup));
+        warnings.extend(restored.gaps.iter().map(ToString::to_string));
         if json {
             return print_json(&json!({
                 "recovered": true,
@@ -100,6 +101,13 @@ impl ClusterRestore<'_> {
         }
         for topic in backup.image.topics().filter(|topic| !topic.config.rules().tiering.is_backed_up) {
             warnings.push(format!("{} is empty, because it has ouzel.backup.enable=false", topic.name));
+        }
+        for topic in backup.image.topics().filter(|topic| topic.config.rules().is_restoring) {
+            warnings.push(format!(
+                "{} is incomplete and rejects producers, because it was being restored during this backup; repeat that \
+                 restore with --cluster={}",
+                topic.name, backup.header.cluster
+            ));
         }
 
         let expired = Vec::from_iter(backup.image.topics().filter(|topic| has_expired(backup, topic)));
@@ -142,6 +150,11 @@ impl ClusterRestore<'_> {
             restored.cluster_id,
             self.serve_flags(source, restore.node),
         ));
+        if header.token.is_some() && self.token_file.is_some() {
+            lines.push(
+                "if you have rotated the token since this backup, start the nodes with the current one".to_owned(),
+            );
+        }
         lines.join("\n")
     }
 

@@ -8,13 +8,16 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::{Topic, TopicConfig};
 use ouzel_client::{Admin, ClientError, NewTopic, TopicChange, TopicDescription};
 use ouzel_protocol::native::ImportRequest;
 use ouzel_protocol::units::{counted, human_bytes};
-use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionId, PartitionIndex, TopicId, batches};
-use ouzel_remote::{Backup, BackupSelector, BatchSink, BucketError, Faults, PartitionFault, read_committed};
+use ouzel_protocol::{Offset, OffsetSpec, PartitionId, PartitionIndex, TopicId, batches};
+use ouzel_remote::{
+    Backup, BackupSelector, BatchSink, BucketError, Faults, ListedBackup, PartitionFault, read_committed,
+};
 use serde_json::json;
 
 use super::args::RestoreArgs;
@@ -27,6 +30,10 @@ use crate::progress::Progress;
 
 /// The number of partitions that are restored concurrently.
 const PARTITION_COUNT_MAX: usize = 8;
+/// The number of preceding backups in which we look for an earlier topic with the same name.
+const NAMESAKE_SEARCH_COUNT: usize = 8;
+/// The suffix of the topic's restore setting once a run has been allowed to skip records.
+const LOSSY: &str = "/accept-loss";
 
 /// A running restore of one topic.
 struct TopicRestore<'a> {
@@ -74,12 +81,18 @@ pub(super) async fn run(source: &Source, args: &RestoreArgs, json: bool) -> Resu
     let Chosen { listed, backup, skipped: mut warnings } = choose(source, args, original, interrupted).await?;
     let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
     warnings.extend(self::warnings(&backup, topic, args));
+    if existing.is_none() && args.options.backup.is_none() {
+        warnings.extend(earlier_namesake(source, &listed, topic).await?);
+    }
 
-    let origin = format!("{}/{}/{original}", listed.label.number, listed.cluster);
-    ensure!(
-        interrupted.is_none_or(|interrupted| interrupted == origin),
-        "topic {name} is being restored from another backup or topic; delete it to start over"
-    );
+    // The numbers start again if all backups are deleted, so the time is part of a backup's identity.
+    let mut origin = format!("{}/{}/{}/{original}", listed.label.number, listed.label.time_ms, listed.cluster);
+    if let Some(interrupted) = interrupted {
+        warnings.extend(check_resumable(name, interrupted, &origin, args)?);
+    }
+    if args.accept_loss {
+        origin.push_str(LOSSY);
+    }
     if !json {
         let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
         let partitions = counted(topic.partitions.len(), "partition");
@@ -87,8 +100,9 @@ pub(super) async fn run(source: &Source, args: &RestoreArgs, json: bool) -> Resu
         warnings.iter().for_each(|warning| print_note(&format!("warning: {}", printable(warning))));
     }
 
-    if existing.is_some() && !args.config.is_empty() {
-        let configs = args.config.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+    if existing.is_some() {
+        let configs = args.config.iter().cloned().chain([(TopicConfig::RESTORE_SOURCE.to_owned(), origin.clone())]);
+        let configs = configs.map(|(key, value)| (key, Some(value)));
         admin.alter_topic(name, TopicChange::default().configs(configs.collect())).await?;
     }
 
@@ -132,6 +146,41 @@ fn restore_source(topic: &TopicDescription) -> Result<&str> {
     }
 }
 
+/// Checks that this run may continue an interrupted one. Returns a warning if that may have skipped records.
+fn check_resumable(name: &str, interrupted: &str, origin: &str, args: &RestoreArgs) -> Result<Option<String>> {
+    if interrupted == origin {
+        return Ok(None);
+    }
+    ensure!(
+        interrupted.strip_prefix(origin) == Some(LOSSY),
+        "topic {name} is being restored from another backup or topic; delete it to start over"
+    );
+
+    let warning = "the interrupted run had --accept-loss, so it may have skipped records that this run cannot list";
+    ensure!(args.accept_loss, "{warning}; delete topic {name} to start over, or continue with --accept-loss");
+    Ok(Some(warning.to_owned()))
+}
+
+/// Warns if the name belonged to another topic before, because a client may have recreated the one that was deleted.
+/// Reading every backup would take long, so this only looks at the few that precede the chosen one, and at the oldest.
+async fn earlier_namesake(source: &Source, chosen: &ListedBackup, topic: &Topic) -> Result<Option<String>> {
+    let mut earlier = source.select(None).await?;
+    earlier.retain(|listed| listed.label.number < chosen.label.number);
+    let oldest = earlier.pop();
+    for listed in earlier.into_iter().take(NAMESAKE_SEARCH_COUNT).chain(oldest) {
+        let Ok(backup) = listed.read(&source.bucket).await else { continue };
+        if backup.image.topic_named(&topic.name).is_some_and(|other| other.topic_id != topic.topic_id) {
+            return Ok(Some(format!(
+                "{} was deleted and created again, and this is the newer topic; {} has an earlier one, which you can \
+                 restore with --backup",
+                topic.name,
+                name_of(listed.label)
+            )));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the newest selected backup that has a topic, or the one that an interrupted restore has used.
 async fn choose(source: &Source, args: &RestoreArgs, name: &str, interrupted: Option<&str>) -> Result<Chosen> {
     let resumed = interrupted.and_then(|origin| origin.split('/').next()?.parse().ok()).map(BackupSelector::Number);
@@ -141,9 +190,10 @@ async fn choose(source: &Source, args: &RestoreArgs, name: &str, interrupted: Op
         rules.is_some_and(|rules| rules.tiering.is_backed_up && !rules.is_restoring)
     };
 
-    let chosen = source.choose(args.options.backup.or(resumed), has_topic).await?;
-    let chosen =
-        chosen.with_context(|| format!("no selected backup has the records of {name}; see `ouzel backup list`"))?;
+    let Some(chosen) = source.choose(args.options.backup.or(resumed), has_topic).await? else {
+        let advice = source.other_clusters().await.unwrap_or_else(|| "see `ouzel backup list`".to_owned());
+        bail!("no selected backup has the records of {name}; {advice}");
+    };
     let is_internal = chosen.backup.image.topic_named(name).is_some_and(|topic| topic.is_internal());
     ensure!(!is_internal, "{name} is an internal topic, which can only be restored with the whole cluster");
     Ok(chosen)
@@ -201,6 +251,9 @@ impl TopicRestore<'_> {
             ),
         }
 
+        // Settings are changed by name, so make sure that nobody has replaced the topic.
+        let current = self.admin.describe_topic(self.name).await.context(incomplete.clone())?;
+        ensure!(current.topic_id == self.topic_id, "topic {} was deleted during the restore", self.name);
         let change = TopicChange::default().configs(vec![(TopicConfig::RESTORE_SOURCE.to_owned(), None)]);
         self.admin.alter_topic(self.name, change).await.context(incomplete)?;
         Ok(losses)
@@ -209,18 +262,29 @@ impl TopicRestore<'_> {
 
 impl PartitionImport<'_> {
     async fn run(mut self) -> Result<(), Stop> {
-        let TopicRestore { source, admin, backup, name, .. } = *self.restore;
+        let TopicRestore { source, backup, .. } = *self.restore;
         read_committed(&source.bucket, backup, self.id, self.end, &mut self).await?;
+        if self.is_stopped() {
+            return Err(Stop::Loss);
+        }
 
         let start = backup.partitions[&self.id].start;
-        if start == Offset::ZERO {
-            return Ok(());
+        if start > Offset::ZERO {
+            self.import(Bytes::new(), start).await?;
         }
-        match admin.delete_records(name, &[(self.index, start)]).await {
-            // The start of a compacted topic cannot be moved. Its consumers skip the empty offsets anyway.
-            Err(error) if error.code() != Some(ErrorCode::PolicyViolation) => Err(Stop::Cluster(error)),
-            _ => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// Returns whether records are missing that the operator may still put back, so that the log must not go past them.
+    /// The read goes on all the same, to list every loss.
+    fn is_stopped(&self) -> bool {
+        !self.restore.accept_loss && self.restore.losses.borrow().contains(self.id)
+    }
+
+    async fn import(&self, batches: Bytes, log_start: Offset) -> Result<(), Stop> {
+        let TopicRestore { admin, name, topic_id, .. } = *self.restore;
+        let request = ImportRequest { topic_id, partition: self.index, previous_end: self.end, log_start, batches };
+        admin.import(name, &request).await.map_err(Stop::Cluster)
     }
 }
 
@@ -228,16 +292,14 @@ impl BatchSink for PartitionImport<'_> {
     type Error = Stop;
 
     async fn write(&mut self, run: Vec<u8>) -> Result<(), Stop> {
+        if self.is_stopped() {
+            return Ok(());
+        }
         let restore = self.restore;
-        let request = ImportRequest {
-            topic_id: restore.topic_id,
-            partition: self.index,
-            previous_end: self.end,
-            batches: run.into(),
-        };
-        restore.admin.import(restore.name, &request).await.map_err(Stop::Cluster)?;
+        let run = Bytes::from(run);
+        self.import(run.clone(), Offset::ZERO).await?;
 
-        for (header, batch) in batches(&request.batches).flatten() {
+        for (header, batch) in batches(&run).flatten() {
             self.end = header.end_offset();
             if !header.is_control() {
                 restore.record_count.update(|count| count + u64::from(header.record_count));
@@ -249,9 +311,8 @@ impl BatchSink for PartitionImport<'_> {
         Ok(())
     }
 
-    fn lose(&mut self, description: String) -> Result<(), Stop> {
+    fn lose(&mut self, description: String) {
         self.restore.losses.borrow_mut().add(self.id, description);
-        if self.restore.accept_loss { Ok(()) } else { Err(Stop::Loss) }
     }
 }
 

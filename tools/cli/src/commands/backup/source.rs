@@ -3,11 +3,13 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use ouzel_admin_api as api;
 use ouzel_bucket::StoreBucket;
 use ouzel_protocol::ClusterId;
-use ouzel_remote::{Backup, BackupLabel, BackupSelector, BucketError, CatalogError, ListedBackup, select_backups};
+use ouzel_remote::{
+    Backup, BackupLabel, BackupSelector, BucketError, CatalogError, ListedBackup, list_backups, select_backups,
+};
 use serde_json::{Value, json};
 
 use super::args::{RestoreOptions, SourceArgs};
@@ -42,9 +44,9 @@ impl Source {
             return Self::at(url, args.bucket.clone(), args.cluster);
         }
 
-        let body = args.port.http().await?.get("/api/v1/bucket").await;
-        let api::Bucket { url, endpoint, region, cluster_id, .. } =
-            parse(&body.context("cannot get the bucket from a running cluster (use --from to specify it)")?)?;
+        const NO_BUCKET: &str = "cannot get the bucket from a running cluster (use --from to specify it)";
+        let body = args.port.http().await.context(NO_BUCKET)?.get("/api/v1/bucket").await;
+        let api::Bucket { url, endpoint, region, cluster_id, .. } = parse(&body.context(NO_BUCKET)?)?;
         let given = args.bucket.clone();
         let flags = BucketArgs { endpoint: given.endpoint.or(endpoint), region: given.region.or(region), ..given };
         Self::at(&url, flags, args.cluster.or(cluster_id.as_deref().and_then(ClusterId::parse)))
@@ -65,11 +67,12 @@ impl Source {
     pub(super) async fn select(&self, selector: Option<BackupSelector>) -> Result<Vec<ListedBackup>> {
         match select_backups(&self.bucket, self.cluster, selector.unwrap_or_default()).await {
             Err(CatalogError::Bucket(error)) => Err(self.failure(&error)),
+            Err(CatalogError::NoBackup) => Err(anyhow!(self.no_backups().await)),
             selected => Ok(selected?),
         }
     }
 
-    /// Returns the first backup that is intact and wanted, or `None` if there are only unwanted ones.
+    /// Returns the first backup that is intact and wanted, or `None` if all of them are intact and unwanted.
     pub(super) async fn choose(
         &self,
         selector: Option<BackupSelector>,
@@ -77,7 +80,7 @@ impl Source {
     ) -> Result<Option<Chosen>> {
         let candidates = self.select(selector).await?;
         let mut damage = Vec::new();
-        for &listed in &candidates {
+        for listed in candidates {
             match listed.read(&self.bucket).await {
                 Ok(backup) if is_wanted(&backup) => {
                     let describe = |(label, error)| format!("skipped {}: {error}", name_of(label));
@@ -88,7 +91,32 @@ impl Source {
                 Err(error) => return Err(error.into()),
             }
         }
-        if damage.len() == candidates.len() { Err(damage.swap_remove(0).1.into()) } else { Ok(None) }
+        match damage.first() {
+            Some((label, error)) => {
+                bail!("cannot use {}: {error}; `ouzel backup list` shows the others", name_of(*label))
+            }
+            None => Ok(None),
+        }
+    }
+
+    /// Says that there are no backups, and where they may be instead.
+    pub(super) async fn no_backups(&self) -> String {
+        let Self { url, .. } = self;
+        let Some(cluster) = self.cluster else {
+            return format!(
+                "no backups found in {url}; the URL must be the cluster's remote.storage.url, with its prefix"
+            );
+        };
+        let advice = self.other_clusters().await.unwrap_or_else(|| "`ouzel backup create` makes one".to_owned());
+        format!("no backups of cluster {cluster} found in {url}; {advice}")
+    }
+
+    /// Points to the backups of other clusters, if there are any. After a restore, those are all the earlier backups.
+    pub(super) async fn other_clusters(&self) -> Option<String> {
+        let own = self.cluster?;
+        let backups = list_backups(&self.bucket, None).await.ok()?;
+        let other = backups.iter().filter(|backup| backup.cluster != own).max_by_key(|backup| backup.label.time_ms)?;
+        Some(format!("to use the backups of another cluster in the bucket, add --cluster={}", other.cluster))
     }
 
     /// Adds the remedy to the failure of a request.
