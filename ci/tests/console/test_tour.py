@@ -353,6 +353,8 @@ def test_the_browser_has_logged_no_error_and_contacted_no_other_host(browser):
     browser.listen()
     # The browser logs each refused request, and some checks send one.
     expected = ("topics/nothing", "groups/nothing", "/records - Failed", "topics/merged - Failed", "/api/v1/topics - Failed")
+    # This broker has no bucket, which the page of backups learns from a 404.
+    expected += ("/api/v1/bucket - Failed", "/api/v1/backups - Failed")
     errors = [text for level, text in browser.said if level in ("SEVERE", "WARNING") and not any(part in text for part in expected)]
     assert not errors, f"the console is quiet: {errors}"
     hosts = browser.hosts()
