@@ -4,10 +4,16 @@
 pub use crate::ids::{ShareSequence, ShareTicket};
 
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::native::Field;
 use crate::native::table::{choices, structures};
 
-/// The highest limit of a group for the unfinished records of a share partition (rule S8).
-pub const UNFINISHED_COUNT_MAX: u32 = 4000;
+/// The highest lock limit that a group can have (rule S8).
+pub const LOCK_COUNT_MAX: u32 = 4000;
+/// The most unfinished records that a share partition keeps track of, including those that wait for a retry or for
+/// their key (rule S8).
+pub const UNFINISHED_COUNT_MAX: u32 = 250_000;
+
+const _: () = assert!(UNFINISHED_COUNT_MAX as usize <= <UnfinishedRun as Field>::LIST_MAX);
 
 /// A member's verdict on a record, with its number on Kafka's wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::FromRepr)]
@@ -62,11 +68,29 @@ structures! {
     UnfinishedRun {
         first_offset: Offset;
         record_count: u32;
-        delivery_count: u16;
+        history: DeliveryHistory;
         /// The earliest time of the next delivery, in ms of the wall clock; 0 for any time.
         due_ms: i64;
         /// Set if the records only wait for their dead letters.
         archiving: Option<DeadCause>;
+    }
+
+    /// The earlier deliveries of a record. One that is under way does not count yet (rule S5).
+    #[derive(Copy, Default)]
+    DeliveryHistory {
+        /// The deliveries that count towards the group's limit.
+        failure_count: u16;
+        /// The deliveries that do not, because the worker closed and may never have started the record (rule S14).
+        return_count: u8;
+        /// Whether any delivery has ended without an acknowledgement (rule S15).
+        was_abandoned: bool;
+    }
+
+    /// The offsets from `start` up to, but not including, `end`.
+    #[derive(Copy)]
+    OffsetRange {
+        start: Offset;
+        end: Offset;
     }
 
     /// The records that have finished without an acceptance, since the last reset of a share partition.
@@ -81,7 +105,7 @@ structures! {
     }
 }
 
-/// A share partition as its coordinator stores it (rule S1).
+/// The main record of a share partition at its coordinator (rule S1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredShare {
     /// The ticket of the last load.
@@ -90,8 +114,24 @@ pub struct StoredShare {
     pub sequence: ShareSequence,
     /// The leader epoch of the last load. A load with a lower one is refused (rule S2).
     pub loader_epoch: LeaderEpoch,
-    /// The state of the last store. A load does not change it.
+    /// Whether the holder of the ticket may have locks that it has not stored yet (rule S16).
+    pub is_open: bool,
+    /// The state of the last store, without the runs that are in pages. A load does not change it.
     pub state: ShareState,
+    /// The pages that hold the earlier runs.
+    pub pages: PageIndex,
+}
+
+/// The pages that belong to a [`StoredShare`]. A page is a record of its own with a few dozen runs, so that a store only
+/// has to write the part of a large state that has changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PageIndex {
+    /// A bit for each page number that is in use, starting with the lowest bit of the first word.
+    pub numbers: Vec<u64>,
+    /// The wrapping sum of the pages' checksums, which reveals a page that a damaged log has lost.
+    pub checksum: u64,
+    /// The first offset in the pages, from which the group starts again after such a loss.
+    pub start_offset: Offset,
 }
 
 impl ShareState {
@@ -123,11 +163,24 @@ impl ShareState {
     /// limit. Check each state that comes from a disk or a peer.
     #[must_use]
     pub fn is_sound(&self) -> bool {
-        let end = self.unfinished.iter().try_fold(Offset::ZERO, |end, run| {
-            (run.record_count > 0 && (end..=Offset::MAX).contains(&run.first_offset)).then(|| run.end_offset())
-        });
         self.unfinished_count() <= u64::from(UNFINISHED_COUNT_MAX)
-            && end.is_some_and(|end| (end..=Offset::MAX).contains(&self.next_offset))
+            && end_of_runs(&self.unfinished).is_some_and(|end| (end..=Offset::MAX).contains(&self.next_offset))
+    }
+}
+
+/// Returns the offset after the last run, or `None` unless the runs have records and ascend without an overlap.
+#[must_use]
+pub fn end_of_runs(runs: &[UnfinishedRun]) -> Option<Offset> {
+    runs.iter().try_fold(Offset::ZERO, |end, run| {
+        (run.record_count > 0 && (end..=Offset::MAX).contains(&run.first_offset)).then(|| run.end_offset())
+    })
+}
+
+impl DeliveryHistory {
+    /// Returns the number of earlier deliveries.
+    #[must_use]
+    pub fn delivery_count(self) -> u16 {
+        self.failure_count.saturating_add(self.return_count.into())
     }
 }
 
@@ -136,6 +189,17 @@ impl UnfinishedRun {
     #[must_use]
     pub fn end_offset(&self) -> Offset {
         self.first_offset + u64::from(self.record_count)
+    }
+
+    /// Appends this run to a list, or extends the last run of the list if this one continues it.
+    pub fn push_to(self, runs: &mut Vec<Self>) {
+        let facts = |run: &Self| (run.history, run.due_ms, run.archiving);
+        match runs.last_mut() {
+            Some(last) if last.end_offset() == self.first_offset && facts(last) == facts(&self) => {
+                last.record_count += self.record_count;
+            }
+            _ => runs.push(self),
+        }
     }
 }
 
@@ -166,6 +230,6 @@ mod tests {
             assert!(!state(runs, 10).is_sound(), "{runs:?}");
         }
         let too_many: Vec<_> = (0..=u64::from(UNFINISHED_COUNT_MAX)).map(|offset| (offset, 1)).collect();
-        assert!(!state(&too_many, 10_000).is_sound() && !state(&[], u64::MAX).is_sound());
+        assert!(!state(&too_many, 1_000_000).is_sound() && !state(&[], u64::MAX).is_sound());
     }
 }

@@ -34,6 +34,7 @@ use super::error::GroupError;
 use super::ids::{GroupId, TopicName};
 use super::limits::{GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
 use super::offsets::{GroupOffsets, RetentionStart};
+use super::partition_set::TopicPartition;
 use super::record::GroupRecord;
 use super::request::{Caller, JoinRequest, LeavingMember, SyncRequest};
 use super::room::{MemoryHeadroom, MemoryRequester};
@@ -185,6 +186,8 @@ pub struct GroupCoordinator {
     ledgers: Ledgers,
     room: MemoryHeadroom,
     sweeps: VecDeque<Sweep>,
+    /// The share partitions that may have records waiting for their dead letters.
+    archiving: BTreeSet<(GroupId, TopicPartition)>,
     /// Time of the next search for expired offsets.
     expiry_at: MonotonicMs,
     /// Whether requests were refused since the last tick because the log accepted no records.
@@ -207,6 +210,7 @@ impl GroupCoordinator {
             ledgers: Ledgers::default(),
             room: MemoryHeadroom::default(),
             sweeps: VecDeque::new(),
+            archiving: BTreeSet::new(),
             expiry_at: MonotonicMs::NEVER,
             has_turned_away: false,
         }

@@ -55,8 +55,8 @@ pub use request::{
 };
 pub use room::{Footprint, MemoryHeadroom};
 pub use share::{
-    ShareCaller, ShareGroup, ShareGroupDescription, ShareMemberDescription, ShareRecord, ShareStarts,
-    ShareSubscription, TicketError,
+    Page, ShareCaller, ShareGroup, ShareGroupDescription, ShareMemberDescription, ShareRecord, ShareStarts,
+    ShareSubscription, StoredProgress, TicketError,
 };
 pub use subscription_pattern::{PatternMatcher, PatternMatches, SubscriptionPattern};
 pub use topics::{TopicView, Topics};

@@ -94,10 +94,13 @@ pub const SHARE_PARTITION_COUNT_MAX: usize = 10_000;
 pub const SHARE_SUBSCRIBED_COUNT_MAX: usize = 8_192;
 /// Number of partitions whose starts one heartbeat of a share group looks up.
 pub const SHARE_LOOKUP_COUNT_MAX: usize = 512;
-/// The lock limit of a share partition while its coordinator or its leader lacks memory (rule S13).
-pub const TIGHT_LOCK_COUNT_MAX: u32 = 32;
-/// Deliveries beyond a group's limit after which even the orderly close of a session ends a record (rule S14).
-pub const RETURN_COUNT_MAX: u16 = 20;
+/// The unfinished records that a share partition works on while its coordinator or its leader is short of memory
+/// (rule S13).
+pub const TIGHT_UNFINISHED_COUNT_MAX: u32 = 32;
+/// The partitions of one topic that each member of a share group gets, unless the group needs more to cover the topic.
+pub const SHARE_MEMBER_PARTITION_COUNT_MAX: usize = 64;
+/// The number of assigned partitions over all members of a share group, above which each member gets fewer.
+pub const SHARE_ASSIGNED_COUNT_MAX: usize = 4 * SHARE_SUBSCRIBED_COUNT_MAX;
 
 // The record of a group has the metadata of all members for one protocol, and their assignments. It must fit one batch.
 const _: () = assert!(GROUP_METADATA_BYTES_MAX + GROUP_ASSIGNMENT_BYTES_MAX < BATCH_BYTES_MAX);

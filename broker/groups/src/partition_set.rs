@@ -47,12 +47,6 @@ impl PartitionSet {
         self.0.chunk_by(|a, b| a.topic_id == b.topic_id).map(|chunk| (chunk[0].topic_id, chunk))
     }
 
-    /// Returns the partitions of one topic, in ascending order.
-    pub(crate) fn of_topic(&self, topic_id: TopicId) -> &[TopicPartition] {
-        let rest = &self.0[self.0.partition_point(|at| at.topic_id < topic_id)..];
-        &rest[..rest.partition_point(|at| at.topic_id == topic_id)]
-    }
-
     /// Returns the partitions that are in both sets.
     #[must_use]
     pub fn and(&self, other: &PartitionSet) -> PartitionSet {

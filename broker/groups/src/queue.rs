@@ -4,6 +4,8 @@
 //! that one member fetches from one node. The members and the stored state belong to the group's coordinator.
 
 mod acknowledgements;
+mod changes;
+mod lock_owner;
 mod partition;
 mod retries;
 mod runs;
@@ -11,10 +13,10 @@ mod session;
 mod stores;
 
 pub use acknowledgements::{AcknowledgeError, Acknowledgements};
+pub use lock_owner::LockOwner;
 pub use partition::{
-    AcquireRequest, AcquiredRange, BatchRecords, DeadRange, ListedRecord, LogBatch, SessionEnd, ShareFigures,
-    SharePartition, ShareStore,
+    AcquireRequest, Acquired, AcquiredRange, BatchRecords, Company, DeadRange, ListedRecord, LogBatch, SessionEnd,
+    ShareFigures, SharePartition, ShareStore,
 };
-pub use runs::LockOwner;
 pub use session::{SessionError, ShareSession};
 pub use stores::Receipt;

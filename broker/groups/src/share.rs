@@ -12,6 +12,8 @@ mod describe;
 mod heartbeat;
 mod loading;
 mod offsets;
+mod pages;
+mod progress;
 mod record;
 mod subscription;
 mod table;
@@ -22,21 +24,24 @@ use std::sync::Arc;
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_broker_core::heap_bytes;
-use ouzel_protocol::MetadataVersion;
 use ouzel_protocol::share::StoredShare;
+use ouzel_protocol::{MetadataVersion, PartitionIndex};
 
 pub use describe::{ShareGroupDescription, ShareMemberDescription};
 pub use heartbeat::ShareCaller;
 pub use offsets::ShareStarts;
+pub use pages::Page;
+pub use progress::StoredProgress;
 pub use record::ShareRecord;
 pub use subscription::ShareSubscription;
 use table::ShareTable;
 pub use tickets::TicketError;
+pub(crate) use tickets::partition_of;
 
 use crate::config::GroupConfig;
 use crate::effects::Effects;
 use crate::ids::{Generation, GroupId, MemberId};
-use crate::limits::MEMBER_MAPS_BYTES;
+use crate::limits::{MEMBER_MAPS_BYTES, SHARE_PARTITION_COUNT_MAX};
 use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::record::GroupRecord;
 use crate::room::MemoryHeadroom;
@@ -105,9 +110,29 @@ impl ShareGroup {
         self.table.len()
     }
 
-    /// Returns the partitions that have a state, in ascending order.
-    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartition, &Arc<StoredShare>)> {
-        self.table.partitions_after(None)
+    /// Returns the progress in each partition that has a state, in ascending order. Partitions that were added to a
+    /// topic later are included even if no member has started them yet, because their records are already waiting
+    /// (rule S6).
+    pub fn partitions(&self, topics: &dyn Topics) -> impl Iterator<Item = (TopicPartition, StoredProgress)> {
+        self.positions(topics).map(|at| (at, self.table.progress(at).unwrap_or_default()))
+    }
+
+    /// Returns the partitions that [`Self::partitions`] lists.
+    pub fn positions(&self, topics: &dyn Topics) -> impl Iterator<Item = TopicPartition> {
+        let all = self.table.topics().flat_map(move |(topic_id, first_count)| {
+            let topic = topics.name(topic_id).and_then(|name| topics.find(name));
+            let count = topic.map_or(0, |topic| topic.partition_count);
+            let added = first_count.min(count)..count;
+            let is_added = move |at: &TopicPartition| (first_count..count).contains(&at.partition.0);
+            let older = self.table.partitions_of(topic_id).filter(move |at| !is_added(at));
+            older.chain(added.map(move |index| TopicPartition { topic_id, partition: PartitionIndex(index) }))
+        });
+        all.take(2 * SHARE_PARTITION_COUNT_MAX)
+    }
+
+    /// Returns whether a partition has records that are waiting for their dead letters.
+    pub(crate) fn has_dead_letters(&self, at: TopicPartition) -> bool {
+        self.table.progress(at).is_some_and(|progress| progress.has_dead_letters())
     }
 
     /// Returns whether the limit of partitions or of memory keeps a subscribed partition from its start.
@@ -160,6 +185,18 @@ impl ShareGroup {
     fn bump(&mut self, effects: &mut Effects) {
         // The epoch 0 stands for a join.
         self.commit(ShareRecord::Group(Some(self.epoch.next().max(Generation(1)))), effects);
+    }
+
+    /// Replaces or removes the main record of a partition, and then removes the pages that no longer belong to it.
+    fn commit_partition(&mut self, at: TopicPartition, main: Option<StoredShare>, effects: &mut Effects) {
+        self.commit(ShareRecord::Partition(at, main.map(Arc::new)), effects);
+        self.remove_unused_pages(at, effects);
+    }
+
+    fn remove_unused_pages(&mut self, at: TopicPartition, effects: &mut Effects) {
+        for number in self.table.unused_pages(at) {
+            self.commit(ShareRecord::Page(at, number, None), effects);
+        }
     }
 
     /// Changes the state and writes the change, so that a load cannot differ from the events.

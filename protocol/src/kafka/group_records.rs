@@ -144,12 +144,14 @@ records! {
     RegularExpression: 16, RegularExpressionKey<'a> => RegularExpressionValue<'a>;
     /// A share group. Kafka does not have the kinds from 1000 on.
     ShareGroupMetadata: 1000, ConsumerGroupKey<'a> => ShareGroupMetadataValue;
-    /// The whole state of a share group in one partition (rule S1).
+    /// The state of a share group in one partition (rule S1).
     SharePartition: 1001, SharePartitionKey<'a> => SharePartitionValue<'a>;
     /// A member of a share group, with its subscription.
     ShareMember: 1002, ConsumerGroupMemberKey<'a> => ShareMemberValue<'a>;
     /// A topic that a share group reads.
     ShareTopic: 1003, ShareTopicKey<'a> => ShareTopicValue;
+    /// Some of the unfinished records of a large share partition.
+    SharePage: 1004, SharePageKey<'a> => SharePageValue<'a>;
 }
 
 fn read_key<'a, K: Field<'a>>(mut reader: Reader<'a>, name: &'static str) -> Result<K, DecodeError> {

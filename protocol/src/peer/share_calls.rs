@@ -5,13 +5,15 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::native::table::structures;
 use crate::native::{DecodeError, Field, Reader};
 use crate::offset_spec::OffsetSpec;
-use crate::share::{ShareKey, ShareSequence, ShareState, ShareTicket};
+use crate::share::{OffsetRange, ShareKey, ShareSequence, ShareState, ShareTicket};
 
 structures! {
     /// A leader's request for the state of a share partition. It fences all earlier writers (rule S2).
     LoadShareRequest: extensible {
         key: ShareKey;
         leader_epoch: LeaderEpoch;
+        /// Whether to refuse the load while the previous leader may still store its locks (rule S16).
+        awaits_close: bool;
     }
 
     /// The response to a [`LoadShareRequest`].
@@ -22,12 +24,19 @@ structures! {
         is_tight: bool;
     }
 
-    /// The whole new state of a share partition (rule S3). With the present sequence, it only checks the ticket.
+    /// The changes to a share partition (rule S3). With the current sequence, it only checks the ticket.
     StoreShareRequest: extensible {
         key: ShareKey;
         ticket: ShareTicket;
         sequence: ShareSequence;
+        /// The sequence of the last confirmed store. The changes apply to that state, or to any later one.
+        base: ShareSequence;
+        /// The offsets that have changed, in ascending order.
+        replaced: Vec<OffsetRange>;
+        /// The new state, with only the runs that lie in `replaced`.
         state: ShareState;
+        /// Whether the leader has given up its locks, and will deliver nothing more (rule S16).
+        is_closed: bool;
     }
 
     /// An offset of a partition.
@@ -77,17 +86,18 @@ impl Field for OffsetSpec {
 mod tests {
     use super::*;
     use crate::native::testing::check_golden_field;
-    use crate::share::{DeadCause, ShareTotals, UnfinishedRun};
+    use crate::share::{DeadCause, DeliveryHistory, ShareTotals, UnfinishedRun};
     use crate::{PartitionIndex, TopicId};
 
     const KEY: &str = "0100 67 02000000000000000000000000000000 03000000";
     const TICKET: &str = "0a00000000000000";
-    const STATE: &str = "04000000 0900000000000000 01000000 0500000000000000 02000000 0300 0600000000000000 01 02 \
+    const STATE: &str = "04000000 0900000000000000 01000000 0500000000000000 02000000 0300 01 01 0600000000000000 01 02 \
                          0100000000000000 0200000000000000 0300000000000000";
 
     fn state() -> ShareState {
         let archiving = Some(DeadCause::Exhausted);
-        let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, delivery_count: 3, due_ms: 6, archiving };
+        let history = DeliveryHistory { failure_count: 3, return_count: 1, was_abandoned: true };
+        let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, history, due_ms: 6, archiving };
         let totals = ShareTotals { dead_count: 1, expired_count: 2, expired_at_ms: 3 };
         ShareState { leader_epoch: LeaderEpoch(4), next_offset: Offset(9), unfinished: vec![run], totals }
     }
@@ -96,10 +106,20 @@ mod tests {
     fn calls_have_their_golden_bytes() {
         let key = ShareKey { group: "g".into(), topic_id: TopicId(2), partition: PartitionIndex(3) };
         let ticket = ShareTicket(10);
-        let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4) };
-        let store = StoreShareRequest { key, ticket, sequence: ShareSequence(11), state: state() };
-        check_golden_field(&load, &format!("1b000000 {KEY} 04000000"));
-        check_golden_field(&store, &format!("67000000 {KEY} {TICKET} 0b00000000000000 {STATE}"));
+        let load = LoadShareRequest { key: key.clone(), leader_epoch: LeaderEpoch(4), awaits_close: true };
+        let store = StoreShareRequest {
+            key,
+            ticket,
+            sequence: ShareSequence(11),
+            base: ShareSequence(10),
+            replaced: vec![OffsetRange { start: Offset(1), end: Offset(9) }],
+            state: state(),
+            is_closed: false,
+        };
+        let replaced = "01000000 0100000000000000 0900000000000000";
+        check_golden_field(&load, &format!("1c000000 {KEY} 04000000 01"));
+        let golden = format!("86000000 {KEY} {TICKET} 0b00000000000000 0a00000000000000 {replaced} {STATE} 00");
+        check_golden_field(&store, &golden);
         check_golden_field(&OffsetSpec::Earliest, "feffffffffffffff");
         check_golden_field(&OffsetSpec::Timestamp(7), "0700000000000000");
         check_golden_field(&DeadLetterBatch(vec![1, 2]), "02000000 0102");
@@ -109,7 +129,7 @@ mod tests {
     fn responses_have_their_golden_bytes() {
         let loaded = LoadedShare { ticket: ShareTicket(10), state: state(), is_tight: true };
         let found = FoundOffset { offset: Offset(9), leader_epoch: LeaderEpoch(4) };
-        check_golden_field(&loaded, &format!("49000000 {TICKET} {STATE} 01"));
+        check_golden_field(&loaded, &format!("4b000000 {TICKET} {STATE} 01"));
         check_golden_field(&found, "0c000000 0900000000000000 04000000");
     }
 }

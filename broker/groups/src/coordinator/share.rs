@@ -18,7 +18,9 @@ use crate::error::GroupError;
 use crate::ids::GroupId;
 use crate::partition_set::TopicPartition;
 use crate::room::MemoryRequester;
-use crate::share::{ShareCaller, ShareContext, ShareGroup, ShareRecord, ShareStarts, TicketError};
+use crate::share::{
+    ShareCaller, ShareContext, ShareGroup, ShareRecord, ShareStarts, StoredProgress, TicketError, partition_of,
+};
 
 impl GroupCoordinator {
     /// Returns a share group; `None` if the group does not exist, or is of another kind.
@@ -93,7 +95,7 @@ impl GroupCoordinator {
         (group.map_or(Ok(None), |group| group.load(&self.room, request, drawn, &mut effects)), effects)
     }
 
-    /// Stores the state that the leader of a partition has for a group (rule S3). Returns whether memory is tight.
+    /// Stores the changes that the leader of a partition has for a group (rule S3). Returns whether memory is tight.
     pub fn store_share(&mut self, request: &StoreShareRequest) -> (Result<bool, TicketError>, Effects) {
         let group_id = request.key.group.as_str();
         self.charge_group(group_id, false);
@@ -101,10 +103,38 @@ impl GroupCoordinator {
         let group = self.groups.get_mut(group_id).and_then(Group::as_share).ok_or(TicketError::Fenced);
         let outcome = group.and_then(|group| group.store(&self.room, request, &mut effects));
         self.recount(group_id);
+
+        let at = partition_of(&request.key);
+        if self.share_group(group_id).is_some_and(|group| group.has_dead_letters(at)) {
+            self.archiving.insert((group_id.into(), at));
+        }
         (outcome, effects)
     }
 
+    /// Returns the share partitions with records that are waiting for their dead letters. A new leader only loads a
+    /// share partition when it is asked to, which no worker may be there to do (rule S11).
+    pub fn awaiting_dead_letters(&mut self) -> Vec<(GroupId, TopicPartition)> {
+        let mut archiving = std::mem::take(&mut self.archiving);
+        archiving.retain(|(id, at)| self.share_group(id.as_str()).is_some_and(|group| group.has_dead_letters(*at)));
+        self.archiving = archiving;
+        self.archiving.iter().cloned().collect()
+    }
+
+    /// Returns the progress of a share group in each of its partitions, as [`ShareGroup::partitions`] does.
+    pub fn share_progress(&self, group_id: &str) -> Option<Vec<(TopicPartition, StoredProgress)>> {
+        Some(self.share_group(group_id)?.partitions(&*self.topics).collect())
+    }
+
     pub(super) fn apply_share(&mut self, group_id: &GroupId, record: ShareRecord) {
+        let (at, runs) = match &record {
+            ShareRecord::Partition(at, Some(main)) => (Some(*at), &main.state.unfinished[..]),
+            ShareRecord::Page(at, _, Some(page)) => (Some(*at), &page[..]),
+            _ => (None, &[][..]),
+        };
+        if runs.iter().any(|run| run.archiving.is_some()) {
+            self.archiving.extend(at.map(|at| (group_id.clone(), at)));
+        }
+
         if self.share_group(group_id.as_str()).is_none() {
             if record.is_tombstone() {
                 return;

@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use ouzel_protocol::Offset;
-use ouzel_protocol::share::{AcknowledgeType, UNFINISHED_COUNT_MAX};
+use ouzel_protocol::share::{AcknowledgeType, LOCK_COUNT_MAX};
 
 /// Largest number of types in the acknowledgements for one partition. A member may repeat acknowledgements that were
 /// stored already, so this is more than it can have locks.
-const TYPE_COUNT_MAX: usize = 4 * UNFINISHED_COUNT_MAX as usize;
+const TYPE_COUNT_MAX: usize = 4 * LOCK_COUNT_MAX as usize;
 
 /// Acknowledged offsets in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,8 +11,8 @@
 //! BackingOff <----------+     +-------------> Archiving
 //! ```
 //!
-//! A group without a back-off skips `BackingOff`, and one without dead letters skips `Archiving`. No event visits more
-//! than the unfinished records and the batches that it is given.
+//! A group without a back-off skips `BackingOff`, and one without dead letters skips `Archiving`. Apart from a load and
+//! a change of the settings, no event visits the records that are only waiting.
 
 mod acknowledging;
 mod acquiring;
@@ -23,17 +23,19 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use acknowledging::{DeadRange, SessionEnd};
-pub use acquiring::{AcquireRequest, AcquiredRange};
+pub use acquiring::{AcquireRequest, Acquired, AcquiredRange, Company};
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_broker_core::{GroupRules, ShareRules};
-use ouzel_protocol::share::{ShareTicket, ShareTotals};
+use ouzel_protocol::share::{ShareTicket, ShareTotals, UNFINISHED_COUNT_MAX};
 use ouzel_protocol::{LeaderEpoch, Offset};
 pub use reading::{BatchRecords, ListedRecord, LogBatch};
 pub use storing::ShareStore;
 
+use super::changes::Changes;
 use super::retries;
-use super::runs::{Runs, State, count_of};
+use super::runs::{Key, Runs, State, count_of};
 use super::stores::{Receipt, Stores};
+use crate::limits::TIGHT_UNFINISHED_COUNT_MAX;
 
 /// A share partition under one ticket. If the coordinator refuses the ticket or the leader epoch ends, the leader drops
 /// the value with its locks (rule S5).
@@ -43,6 +45,8 @@ pub struct SharePartition {
     leader_epoch: LeaderEpoch,
     rules: ShareRules,
     keeps_dead_letters: bool,
+    /// The number of unfinished records that the partition works on, which is low while memory is tight (rule S13).
+    unfinished_count_max: u32,
     /// The unfinished records below `read_end`. All other offsets below it are finished.
     runs: Runs,
     /// The first offset that the state does not cover yet.
@@ -54,9 +58,16 @@ pub struct SharePartition {
     log_start: Offset,
     /// The time until which the batch at `read_end` is too young.
     delayed_until: Option<MonotonicMs>,
-    /// No timer ends before this time.
-    deadline: MonotonicMs,
+    /// Set after the delivery of suspects, so that they take turns with healthy records.
+    is_healthy_turn: bool,
+    /// Set once the locks have been given up for the next leader (rule S16).
+    is_closed: bool,
     stores: Stores,
+    /// The changes for the next store, and those of the store in flight.
+    unsent: Changes,
+    in_flight: Changes,
+    /// The offset from which no record has a history that needs storing.
+    history_end: Offset,
     totals: ShareTotals,
 }
 
@@ -81,26 +92,34 @@ impl SharePartition {
         }
     }
 
-    /// Returns the time of the next [`tick`](Self::tick). That tick may find nothing to do.
+    /// Limits the work to the first few unfinished records while memory is tight, or lifts that limit (rule S13).
+    pub fn set_tight(&mut self, is_tight: bool) {
+        self.unfinished_count_max = if is_tight { TIGHT_UNFINISHED_COUNT_MAX } else { UNFINISHED_COUNT_MAX };
+    }
+
+    /// Returns the time of the next [`tick`](Self::tick).
     pub fn deadline(&self) -> MonotonicMs {
-        self.deadline
+        let timer = self.runs.next_timer().map(|(time, ..)| time);
+        timer.into_iter().chain(self.delayed_until).min().unwrap_or(MonotonicMs::NEVER)
     }
 
     /// Ends the locks, the back-offs and the delay that are due.
     pub fn tick(&mut self, now: Now) {
-        if now.monotonic < self.deadline {
-            return;
-        }
-        self.expire_locks(now);
-
         self.delayed_until.take_if(|until| *until <= now.monotonic);
-        self.deadline = self.delayed_until.unwrap_or(MonotonicMs::NEVER);
-        for (_, run) in self.runs.iter_mut() {
-            if matches!(run.state, State::BackingOff { until } if until <= now.monotonic) {
-                run.state = State::Available;
+        while let Some((time, offsets, run)) = self.runs.next_timer()
+            && time <= now.monotonic
+        {
+            if matches!(run.state, State::Acquired { .. }) {
+                self.expire_lock(offsets, now);
+            } else {
+                self.runs.update(offsets, |_, run| run.state = State::Available);
             }
-            self.deadline = self.deadline.min(run.deadline());
         }
+    }
+
+    /// Returns the number of records that have been given up since the last reset.
+    pub fn dead_count(&self) -> u64 {
+        self.totals.dead_count
     }
 
     /// Returns the first unfinished offset.
@@ -115,8 +134,8 @@ impl SharePartition {
             let figure = match run.state {
                 State::Acquired { .. } => &mut figures.locked,
                 State::Archiving { .. } => &mut figures.archiving,
-                State::Available | State::BackingOff { .. } if run.failure_count > 0 => &mut figures.retrying,
-                State::Available if run.is_blocked => &mut figures.key_blocked,
+                State::Available | State::BackingOff { .. } if run.history.failure_count > 0 => &mut figures.retrying,
+                State::Available if run.is_blocked() => &mut figures.key_blocked,
                 _ => continue,
             };
             *figure += count_of(&offsets);
@@ -131,31 +150,48 @@ impl SharePartition {
 
     /// Takes new settings, and ends the waits that they would not have caused.
     fn apply(&mut self, rules: &GroupRules, now: Now) {
-        self.rules = rules.share;
+        let was_ordered = std::mem::replace(&mut self.rules, rules.share).is_ordered_by_key;
         self.keeps_dead_letters = rules.dead_letters.is_some();
         if !self.keeps_dead_letters {
             self.archived(self.covered());
         }
 
-        let latest_due = now.monotonic.after(retries::backoff_ms_max(&self.rules));
-        for (_, run) in self.runs.iter_mut() {
-            run.is_blocked = false;
+        let new_key = (was_ordered != self.needs_keys()).then(|| self.unknown_key());
+        if new_key.is_some() {
+            // The coordinator has to know whether the next leader should wait for our locks (rule S16).
+            self.stores.note_change();
+        }
+
+        let latest_due = now.monotonic.after(retries::wait_ms_max(&self.rules));
+        self.runs.update(self.covered(), |_, run| {
+            run.key = new_key.unwrap_or(run.key);
+            run.is_suspect = retries::is_suspect(&self.rules, run.history);
             if let State::BackingOff { until } = &mut run.state {
                 *until = latest_due.min(*until);
             }
-        }
-        self.order_keys();
+        });
 
         self.delayed_until = None;
-        self.deadline = now.monotonic;
         self.tick(now);
     }
 
-    /// Decides anew which records wait for their keys. Call it after records were added, removed or read.
-    fn order_keys(&mut self) {
-        if self.rules.is_ordered_by_key {
-            self.runs.block_repeated_keys();
-        }
+    /// Returns the key of a record that no read has listed.
+    fn unknown_key(&self) -> Key {
+        if self.needs_keys() { Key::Unread } else { Key::None }
+    }
+
+    /// Notes that the stored form of some offsets has changed. Returns the store that will have the change.
+    fn note_change(&mut self, offsets: Range<Offset>) -> Receipt {
+        // The unfinished records before these offsets are now part of the stored state too.
+        self.unsent.add(offsets.start.min(self.history_end)..offsets.end);
+        self.history_end = self.history_end.max(offsets.end);
+        self.stores.note_change()
+    }
+
+    /// Returns the number of further records that workers may lock (rule S8).
+    fn lock_room(&self) -> u64 {
+        let used = self.runs.active_count() + self.unsent.failed_count + self.in_flight.failed_count;
+        if self.is_closed { 0 } else { u64::from(self.rules.lock_count_max).saturating_sub(used) }
     }
 
     fn covered(&self) -> Range<Offset> {

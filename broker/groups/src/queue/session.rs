@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use ouzel_protocol::crc::crc32c;
+
 use crate::ids::{GroupId, MemberId};
 use crate::partition_set::TopicPartition;
 
@@ -15,8 +17,8 @@ pub struct ShareSession {
     /// The epoch of the next request.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
-    /// The partition with which the last turn began.
-    first: Option<TopicPartition>,
+    /// The point at which the next turn begins. It is `None` before the first turn.
+    next: Option<Bound<TopicPartition>>,
 }
 
 /// The reason why a request does not continue a session.
@@ -37,7 +39,7 @@ impl ShareSession {
 
     /// Opens a session without partitions.
     pub fn open(group: &str, member: &str) -> Self {
-        Self { group: group.into(), member: member.into(), epoch: 1, partitions: BTreeSet::new(), first: None }
+        Self { group: group.into(), member: member.into(), epoch: 1, partitions: BTreeSet::new(), next: None }
     }
 
     /// Returns the group.
@@ -90,10 +92,20 @@ impl ShareSession {
     /// Returns the partitions for a fetch. Each turn begins one partition later, so a backlog starves no other one.
     pub fn next_turn(&mut self) -> impl Iterator<Item = TopicPartition> {
         let partitions = &self.partitions;
-        let later = (self.first.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        // Workers that close after each job must not all begin with the same partition.
+        let first = self.next.or_else(|| {
+            let position = (crc32c(self.member.as_str().as_bytes()) as usize).checked_rem(partitions.len())?;
+            partitions.iter().nth(position).copied().map(Bound::Included)
+        });
+        let later = (first.unwrap_or(Bound::Unbounded), Bound::Unbounded);
         let turn = partitions.range(later).chain(partitions).take(partitions.len()).copied();
-        self.first = turn.clone().next();
+        self.next = turn.clone().next().map(Bound::Excluded);
         turn
+    }
+
+    /// Makes the next turn begin with a partition that this one could not serve yet.
+    pub fn resume_at(&mut self, partition: TopicPartition) {
+        self.next = Some(Bound::Included(partition));
     }
 }
 
@@ -123,6 +135,7 @@ mod tests {
         for index in 0..3 {
             session.add(TopicPartition { topic_id: TopicId(1), partition: PartitionIndex(index) });
         }
+        session.resume_at(TopicPartition { topic_id: TopicId(1), partition: PartitionIndex(0) });
         for expected in [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 1, 2]] {
             assert!(session.next_turn().map(|at| at.partition.0).eq(expected));
         }

@@ -20,6 +20,8 @@ pub struct Receipt(u64);
 #[derive(Debug, Default)]
 pub(super) struct Stores {
     sequence: u64,
+    /// The sequence of the last call that has succeeded.
+    confirmed_sequence: u64,
     /// Whether the state has changed since the last call began.
     has_changes: bool,
     is_in_flight: bool,
@@ -57,6 +59,10 @@ impl Stores {
         self.is_confirmed(self.wanted)
     }
 
+    pub(super) fn confirmed_sequence(&self) -> ShareSequence {
+        ShareSequence(self.confirmed_sequence)
+    }
+
     /// Returns the time of the next call.
     pub(super) fn deadline(&self) -> MonotonicMs {
         if self.is_in_flight {
@@ -83,6 +89,7 @@ impl Stores {
         assert!(self.is_in_flight, "only a store in flight succeeds");
         self.is_in_flight = false;
         self.confirmed = self.begun;
+        self.confirmed_sequence = self.sequence;
     }
 
     pub(super) fn fail(&mut self, now: MonotonicMs) {

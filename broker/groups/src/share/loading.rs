@@ -1,15 +1,16 @@
-//! The step from records to a share group, and back. Decides nothing. Lives on the shard that owns the group.
+//! The step from records to a share group, and back. Lives on the shard that owns the group.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use ouzel_broker_core::coordination::MonotonicMs;
+use ouzel_protocol::share::{ShareState, StoredShare};
 
 use super::record::ShareRecord;
 use super::{Member, ShareGroup};
 use crate::effects::Effects;
 use crate::ids::{Generation, MemberId};
-use crate::partition_set::PartitionSet;
+use crate::partition_set::{PartitionSet, TopicPartition};
 use crate::record::GroupRecord;
 
 impl ShareGroup {
@@ -34,6 +35,7 @@ impl ShareGroup {
             ShareRecord::Member(member_id, None) => drop(self.members.remove(&member_id)),
             ShareRecord::Topic(topic_id, first_count) => self.table.set_topic(topic_id, first_count),
             ShareRecord::Partition(at, stored) => self.table.set(at, stored),
+            ShareRecord::Page(at, number, page) => self.table.set_page(at, number, page),
         }
     }
 
@@ -43,10 +45,31 @@ impl ShareGroup {
         if !self.is_vacant() {
             self.bump(effects);
         }
+        self.table.paged_partitions().into_iter().for_each(|at| self.check_pages(at, effects));
+    }
+
+    /// Removes the pages of a store that did not finish. If a damaged log has lost a page, we no longer know which
+    /// records are unfinished, so the partition starts again at its start offset (rule S1).
+    fn check_pages(&mut self, at: TopicPartition, effects: &mut Effects) {
+        self.remove_unused_pages(at, effects);
+        let Some(progress) = self.table.progress(at) else { return };
+        let pages = progress.pages.as_deref().cloned().unwrap_or_default();
+        if pages.match_index(&progress.main.pages) && progress.to_state().is_sound() {
+            return;
+        }
+
+        let StoredShare { loader_epoch, state, pages: index, .. } = &*progress.main;
+        let next_offset = index.start_offset.min(state.start_offset());
+        let state = ShareState { next_offset, unfinished: Vec::new(), ..*state };
+        self.commit_partition(
+            at,
+            Some(StoredShare { loader_epoch: *loader_epoch, state, ..Default::default() }),
+            effects,
+        );
     }
 
     /// Returns the records from which the group can be loaded: all, or those behind the key of `last`. Their order is
-    /// members, partitions, topics, and the group itself.
+    /// members, partitions, pages, topics, and the group itself.
     pub(crate) fn records_after(&self, last: Option<&ShareRecord>) -> impl Iterator<Item = ShareRecord> {
         let members_from = match last {
             None => Some(Bound::Unbounded),
@@ -59,6 +82,11 @@ impl ShareGroup {
             Some(ShareRecord::Partition(at, _)) => Some(self.table.partitions_after(Some(*at))),
             Some(_) => None,
         };
+        let pages = match last {
+            None | Some(ShareRecord::Member(..) | ShareRecord::Partition(..)) => Some(self.table.pages_after(None)),
+            Some(ShareRecord::Page(at, number, _)) => Some(self.table.pages_after(Some((*at, *number)))),
+            Some(_) => None,
+        };
         let topics = self.table.topics().filter(move |(topic_id, _)| match last {
             Some(ShareRecord::Topic(last, _)) => topic_id > last,
             last => !matches!(last, Some(ShareRecord::Group(_))),
@@ -67,9 +95,11 @@ impl ShareGroup {
 
         let members = members.into_iter().flatten();
         let partitions = partitions.into_iter().flatten();
+        let pages = pages.into_iter().flatten();
         members
             .map(|(member_id, member)| ShareRecord::Member(member_id.clone(), Some(Arc::clone(&member.subscription))))
             .chain(partitions.map(|(at, stored)| ShareRecord::Partition(at, Some(Arc::clone(stored)))))
+            .chain(pages.map(|(at, number, page)| ShareRecord::Page(at, number, Some(Arc::clone(page)))))
             .chain(topics.map(|(topic_id, first_count)| ShareRecord::Topic(topic_id, Some(first_count))))
             .chain(own)
     }

@@ -2,7 +2,6 @@
 //! on the shard that owns the group.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use ouzel_broker_core::ShareStart;
 use ouzel_protocol::peer::FoundOffset;
@@ -48,7 +47,7 @@ impl ShareGroup {
         let gone: Vec<_> = self.table.topics().map(|(topic_id, _)| topic_id).filter(|id| is_gone(*id)).collect();
         for &topic_id in &gone {
             let partitions: Vec<_> = self.table.partitions_of(topic_id).collect();
-            partitions.into_iter().for_each(|at| self.commit(ShareRecord::Partition(at, None), effects));
+            partitions.into_iter().for_each(|at| self.commit_partition(at, None, effects));
             self.commit(ShareRecord::Topic(topic_id, None), effects);
         }
         if !gone.is_empty() && !self.is_vacant() {
@@ -126,7 +125,7 @@ impl ShareGroup {
         let new_count = starts.keys().filter(|at| self.table.get(**at).is_none()).count();
         check_partition_count(self.table.len() + new_count)?;
         // The last part of the memory is left for the growth of the states that exist.
-        ctx.room.grow_group(MemoryRequester::Newcomer, new_count * ShareTable::bytes_of(&ShareState::default()))?;
+        ctx.room.grow_group(MemoryRequester::Newcomer, new_count * ShareTable::EMPTY_BYTES)?;
 
         let record_count = effects.records.len();
         for (&at, start) in starts {
@@ -138,7 +137,7 @@ impl ShareGroup {
             }
             let state = ShareState::starting_at(start.offset, start.leader_epoch);
             let stored = StoredShare { loader_epoch: start.leader_epoch, state, ..StoredShare::default() };
-            self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
+            self.commit_partition(at, Some(stored), effects);
         }
         Ok(effects.records.len() > record_count)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ouzel_protocol::TopicId;
 use ouzel_protocol::share::StoredShare;
 
+use super::pages::Page;
 use super::subscription::ShareSubscription;
 use crate::ids::{Generation, MemberId};
 use crate::partition_set::TopicPartition;
@@ -18,14 +19,23 @@ pub enum ShareRecord {
     Member(MemberId, Option<Arc<ShareSubscription>>),
     /// The number of partitions that a topic had when the group began to read it; 0 if a member waited for it.
     Topic(TopicId, Option<u32>),
-    /// The whole state of the group in one partition (rule S1).
+    /// The state of the group in one partition (rule S1).
     Partition(TopicPartition, Option<Arc<StoredShare>>),
+    /// A numbered page with more of its unfinished records.
+    Page(TopicPartition, u16, Option<Page>),
 }
 
 impl ShareRecord {
     /// Returns whether the record removes its key.
     pub fn is_tombstone(&self) -> bool {
-        matches!(self, Self::Group(None) | Self::Member(_, None) | Self::Topic(_, None) | Self::Partition(_, None))
+        matches!(
+            self,
+            Self::Group(None)
+                | Self::Member(_, None)
+                | Self::Topic(_, None)
+                | Self::Partition(_, None)
+                | Self::Page(_, _, None)
+        )
     }
 
     /// Returns the tombstone for the key of this record.
@@ -35,6 +45,7 @@ impl ShareRecord {
             Self::Member(member_id, _) => Self::Member(member_id, None),
             Self::Topic(topic_id, _) => Self::Topic(topic_id, None),
             Self::Partition(at, _) => Self::Partition(at, None),
+            Self::Page(at, number, _) => Self::Page(at, number, None),
         }
     }
 
@@ -44,6 +55,7 @@ impl ShareRecord {
         let row_count = match self {
             Self::Member(_, Some(subscription)) => subscription.topics.len(),
             Self::Partition(_, Some(stored)) => stored.state.unfinished.len(),
+            Self::Page(_, _, Some(page)) => page.len(),
             _ => 0,
         };
         1 + row_count / ROWS_PER_RECORD

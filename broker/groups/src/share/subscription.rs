@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ouzel_broker_core::heap_bytes;
 
 use crate::ids::TopicName;
-use crate::limits::MEMBER_BYTES;
+use crate::limits::{MEMBER_BYTES, SHARE_MEMBER_PARTITION_COUNT_MAX};
 use crate::partition_set::TopicPartition;
 
 /// The topics that a member reads, and the client behind the member.
@@ -24,12 +24,14 @@ impl ShareSubscription {
         self.topics.binary_search_by_key(&name, TopicName::as_str).is_ok()
     }
 
-    /// Returns the memory of a member with this subscription, and with one partition of each topic. Any further
-    /// partition has no other member, and counts with its state.
+    /// Returns the memory of a member with this subscription, and with a full window of each topic. Any further
+    /// partition counts with its state.
     pub(super) fn bytes(&self, member_id: &str) -> usize {
         let texts = [member_id, self.rack_id.as_deref().unwrap_or_default(), &self.client_id, &self.client_host];
         let texts = texts.into_iter().chain(self.topics.iter().map(TopicName::as_str));
         let text_bytes: usize = texts.map(|text| heap_bytes(text.len())).sum();
-        MEMBER_BYTES + text_bytes + self.topics.len() * size_of::<(TopicName, TopicPartition)>()
+        MEMBER_BYTES
+            + text_bytes
+            + self.topics.len() * size_of::<(TopicName, [TopicPartition; SHARE_MEMBER_PARTITION_COUNT_MAX])>()
     }
 }

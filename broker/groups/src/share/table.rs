@@ -4,38 +4,50 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ouzel_protocol::share::{ShareState, StoredShare, UNFINISHED_COUNT_MAX, UnfinishedRun};
+use ouzel_protocol::share::{LOCK_COUNT_MAX, StoredShare, UnfinishedRun};
 use ouzel_protocol::{PartitionIndex, TopicId};
 
-use crate::limits::TIGHT_LOCK_COUNT_MAX;
+use super::pages::{Page, Pages, is_used};
+use super::progress::StoredProgress;
+use crate::limits::TIGHT_UNFINISHED_COUNT_MAX;
 use crate::partition_set::TopicPartition;
 
 /// Memory of the first node in each map.
 const MAPS_BYTES: usize = 1_024;
 /// Memory of a partition without its runs: its state, its entries in both maps, and its place in an assignment.
 const PARTITION_BYTES: usize = 384;
+/// Memory of a run, with its part of a small page and of that page's entries in two maps.
+const RUN_BYTES: usize = size_of::<UnfinishedRun>() + 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ShareTable {
     /// The number of partitions that each topic had when the group began to read it.
     first_counts: BTreeMap<TopicId, u32>,
     partitions: BTreeMap<TopicPartition, Arc<StoredShare>>,
+    pages: BTreeMap<TopicPartition, Arc<Pages>>,
     partition_bytes: usize,
 }
 
 impl ShareTable {
-    /// The most that one store can add.
-    pub(super) const GROWTH_BYTES_MAX: usize = UNFINISHED_COUNT_MAX as usize * size_of::<UnfinishedRun>();
+    /// The most that one store usually adds.
+    pub(super) const GROWTH_BYTES_MAX: usize = LOCK_COUNT_MAX as usize * RUN_BYTES;
+    /// The memory of a partition without unfinished records.
+    pub(super) const EMPTY_BYTES: usize = PARTITION_BYTES + TIGHT_UNFINISHED_COUNT_MAX as usize * RUN_BYTES;
 
-    /// Returns the memory of a partition with this state. Each record within the tight lock limit counts as a run, so
-    /// no work on these records adds memory (rule S13).
-    pub(super) fn bytes_of(state: &ShareState) -> usize {
+    /// Returns the memory of a partition with `run_count` runs, of which it only looks at the first few. Each record
+    /// within the tight limit counts as a run, so no work on these records adds memory (rule S13).
+    pub(super) fn bytes_of<'a>(runs: impl Iterator<Item = &'a UnfinishedRun>, run_count: usize) -> usize {
         let mut record_count = 0;
-        let later = state.unfinished.iter().skip_while(|run| {
+        let prepaid = runs.take_while(|run| {
             record_count += u64::from(run.record_count);
-            record_count <= u64::from(TIGHT_LOCK_COUNT_MAX)
+            record_count <= u64::from(TIGHT_UNFINISHED_COUNT_MAX)
         });
-        PARTITION_BYTES + (TIGHT_LOCK_COUNT_MAX as usize + later.count()) * size_of::<UnfinishedRun>()
+        Self::EMPTY_BYTES + (run_count - prepaid.count()) * RUN_BYTES
+    }
+
+    /// Returns the memory of a partition, or 0 if it has no main record.
+    pub(super) fn bytes_at(&self, at: TopicPartition) -> usize {
+        self.progress(at).map_or(0, |progress| Self::bytes_of(progress.runs(), progress.run_count()))
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -49,6 +61,37 @@ impl ShareTable {
 
     pub(super) fn get(&self, at: TopicPartition) -> Option<&Arc<StoredShare>> {
         self.partitions.get(&at)
+    }
+
+    pub(super) fn progress(&self, at: TopicPartition) -> Option<StoredProgress> {
+        Some(StoredProgress { main: Arc::clone(self.get(at)?), pages: self.pages.get(&at).cloned() })
+    }
+
+    /// Returns the partitions that have pages, or should have some.
+    pub(super) fn paged_partitions(&self) -> Vec<TopicPartition> {
+        let indexed =
+            self.partitions.iter().filter(|(at, main)| !main.pages.numbers.is_empty() && !self.pages.contains_key(at));
+        indexed.map(|(at, _)| at).chain(self.pages.keys()).copied().collect()
+    }
+
+    /// Returns the numbers of a partition's pages that its main record does not list.
+    pub(super) fn unused_pages(&self, at: TopicPartition) -> Vec<u16> {
+        let numbers = self.pages.get(&at).into_iter().flat_map(|pages| pages.by_number().keys().copied());
+        let main = self.get(at);
+        numbers.filter(|number| main.is_none_or(|main| !is_used(&main.pages, *number))).collect()
+    }
+
+    /// Returns the pages after `last`, or all of them.
+    pub(super) fn pages_after(
+        &self,
+        last: Option<(TopicPartition, u16)>,
+    ) -> impl Iterator<Item = (TopicPartition, u16, &Page)> {
+        let from = last.map_or(Bound::Unbounded, |(at, _)| Bound::Included(at));
+        self.pages.range((from, Bound::Unbounded)).flat_map(move |(&at, pages)| {
+            let from =
+                last.filter(|(last, _)| *last == at).map_or(Bound::Unbounded, |(_, number)| Bound::Excluded(number));
+            pages.by_number().range((from, Bound::Unbounded)).map(move |(number, page)| (at, *number, page))
+        })
     }
 
     pub(super) fn first_count(&self, topic_id: TopicId) -> Option<u32> {
@@ -83,20 +126,29 @@ impl ShareTable {
     }
 
     pub(super) fn set(&mut self, at: TopicPartition, stored: Option<Arc<StoredShare>>) {
-        let replaced = match stored {
-            Some(stored) => {
-                // If the log has lost the record of the topic, no partition counts as added later.
-                self.first_counts.entry(at.topic_id).or_insert(u32::MAX);
-                self.partition_bytes += Self::bytes_of(&stored.state);
-                self.partitions.insert(at, stored)
-            }
-            None => self.partitions.remove(&at),
-        };
-        self.partition_bytes -= replaced.map_or(0, |stored| Self::bytes_of(&stored.state));
+        self.partition_bytes -= self.bytes_at(at);
+        if let Some(stored) = stored {
+            // If the log has lost the record of the topic, no partition counts as added later.
+            self.first_counts.entry(at.topic_id).or_insert(u32::MAX);
+            self.partitions.insert(at, stored);
+        } else {
+            self.partitions.remove(&at);
+        }
+        self.partition_bytes += self.bytes_at(at);
+    }
+
+    pub(super) fn set_page(&mut self, at: TopicPartition, number: u16, page: Option<Page>) {
+        self.partition_bytes -= self.bytes_at(at);
+        let pages = Arc::make_mut(self.pages.entry(at).or_default());
+        pages.set(number, page);
+        if pages.is_empty() {
+            self.pages.remove(&at);
+        }
+        self.partition_bytes += self.bytes_at(at);
     }
 
     pub(super) fn assert_counted(&self) {
-        let bytes: usize = self.partitions.values().map(|stored| Self::bytes_of(&stored.state)).sum();
+        let bytes: usize = self.partitions.keys().map(|at| self.bytes_at(*at)).sum();
         assert_eq!(self.partition_bytes, bytes, "the memory of share partitions is counted");
     }
 }

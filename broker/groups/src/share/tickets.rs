@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
-use ouzel_protocol::share::{ShareKey, ShareSequence, ShareTicket, StoredShare};
+use ouzel_protocol::share::{ShareKey, ShareSequence, ShareState, ShareTicket, StoredShare, UNFINISHED_COUNT_MAX};
 
 use super::ShareGroup;
+use super::progress::StoredProgress;
 use super::record::ShareRecord;
 use super::table::ShareTable;
 use crate::effects::Effects;
+use crate::limits::TIGHT_UNFINISHED_COUNT_MAX;
 use crate::partition_set::TopicPartition;
 use crate::room::{MemoryHeadroom, MemoryRequester};
 
@@ -19,6 +22,8 @@ use crate::room::{MemoryHeadroom, MemoryRequester};
 pub enum TicketError {
     #[error("the request was superseded by a later load, store, reset or deletion")]
     Fenced,
+    #[error("the previous leader may still store its locks")]
+    StillOpen,
     #[error("the share partition state is inconsistent")]
     Unsound,
     #[error("the node has no memory left for more share partition state")]
@@ -35,21 +40,28 @@ impl ShareGroup {
         effects: &mut Effects,
     ) -> Result<Option<LoadedShare>, TicketError> {
         let at = partition_of(&request.key);
-        let Some(present) = self.table.get(at) else { return Ok(None) };
-        if request.leader_epoch < present.loader_epoch {
+        let Some(progress) = self.table.progress(at) else { return Ok(None) };
+        if request.leader_epoch < progress.main.loader_epoch {
             return Err(TicketError::Fenced);
+        }
+        if request.awaits_close && progress.main.is_open {
+            return Err(TicketError::StillOpen);
         }
 
         // A counter would repeat its tickets after a deletion or a rescue. The ticket 0 is that of a new state.
         let ticket = ShareTicket(drawn.max(1));
-        let state = present.state.clone();
-        let loaded = LoadedShare { ticket, state: state.clone(), is_tight: is_tight(room) };
-        let stored = StoredShare { ticket, sequence: ShareSequence(0), loader_epoch: request.leader_epoch, state };
+        let stored = StoredShare {
+            ticket,
+            sequence: ShareSequence(0),
+            loader_epoch: request.leader_epoch,
+            is_open: true,
+            ..StoredShare::clone(&progress.main)
+        };
         self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
-        Ok(Some(loaded))
+        Ok(Some(LoadedShare { ticket, state: progress.to_state(), is_tight: is_tight(room) }))
     }
 
-    /// Stores the state of a partition, and returns whether memory is tight. A call with the present sequence only
+    /// Applies changes to a partition, and returns whether memory is tight. A call with the current sequence only
     /// checks its ticket.
     pub(crate) fn store(
         &mut self,
@@ -61,29 +73,62 @@ impl ShareGroup {
         let present = self.table.get(at).ok_or(TicketError::Fenced)?;
         let is_deposed = request.ticket != present.ticket && !Mutation::ShareTicketIgnored.is_active();
         let is_late = request.sequence < present.sequence && !Mutation::ShareSequenceIgnored.is_active();
-        if is_deposed || is_late {
+        // After a rescue, our own log may be missing stores that we have confirmed.
+        let is_ahead = request.base > present.sequence && request.ticket == present.ticket;
+        if is_deposed || is_late || is_ahead {
             return Err(TicketError::Fenced);
         }
         if request.sequence == present.sequence {
             return Ok(is_tight(room));
         }
 
-        if !request.state.is_sound() {
+        for record in self.plan_store(room, at, request)? {
+            self.commit(record, effects);
+        }
+        Ok(is_tight(room))
+    }
+
+    /// Returns the records of a store: new pages first, then the main record, and last the pages that it has freed.
+    fn plan_store(
+        &self,
+        room: &MemoryHeadroom,
+        at: TopicPartition,
+        request: &StoreShareRequest,
+    ) -> Result<Vec<ShareRecord>, TicketError> {
+        let StoreShareRequest { sequence, replaced, state, is_closed, .. } = request;
+        let bounds = replaced.iter().flat_map(|range| [range.start, range.end]);
+        if !state.is_sound() || !bounds.chain([Offset::MAX]).is_sorted() {
             return Err(TicketError::Unsound);
         }
-        let growth = ShareTable::bytes_of(&request.state).saturating_sub(ShareTable::bytes_of(&present.state));
+
+        let StoredProgress { main, pages } = self.table.progress(at).expect("the caller has checked the ticket");
+        let pages = pages.unwrap_or_default();
+        let rewrite = pages.rewrite(&main.state.unfinished, replaced, &state.unfinished);
+        let totals = pages.totals_after(&rewrite).with(&rewrite.tail);
+        if totals.record_count > u64::from(UNFINISHED_COUNT_MAX) || pages.end_after(&rewrite) > state.next_offset {
+            return Err(TicketError::Unsound);
+        }
+
+        let first_pages = pages.first_after(&rewrite, TIGHT_UNFINISHED_COUNT_MAX as usize + 1);
+        let first_runs = first_pages.into_iter().flat_map(|page| page.iter()).chain(&rewrite.tail);
+        let growth = ShareTable::bytes_of(first_runs, totals.run_count).saturating_sub(self.table.bytes_at(at));
         room.grow_group(MemoryRequester::Resident, growth).map_err(|_| TicketError::MemoryFull)?;
-        let stored = StoredShare { sequence: request.sequence, state: request.state.clone(), ..**present };
-        self.commit(ShareRecord::Partition(at, Some(Arc::new(stored))), effects);
-        Ok(is_tight(room))
+
+        let (index, numbers) = pages.index_after(&main.pages, &rewrite);
+        let state = ShareState { unfinished: rewrite.tail, ..*state };
+        let stored = StoredShare { sequence: *sequence, is_open: !is_closed, state, pages: index, ..*main };
+        let added =
+            numbers.into_iter().zip(rewrite.added).map(|(number, page)| ShareRecord::Page(at, number, Some(page)));
+        let removed = rewrite.removed.into_iter().map(|number| ShareRecord::Page(at, number, None));
+        Ok(added.chain([ShareRecord::Partition(at, Some(Arc::new(stored)))]).chain(removed).collect())
     }
 }
 
-/// Returns whether the next store could be refused, unless its leader keeps to the tight lock limit (rule S13).
+/// Returns whether the next store could be refused, unless its leader keeps to the tight limit (rule S13).
 fn is_tight(room: &MemoryHeadroom) -> bool {
     !room.admits_growth(ShareTable::GROWTH_BYTES_MAX)
 }
 
-fn partition_of(key: &ShareKey) -> TopicPartition {
+pub(crate) fn partition_of(key: &ShareKey) -> TopicPartition {
     TopicPartition { topic_id: key.topic_id, partition: key.partition }
 }

@@ -13,6 +13,7 @@ use ouzel_groups::{
 };
 use ouzel_protocol::kafka::{ConsumerGroupHeartbeatRequest, ShareGroupHeartbeatRequest};
 use ouzel_protocol::peer::FoundOffset;
+use ouzel_protocol::share::UnfinishedRun;
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionIndex, TopicId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -141,6 +142,10 @@ impl Generator {
             0 => ShareRecord::Group(self.maybe(|any| Generation(any.of(&NUMBERS)))),
             1 => ShareRecord::Member(self.of(&MEMBERS).into(), self.maybe(|_| Arc::new(subscription))),
             2 => ShareRecord::Topic(self.partition().topic_id, self.of(&[None, Some(0), Some(u32::MAX)])),
+            3 if self.of(&[true, false]) => {
+                let run = UnfinishedRun { record_count: self.of(&[1, u32::MAX]), ..UnfinishedRun::default() };
+                ShareRecord::Page(self.partition(), self.of(&[0, 1, u16::MAX]), self.maybe(|_| [run].into()))
+            }
             _ => ShareRecord::Partition(self.partition(), self.maybe(|_| Arc::default())),
         }
     }

@@ -1,21 +1,24 @@
 //! Share groups at their coordinator: members, starts, tickets, resets and limits.
 
 mod fixture;
+mod pages;
 mod schedules;
 
 use ouzel_broker_core::allowance::Allowance;
 use ouzel_broker_core::{Heartbeats, ShareStart, StateKind};
 use ouzel_groups::limits::{
-    SHARE_LOOKUP_COUNT_MAX, SHARE_PARTITION_COUNT_MAX, SHARE_SUBSCRIBED_COUNT_MAX, TIGHT_LOCK_COUNT_MAX,
+    SHARE_LOOKUP_COUNT_MAX, SHARE_MEMBER_PARTITION_COUNT_MAX, SHARE_PARTITION_COUNT_MAX, SHARE_SUBSCRIBED_COUNT_MAX,
+    TIGHT_UNFINISHED_COUNT_MAX,
 };
 use ouzel_groups::{
     Caller, CommitPartition, CommitTopic, Footprint, Generation, GroupError, MemoryHeadroom, OffsetCommitRequest,
     Response, TicketError, Waiter,
 };
-use ouzel_protocol::share::ShareState;
-use ouzel_protocol::{MetadataVersion, Offset, PartitionIndex, ProducerId};
+use ouzel_protocol::peer::{LoadShareRequest, StoreShareRequest};
+use ouzel_protocol::share::{DeadCause, ShareSequence, ShareState};
+use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, PartitionIndex, ProducerId};
 
-use fixture::{END, Fixture, GROUP, ORDERS, request, state};
+use fixture::{END, Fixture, GROUP, ORDERS, key, request, state, store_request};
 
 const MONTH_MS: u32 = 30 * 24 * 3_600_000;
 
@@ -34,12 +37,70 @@ fn fill_groups(fixture: &mut Fixture) {
 }
 
 #[test]
-fn a_new_member_gets_its_partitions_at_once_and_the_others_keep_the_rest() {
+fn every_member_gets_every_partition() {
     let mut fixture = Fixture::new(3);
-    assert_eq!(fixture.join("d"), [0, 1, 2]);
-    assert_eq!(["c", "d"].map(|id| fixture.join(id)), [vec![2], vec![0, 1]]);
-    assert_eq!(["b", "c", "d"].map(|id| fixture.join(id)), [[1], [2], [0]]);
-    assert_eq!(["a", "b", "c", "d"].map(|id| fixture.join(id)), [[0], [1], [2], [0]]);
+    assert_eq!(["a", "b", "c", "d"].map(|id| fixture.join(id)), [[0, 1, 2]; 4]);
+}
+
+#[test]
+fn in_a_very_wide_topic_each_member_gets_a_window_and_each_partition_has_a_member() {
+    for (member_count, window) in [(2, 150), (7, SHARE_MEMBER_PARTITION_COUNT_MAX)] {
+        let mut fixture = Fixture::new(300);
+        let members = Vec::from_iter((0..member_count).map(|number| format!("member {number}")));
+        members.iter().for_each(|id| drop(fixture.join(id)));
+
+        let assignments = Vec::from_iter(members.iter().map(|id| fixture.join(id)));
+        assert!(assignments.iter().all(|partitions| partitions.len() == window));
+        assert!((0..300).all(|index| assignments.iter().any(|partitions| partitions.contains(&index))));
+    }
+}
+
+#[test]
+fn a_partition_that_is_added_while_no_member_runs_counts_from_its_beginning() {
+    let mut fixture = Fixture::new(1);
+    fixture.join("a");
+    fixture.pass(MONTH_MS);
+    fixture.add_partitions("orders", 2);
+    assert_eq!(fixture.starts(), [END, 0, 0]);
+}
+
+#[test]
+fn a_patient_load_waits_until_the_previous_leader_has_closed() {
+    let mut fixture = Fixture::new(1);
+    fixture.reset(0).unwrap();
+    let patient = LoadShareRequest { key: key(), leader_epoch: LeaderEpoch(1), awaits_close: true };
+    let ticket = fixture.load_with(patient.clone()).unwrap().unwrap().ticket;
+    fixture.reload();
+    assert_eq!(fixture.load_with(patient.clone()), Err(TicketError::StillOpen));
+
+    fixture.store_with(&StoreShareRequest { is_closed: true, ..store_request(ticket, 1, state(3, 1)) }).unwrap();
+    assert_eq!(fixture.load_with(patient).unwrap().unwrap().state, state(3, 1));
+}
+
+#[test]
+fn changes_to_a_state_that_the_coordinator_has_lost_are_refused() {
+    let mut fixture = Fixture::new(1);
+    fixture.reset(0).unwrap();
+    let request = StoreShareRequest { base: ShareSequence(1), ..store_request(fixture.ticket(), 2, state(3, 1)) };
+    assert_eq!(fixture.store_with(&request), Err(TicketError::Fenced));
+}
+
+#[test]
+fn a_new_coordinator_knows_the_partitions_that_have_dead_letters_to_write() {
+    for run_count in [1, 500] {
+        let mut fixture = Fixture::new(1);
+        fixture.reset(0).unwrap();
+        let ticket = fixture.ticket();
+        let mut archiving = state(0, run_count);
+        archiving.unfinished[0].archiving = Some(DeadCause::Rejected);
+        fixture.store(ticket, 1, archiving).unwrap();
+        assert_eq!(fixture.groups.awaiting_dead_letters().len(), 1);
+        fixture.reload();
+        assert_eq!(fixture.groups.awaiting_dead_letters().len(), 1);
+
+        fixture.store(ticket, 2, state(1, run_count)).unwrap();
+        assert_eq!(fixture.groups.awaiting_dead_letters(), []);
+    }
 }
 
 #[test]
@@ -244,8 +305,8 @@ fn a_full_node_says_so_and_stores_any_work_on_the_first_records() {
     fill_groups(&mut fixture);
     let after = fixture.load(1).unwrap().unwrap();
     assert_eq!([before.is_tight, after.is_tight], [false, true]);
-    assert_eq!(fixture.store(after.ticket, 1, scattered(TIGHT_LOCK_COUNT_MAX)), Ok(()));
-    assert_eq!(fixture.store(after.ticket, 2, scattered(TIGHT_LOCK_COUNT_MAX + 1)), Err(TicketError::MemoryFull));
+    assert_eq!(fixture.store(after.ticket, 1, scattered(TIGHT_UNFINISHED_COUNT_MAX)), Ok(()));
+    assert_eq!(fixture.store(after.ticket, 2, scattered(TIGHT_UNFINISHED_COUNT_MAX + 1)), Err(TicketError::MemoryFull));
 }
 
 #[test]
@@ -260,7 +321,7 @@ fn added_partitions_without_room_are_reported_and_keep_no_member_out() {
             fill_groups(&mut fixture);
         }
         fixture.add_partitions("orders", 1);
-        assert_eq!((fixture.join("b").len(), lacks_partitions(&fixture)), (count / 2, true));
+        assert_eq!((fixture.join("b").len(), lacks_partitions(&fixture)), (count.div_ceil(2).max(2), true));
     }
 }
 

@@ -5,19 +5,18 @@ mod schedules;
 use std::ops::Range;
 
 use ouzel_broker_core::{DeadLetterRules, GroupRules, ShareRules};
-use ouzel_groups::limits::RETURN_COUNT_MAX;
 use ouzel_groups::queue::AcknowledgeError::{NeverDelivered, NotLocked, RenewalDisabled};
 use ouzel_groups::queue::{
-    AcknowledgeError, Acknowledgements, AcquireRequest, BatchRecords, DeadRange, ListedRecord, LockOwner, LogBatch,
-    Receipt, SessionEnd, ShareFigures, SharePartition,
+    AcknowledgeError, Acknowledgements, AcquireRequest, BatchRecords, Company, DeadRange, ListedRecord, LockOwner,
+    LogBatch, Receipt, SessionEnd, ShareFigures, SharePartition, ShareStore,
 };
 use ouzel_groups::{MonotonicMs, Now, WallMs};
 use ouzel_protocol::share::AcknowledgeType::{self, Accept, Reject, Release, Renew};
-use ouzel_protocol::share::{DeadCause, ShareState, ShareTicket};
+use ouzel_protocol::share::{DeadCause, ShareState, ShareTicket, UNFINISHED_COUNT_MAX, UnfinishedRun};
 use ouzel_protocol::{LeaderEpoch, Offset};
 
-const ANN: LockOwner = LockOwner(1);
-const BOB: LockOwner = LockOwner(2);
+const ANN: LockOwner = LockOwner(1 << 32);
+const BOB: LockOwner = LockOwner(2 << 32);
 const LOCK_MS: u64 = 30_000;
 
 /// A leader with its log and its stored state.
@@ -27,7 +26,7 @@ struct Queue {
     log: Vec<LogBatch>,
     stored: ShareState,
     now: Now,
-    is_exact: bool,
+    company: Company,
 }
 
 impl Queue {
@@ -36,7 +35,7 @@ impl Queue {
         change(&mut rules.share);
         let stored = ShareState::default();
         let partition = SharePartition::load(ShareTicket(7), &stored, LeaderEpoch(0), Offset::MAX, &rules, at(0));
-        Self { partition, rules, log: log.into(), stored, now: at(0), is_exact: true }
+        Self { partition, rules, log: log.into(), stored, now: at(0), company: Company::Alone }
     }
 
     fn configure(&mut self, change: impl FnOnce(&mut GroupRules)) {
@@ -46,10 +45,14 @@ impl Queue {
 
     /// Returns the acquired offsets with their delivery counts.
     fn fetch(&mut self, owner: LockOwner, record_count_max: u32) -> Vec<(Range<u64>, u16)> {
-        let Some(from) = self.partition.next_read() else { return Vec::new() };
-        let request = AcquireRequest { owner, record_count_max, is_exact: self.is_exact };
-        let acquired = self.partition.acquire(request, from, read(&self.log, from), self.now);
+        let Some(from) = self.next_read() else { return Vec::new() };
+        let request = AcquireRequest { owner, record_count_max, company: self.company };
+        let acquired = self.partition.acquire(request, from, read(&self.log, from), self.now).ranges;
         acquired.iter().map(|range| (range.offsets.start.0..range.offsets.end.0, range.delivery_count)).collect()
+    }
+
+    fn next_read(&self) -> Option<Offset> {
+        self.partition.next_read(self.company, self.log.last().map_or(Offset::ZERO, |batch| batch.offsets.end))
     }
 
     fn send(&mut self, owner: LockOwner, all: &[(Range<u64>, AcknowledgeType)]) -> Result<Receipt, AcknowledgeError> {
@@ -62,11 +65,14 @@ impl Queue {
         self.store();
     }
 
-    fn store(&mut self) {
+    /// Stores the changes, and returns the number of runs that this has sent.
+    fn store(&mut self) -> usize {
         assert!(!self.partition.is_settled());
         self.wait(self.now.monotonic.until(self.partition.store_deadline()));
-        self.stored = self.partition.next_store(self.now).unwrap().state;
+        let store = self.partition.next_store(self.now).unwrap();
+        apply(&mut self.stored, &store);
         self.partition.stored();
+        store.state.unfinished.len()
     }
 
     fn wait(&mut self, ms: u64) {
@@ -79,6 +85,27 @@ impl Queue {
         let Self { stored, rules, now, .. } = self;
         self.partition = SharePartition::load(ShareTicket(8), stored, LeaderEpoch(1), epoch_end, rules, *now);
     }
+}
+
+/// Applies a store as the coordinator does, but without pages.
+fn apply(stored: &mut ShareState, ShareStore { replaced, state, .. }: &ShareStore) {
+    let mut runs = std::mem::take(&mut stored.unfinished);
+    for range in replaced {
+        let first = runs.partition_point(|run| run.end_offset() <= range.start);
+        let touched = Vec::from_iter(runs.drain(first..runs.partition_point(|run| run.first_offset < range.end)));
+        let part = |run: &UnfinishedRun, first_offset: Offset, end: Offset| {
+            (first_offset < end).then(|| UnfinishedRun {
+                first_offset,
+                record_count: (end.0 - first_offset.0) as u32,
+                ..*run
+            })
+        };
+        let before = touched.first().and_then(|run| part(run, run.first_offset, range.start));
+        let after = touched.last().and_then(|run| part(run, range.end, run.end_offset()));
+        let new = state.unfinished.iter().filter(|run| (range.start..range.end).contains(&run.first_offset));
+        runs.splice(first..first, before.into_iter().chain(new.copied()).chain(after));
+    }
+    *stored = ShareState { unfinished: runs, ..*state };
 }
 
 fn at(ms: u64) -> Now {
@@ -119,18 +146,17 @@ fn back_off(rules: &mut ShareRules) {
 }
 
 #[test]
-fn a_fetch_rounds_up_to_a_batch_but_never_exceeds_the_lock_limit() {
+fn a_fetch_gets_no_more_than_it_asks_for_and_never_exceeds_the_lock_limit() {
     let mut queue = Queue::new([batch(0..10), batch(10..20), batch(20..500)], |rules| rules.lock_count_max = 100);
     assert_eq!(queue.fetch(ANN, 3), [(0..3, 1)]);
-    queue.is_exact = false;
     assert_eq!(queue.fetch(BOB, 0), []);
-    assert_eq!(queue.fetch(BOB, 8), [(3..20, 1)]);
-    assert_eq!(queue.fetch(ANN, 1), [(20..100, 1)]);
+    assert_eq!(queue.fetch(BOB, 8), [(3..11, 1)]);
+    assert_eq!(queue.fetch(ANN, 500), [(11..100, 1)]);
 
     queue.send(ANN, &[(0..3, Accept)]).unwrap();
-    assert_eq!(queue.partition.next_read(), None);
+    assert_eq!(queue.next_read(), None);
     queue.store();
-    assert_eq!(queue.fetch(ANN, 1), [(100..103, 1)]);
+    assert_eq!(queue.fetch(ANN, 9), [(100..103, 1)]);
 }
 
 #[test]
@@ -223,7 +249,6 @@ fn only_a_lost_session_causes_a_back_off() {
 #[test]
 fn a_record_that_kills_its_workers_takes_no_neighbour_along() {
     let mut queue = Queue::new([batch(0..8)], |_| {});
-    queue.is_exact = false;
     let mut sizes = Vec::new();
     while let Some((offsets, _)) = queue.fetch(ANN, 100).pop() {
         sizes.push(offsets.end - offsets.start);
@@ -234,28 +259,122 @@ fn a_record_that_kills_its_workers_takes_no_neighbour_along() {
 }
 
 #[test]
-fn workers_that_close_after_one_job_lose_none_of_those_that_they_fetch_in_advance() {
-    let mut queue = Queue::new([batch(0..100)], |_| {});
-    for offset in 0..100 {
-        while !queue.fetch(ANN, 100).is_empty() {}
-        queue.send(ANN, &[(offset..offset + 1, Accept)]).unwrap();
-        queue.partition.release_all(ANN, SessionEnd::Closed, queue.now);
-        queue.store();
+fn suspects_never_join_other_records_and_take_turns_with_healthy_ones() {
+    let mut queue = Queue::new([batch(0..3)], |rules| rules.delivery_count_max = 3);
+    for _ in 0..2 {
+        queue.fetch(ANN, 3);
+        queue.settle(0..3, Release);
     }
-    assert_eq!(queue.stored, ShareState::starting_at(Offset(100), LeaderEpoch(0)));
+    queue.log.push(batch(3..9));
+
+    queue.company = Company::Others;
+    assert_eq!(queue.fetch(ANN, 2), [(3..5, 1)]);
+    queue.company = Company::Unknown;
+    let turns = Vec::from_iter((0..5).flat_map(|_| queue.fetch(ANN, 2)));
+    assert_eq!(turns, [(0..1, 3), (5..7, 1), (1..2, 3), (7..9, 1), (2..3, 3)]);
 }
 
 #[test]
-fn a_record_that_makes_each_worker_close_ends_alone() {
+fn the_last_two_attempts_of_an_abandoned_record_go_only_to_a_worker_that_is_alone() {
+    let mut queue = Queue::new([batch(0..2)], |_| {});
+    queue.company = Company::Unknown;
+    for count in 1..=3 {
+        assert_eq!(queue.fetch(ANN, 9), [(0..2, count)]);
+        queue.wait(LOCK_MS);
+    }
+    assert!(queue.partition.needs_isolation(Offset(0)) && queue.fetch(ANN, 9).is_empty());
+
+    queue.store();
+    queue.elect(Offset::MAX);
+    assert_eq!(queue.fetch(ANN, 9), []);
+    queue.company = Company::Alone;
+    assert_eq!(queue.fetch(ANN, 9), [(0..1, 4)]);
+}
+
+#[test]
+fn a_lock_keeps_all_sessions_of_its_member_busy_until_it_is_renewed() {
+    let mut queue = Queue::new([batch(0..1)], |_| {});
+    let [here, elsewhere] = [1, 2].map(|random| LockOwner::new("ann", random));
+    queue.fetch(here, 1);
+    assert_eq!([elsewhere, BOB].map(|owner| queue.partition.keeps_busy(owner.member())), [true, false]);
+    queue.send(here, &[(0..1, Renew)]).unwrap();
+    assert!(!queue.partition.keeps_busy(elsewhere.member()));
+}
+
+#[test]
+fn workers_that_close_after_one_job_use_up_no_attempts_of_those_that_they_fetch_in_advance() {
+    let mut queue = Queue::new([batch(0..100)], |_| {});
+    let mut attempt_counts = [0; 100];
+    while let Some((offsets, _)) = queue.fetch(ANN, 100).first().cloned() {
+        // Each job only succeeds at the last of its five attempts.
+        let count = &mut attempt_counts[offsets.start as usize];
+        *count += 1;
+        queue.send(ANN, &[(offsets.start..offsets.start + 1, if *count < 5 { Release } else { Accept })]).unwrap();
+        queue.partition.release_all(ANN, SessionEnd::Closed, queue.now);
+        queue.store();
+    }
+    assert_eq!((attempt_counts, queue.stored), ([5; 100], ShareState::starting_at(Offset(100), LeaderEpoch(0))));
+}
+
+#[test]
+fn a_record_that_makes_each_worker_close_gets_no_more_deliveries_than_the_limit() {
     let mut queue = Queue::new([batch(0..3)], |_| {});
-    for count in 1..=5 + RETURN_COUNT_MAX {
+    for count in 1..=5 {
         let (offsets, delivery_count) = queue.fetch(ANN, 3).remove(0);
         assert_eq!((offsets.start, delivery_count), (0, count));
-        queue.fetch(ANN, 3);
         queue.partition.release_all(ANN, SessionEnd::Closed, queue.now);
     }
     queue.store();
     assert_eq!((queue.stored.start_offset(), queue.stored.totals.dead_count), (Offset(1), 1));
+}
+
+#[test]
+fn records_that_wait_for_a_retry_use_no_locks_and_are_not_stored_again() {
+    let mut queue = Queue::new([batch(0..300_000)], |rules| {
+        rules.backoff_ms = 3_600_000;
+        rules.backoff_ms_max = 3_600_000;
+    });
+    for first in (0..200_000).step_by(500) {
+        assert_eq!(queue.fetch(ANN, 500), [(first..first + 500, 1)]);
+        let kinds = (first..first + 500).map(|offset| (offset..offset + 1, [Release, Accept][offset as usize % 2]));
+        queue.send(ANN, &Vec::from_iter(kinds)).unwrap();
+        assert_eq!(queue.store(), 250);
+    }
+    assert_eq!(queue.stored.unfinished_count(), 100_000);
+    assert!(queue.partition.bytes() < 20 << 20);
+
+    queue.elect(Offset::MAX);
+    assert_eq!(queue.fetch(ANN, 1), [(200_000..200_001, 1)]);
+}
+
+#[test]
+fn a_queue_in_which_everything_fails_stops_at_the_limit_of_unfinished_records() {
+    let mut queue = Queue::new([batch(0..300_000)], back_off);
+    while let Some((offsets, _)) = queue.fetch(ANN, 2_000).pop() {
+        queue.settle(offsets, Release);
+    }
+    assert_eq!(queue.stored.unfinished_count(), u64::from(UNFINISHED_COUNT_MAX));
+}
+
+#[test]
+fn a_key_with_more_records_than_the_lock_limit_blocks_no_other_key() {
+    let mut queue =
+        Queue::new([keyed(0, &"a".repeat(5_000)), keyed(5_000, "b")], |rules| rules.is_ordered_by_key = true);
+    assert_eq!(queue.fetch(ANN, 9), [(0..1, 1), (5_000..5_001, 1)]);
+}
+
+#[test]
+fn after_a_handover_a_running_job_and_its_key_wait_until_its_lock_would_have_ended() {
+    let mut queue = Queue::new([keyed(0, "aab")], |rules| rules.is_ordered_by_key = true);
+    queue.fetch(ANN, 1);
+    queue.partition.close();
+    assert_eq!(queue.fetch(BOB, 9), []);
+    queue.store();
+
+    queue.elect(Offset::MAX);
+    assert_eq!(queue.fetch(BOB, 9), [(2..3, 1)]);
+    queue.wait(LOCK_MS);
+    assert_eq!(queue.fetch(BOB, 1), [(0..1, 1)]);
 }
 
 #[test]
@@ -268,16 +387,16 @@ fn a_withdrawn_record_keeps_its_attempt_and_another_session_keeps_its_lock() {
 }
 
 #[test]
-fn the_records_behind_a_lowered_lock_limit_stay_as_they_are() {
-    let mut queue = Queue::new([batch(0..9)], |_| {});
-    queue.fetch(ANN, 9);
-    queue.settle(0..9, Release);
-    queue.configure(|rules| rules.share.lock_count_max = 2);
+fn while_memory_is_tight_all_but_the_first_records_stay_as_they_are() {
+    let mut queue = Queue::new([batch(0..39)], |_| {});
+    queue.fetch(ANN, 39);
+    queue.settle(0..39, Release);
+    queue.partition.set_tight(true);
 
-    queue.log[0] = keyed(0, "abcd.e.fg");
-    assert_eq!((queue.fetch(ANN, 9), queue.partition.next_read()), (vec![(0..2, 2)], None));
+    queue.log[0] = keyed(0, &format!("{}cd.e.fg", "a".repeat(32)));
+    assert_eq!((queue.fetch(ANN, 39), queue.next_read()), (vec![(0..32, 2)], None));
     queue.settle(0..1, Accept);
-    assert_eq!((queue.fetch(ANN, 9), queue.stored.unfinished.len()), (vec![(2..3, 2)], 1));
+    assert_eq!((queue.fetch(ANN, 39), queue.stored.unfinished.len()), (vec![(32..33, 2)], 1));
 }
 
 #[test]
@@ -298,7 +417,7 @@ fn a_young_batch_holds_up_the_later_ones() {
     let mut queue = Queue::new([batch(0..1), young, batch(2..3)], |rules| rules.delay_ms = 1_000);
     queue.wait(1_000);
     assert_eq!(queue.fetch(ANN, 9), [(0..1, 1)]);
-    assert_eq!((queue.partition.next_read(), queue.partition.deadline()), (None, MonotonicMs(1_400)));
+    assert_eq!((queue.next_read(), queue.partition.deadline()), (None, MonotonicMs(1_400)));
     queue.wait(400);
     assert_eq!(queue.fetch(ANN, 9), [(1..3, 1)]);
 }
@@ -408,12 +527,12 @@ fn changes_during_a_store_share_the_next_one_and_a_check_keeps_the_sequence() {
 }
 
 #[test]
-fn a_scattered_state_is_stored_less_often() {
+fn a_large_store_delays_the_next_one() {
     let mut queue = Queue::new([batch(0..2_000)], |_| {});
     queue.fetch(ANN, 2_000);
     let odd: Vec<_> = (1..2_000).step_by(2).map(|offset| (offset..offset + 1, Accept)).collect();
     queue.send(ANN, &odd).unwrap();
     queue.store();
     queue.settle(0..1, Accept);
-    assert!((20..40).contains(&queue.now.monotonic.0), "a run has about 24 bytes: {:?}", queue.now);
+    assert!((25..45).contains(&queue.now.monotonic.0), "a run has about 32 bytes: {:?}", queue.now);
 }

@@ -415,6 +415,7 @@ impl Lifecycle {
         }
         self.stop_accepting();
         let Some(Running { state, services, .. }) = &self.running else { return };
+        services.queues.stop().await;
         state.stopping.set();
         services.stop();
         let deadline = self.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);

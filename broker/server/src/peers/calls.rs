@@ -227,7 +227,7 @@ calls! {
     /// Loads the state of a share partition. The response is `None` if the group has none there (rule S6).
     60: LoadShare { coordinator: PartitionId, request: LoadShareRequest } -> Option<LoadedShare>,
         Control, Any, Coordinators, LEADER_CALL_WAIT;
-    /// Stores the state of a share partition. The response says whether the coordinator is short of memory (rule S13).
+    /// Stores changes to a share partition. The response says whether the coordinator is short of memory (rule S13).
     61: StoreShare { coordinator: PartitionId, request: StoreShareRequest } -> bool,
         Control, Any, Coordinators, LEADER_CALL_WAIT;
     /// Looks up an offset at the leader of a partition.
@@ -236,6 +236,12 @@ calls! {
     /// Appends dead letters at the leader of a partition, and waits until they are durable.
     63: AppendDeadLetters { partition: PartitionId, batch: DeadLetterBatch } -> (),
         Control, Any, Coordinators, LEADER_CALL_WAIT;
+    /// Has a node hold back records from a worker, and says whether the worker has none there (rule S15).
+    64: IsolateWorker { group: String, claimant: u64 } -> bool,
+        Control, Any, Requests, Duration::from_millis(500);
+    /// Has the leader of a partition load a group's state, so that it writes the pending dead letters (rule S11).
+    65: ResumeDeadLetters { partition: PartitionId, group: String } -> (),
+        Control, Any, Requests, LEADER_CALL_WAIT;
 
     // Reports.
     /// Asks a node about its health.

@@ -45,6 +45,7 @@ impl Groups {
         state.routes.add(&groups, Self::load_share);
         state.routes.add(&groups, Self::store_share);
         state.routes.add(&groups, Self::find_offset);
+        tasks.spawn(Rc::clone(&groups).resume_dead_letters());
         groups
     }
 

@@ -4,7 +4,8 @@
 //! A ShareFetch first applies its acknowledgements (`acknowledge.rs`) and then long-polls for records (`fetch.rs`).
 //! Both start on the connection's shard and call the shards that own the partitions. An owner locks records for the
 //! fetch (`acquire.rs`), or parks it until there are some (`waiting.rs`). Each share partition also has a task that
-//! loads and stores its state (`keeper.rs`).
+//! loads and stores its state (`keeper.rs`). Before a worker gets a record that may have crashed others, all nodes make
+//! sure that it has no other job (`isolation.rs`).
 
 pub(crate) mod acknowledge;
 pub(crate) mod acquire;
@@ -13,20 +14,26 @@ mod dead_letters;
 mod excerpting;
 mod excerpts;
 pub(crate) mod fetch;
+mod isolation;
 mod keeper;
 pub(crate) mod share_partitions;
 mod waiting;
 pub(crate) mod worker;
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::Finding;
+use ouzel_protocol::peer::Caller;
+use ouzel_runtime::sync::Event;
 
 use self::excerpts::Excerpts;
+use self::isolation::Holds;
 use self::share_partitions::{LedShare, SharePartitions};
+use crate::log_limit::LogLimit;
 use crate::memory::fair_semaphore::FairSemaphore;
-use crate::peers::call::ShardCall;
+use crate::peers::call::{Queue, ShardCall};
 use crate::shard::calls::ShardGone;
 use crate::shard::report::{ShardReport, WARNING_COUNT_MAX};
 use crate::shard::state::ShardState;
@@ -36,16 +43,31 @@ use crate::shard::state::ShardState;
 const LOAD_COUNT_MAX: usize = 64;
 /// The number of dead-letter batches that one principal may have in flight on a shard.
 const DEAD_LETTER_BATCH_COUNT_MAX: usize = 4;
+/// How long a shard that is stopping waits for the handovers of its node. This outlasts a handover's own time limits.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// The queue service of one shard.
 pub(crate) struct Queues {
     state: Rc<ShardState>,
     shares: SharePartitions,
     excerpts: Excerpts,
+    holds: Holds,
+    /// Set when the node begins to stop, while its coordinators still work.
+    stopping: Event,
+    dropped_job_lines: LogLimit,
     /// Limits the state loads in flight.
     loads: FairSemaphore,
     /// Limits the memory that dead letters use.
     dead_letter_batches: FairSemaphore,
+}
+
+/// Asks a shard to end its share partitions, and waits until it has.
+#[derive(Clone)]
+struct StopQueues;
+
+impl ShardCall for StopQueues {
+    type Output = ();
+    const QUEUE: Queue = Queue::Parked;
 }
 
 impl Queues {
@@ -55,6 +77,9 @@ impl Queues {
             state: Rc::clone(state),
             shares: SharePartitions::default(),
             excerpts: Excerpts::new(state.memory.budget.part_bytes / 2),
+            holds: Holds::default(),
+            stopping: Event::new(),
+            dropped_job_lines: LogLimit::default(),
             loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
             dead_letter_batches: FairSemaphore::new(DEAD_LETTER_BATCH_COUNT_MAX, DEAD_LETTER_BATCH_COUNT_MAX / 2),
         });
@@ -62,10 +87,30 @@ impl Queues {
         state.routes.add(&queues, Self::acquire_here);
         state.routes.add(&queues, Self::park_here);
         state.routes.add(&queues, Self::acknowledge_here);
+        state.routes.add(&queues, Self::list_handovers);
         state.routes.add(&queues, Self::withdraw_here);
         state.routes.add(&queues, Self::release_here);
         state.routes.add(&queues, Self::append_dead_letters);
+        state.routes.add(&queues, Self::resume_dead_letters);
+        state.routes.add(&queues, Self::isolate_on_node);
+        state.routes.add(&queues, Self::isolate_here);
+        state.routes.add(&queues, Self::stop_here);
         queues
+    }
+
+    /// Ends all share partitions because the node is stopping, and waits until those with order by key have stored
+    /// their locks (rule S16). It waits for all shards, because this one may have their coordinators or the connections
+    /// of their workers.
+    pub(crate) async fn stop(&self) {
+        self.stopping.set();
+        self.state.rpc().call_all_shards_within(StopQueues, STOP_WAIT_MAX).await;
+    }
+
+    async fn stop_here(self: Rc<Self>, _: StopQueues, _: Caller) {
+        self.stopping.set();
+        for share in self.shares.all().into_iter().chain(self.shares.leaving()) {
+            share.until_ended().await;
+        }
     }
 
     /// Adds warnings about the groups that are stalled on this shard.

@@ -5,7 +5,10 @@ use super::{Value, Versions};
 use crate::ids::{LeaderEpoch, Offset, TopicId};
 use crate::kafka::array::Array;
 use crate::kafka::table::structures;
-use crate::share::{DeadCause, ShareSequence, ShareState, ShareTicket, ShareTotals, StoredShare, UnfinishedRun};
+use crate::share::{
+    DeadCause, DeliveryHistory, PageIndex, ShareSequence, ShareState, ShareTicket, ShareTotals, StoredShare,
+    UnfinishedRun, end_of_runs,
+};
 
 structures! {
     /// The state of a share group.
@@ -52,16 +55,35 @@ structures! {
         dead_count: i64 => 0.., tag 0;
         expired_count: i64 => 0.., tag 1;
         expired_at_ms: i64 => 0.., tag 2;
+        is_open: bool => 0.., tag 3;
+        page_numbers: Array<'a, i64> => 0.., tag 4;
+        page_checksum: i64 => 0.., tag 5;
+        page_start_offset: i64 => 0.., tag 6;
+    }
+
+    /// The key of a page of a share partition.
+    SharePageKey<'a> {
+        group_id: &'a str => 0..;
+        topic_id: TopicId => 0..;
+        partition: i32 => 0..;
+        number: u16 => 0..;
+    }
+
+    /// The runs of a page.
+    SharePageValue<'a> {
+        unfinished: Array<'a, UnfinishedRunValue> => 0..;
     }
 
     /// The fields of an [`UnfinishedRun`].
     UnfinishedRunValue {
         first_offset: i64 => 0..;
         record_count: i32 => 0..;
-        delivery_count: u16 => 0..;
+        failure_count: u16 => 0..;
         due_ms: i64 => 0.., tag 0;
         /// 1 for rejected records and 2 for exhausted ones, while they wait for their dead letters. Otherwise 0.
         archiving: i8 => 0.., tag 1;
+        return_count: u16 => 0.., tag 2;
+        was_abandoned: bool => 0.., tag 3;
     }
 }
 
@@ -70,6 +92,7 @@ only_version! {
     ShareMemberValue<'a>,
     ShareTopicValue,
     SharePartitionValue<'a>,
+    SharePageValue<'a>,
 }
 
 impl SharePartitionValue<'_> {
@@ -86,17 +109,24 @@ impl SharePartitionValue<'_> {
                 expired_at_ms: self.expired_at_ms,
             },
         };
+        let pages = PageIndex {
+            numbers: self.page_numbers.iter().map(i64::cast_unsigned).collect(),
+            checksum: self.page_checksum.cast_unsigned(),
+            start_offset: Offset(self.page_start_offset.try_into().ok()?),
+        };
         state.is_sound().then_some(StoredShare {
             ticket: ShareTicket(self.ticket.cast_unsigned()),
             sequence: ShareSequence(self.sequence.cast_unsigned()),
             loader_epoch: LeaderEpoch(self.loader_epoch.cast_unsigned()),
+            is_open: self.is_open,
             state,
+            pages,
         })
     }
 }
 
 impl From<&StoredShare> for SharePartitionValue<'_> {
-    fn from(StoredShare { ticket, sequence, loader_epoch, state }: &StoredShare) -> Self {
+    fn from(StoredShare { ticket, sequence, loader_epoch, is_open, state, pages }: &StoredShare) -> Self {
         Self {
             ticket: ticket.0.cast_signed(),
             sequence: sequence.0.cast_signed(),
@@ -107,7 +137,26 @@ impl From<&StoredShare> for SharePartitionValue<'_> {
             dead_count: state.totals.dead_count.cast_signed(),
             expired_count: state.totals.expired_count.cast_signed(),
             expired_at_ms: state.totals.expired_at_ms,
+            is_open: *is_open,
+            page_numbers: pages.numbers.iter().map(|word| word.cast_signed()).collect(),
+            page_checksum: pages.checksum.cast_signed(),
+            page_start_offset: pages.start_offset.0.cast_signed(),
         }
+    }
+}
+
+impl SharePageValue<'_> {
+    /// Returns the runs; `None` if there are none, or if they are not in order.
+    #[must_use]
+    pub fn to_runs(&self) -> Option<Vec<UnfinishedRun>> {
+        let runs: Vec<_> = self.unfinished.iter().map(|run| run.to_run()).collect::<Option<_>>()?;
+        (!runs.is_empty() && end_of_runs(&runs)? <= Offset::MAX).then_some(runs)
+    }
+}
+
+impl From<&[UnfinishedRun]> for SharePageValue<'_> {
+    fn from(runs: &[UnfinishedRun]) -> Self {
+        Self { unfinished: runs.iter().map(UnfinishedRunValue::of).collect() }
     }
 }
 
@@ -116,7 +165,9 @@ impl UnfinishedRunValue {
         Self {
             first_offset: run.first_offset.0.cast_signed(),
             record_count: run.record_count.cast_signed(),
-            delivery_count: run.delivery_count,
+            failure_count: run.history.failure_count,
+            return_count: run.history.return_count.into(),
+            was_abandoned: run.history.was_abandoned,
             due_ms: run.due_ms,
             archiving: match run.archiving {
                 None => 0,
@@ -130,7 +181,11 @@ impl UnfinishedRunValue {
         Some(UnfinishedRun {
             first_offset: Offset(self.first_offset.try_into().ok()?),
             record_count: self.record_count.cast_unsigned(),
-            delivery_count: self.delivery_count,
+            history: DeliveryHistory {
+                failure_count: self.failure_count,
+                return_count: self.return_count.try_into().ok()?,
+                was_abandoned: self.was_abandoned,
+            },
             due_ms: self.due_ms,
             archiving: match self.archiving {
                 0 => None,

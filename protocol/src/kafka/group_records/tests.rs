@@ -5,7 +5,10 @@ use super::*;
 use crate::ids::{LeaderEpoch, Offset, TopicId};
 use crate::kafka::Writer;
 use crate::kafka::sample::Sampler;
-use crate::share::{DeadCause, ShareSequence, ShareState, ShareTicket, ShareTotals, StoredShare, UnfinishedRun};
+use crate::share::{
+    DeadCause, DeliveryHistory, PageIndex, ShareSequence, ShareState, ShareTicket, ShareTotals, StoredShare,
+    UnfinishedRun,
+};
 
 /// Number of random records of each kind.
 const ROUNDS: u64 = 200;
@@ -184,22 +187,46 @@ fn version_bytes(version: i16) -> Vec<u8> {
 #[test]
 fn a_share_partition_has_its_golden_bytes_and_is_checked_when_it_is_read() {
     let archiving = Some(DeadCause::Rejected);
-    let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, delivery_count: 3, due_ms: 6, archiving };
+    let history = DeliveryHistory { failure_count: 3, return_count: 1, was_abandoned: true };
+    let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, history, due_ms: 6, archiving };
     let totals = ShareTotals { dead_count: 1, expired_count: 2, expired_at_ms: 3 };
     let state = ShareState { leader_epoch: LeaderEpoch(4), next_offset: Offset(9), unfinished: vec![run], totals };
-    let stored =
-        StoredShare { ticket: ShareTicket(u64::MAX), sequence: ShareSequence(7), loader_epoch: LeaderEpoch(8), state };
+    let stored = StoredShare {
+        ticket: ShareTicket(u64::MAX),
+        sequence: ShareSequence(7),
+        loader_epoch: LeaderEpoch(8),
+        is_open: true,
+        state,
+        pages: PageIndex { numbers: vec![5], checksum: 6, start_offset: Offset(1) },
+    };
     let key = SharePartitionKey { group_id: "g", topic_id: TopicId(2), partition: 3 };
     let value = SharePartitionValue::from(&stored);
     golden(
         &StoredGroupRecord::SharePartition(key, Some(value.clone())),
         "03e9 0001 67 00000000000000000000000000000002 00000003",
         "0000 ffffffffffffffff 0000000000000007 00000008 00000004 0000000000000009 \
-         02 0000000000000005 00000002 0003 02 0008 0000000000000006 0101 01 \
-         03 0008 0000000000000001 0108 0000000000000002 0208 0000000000000003",
+         02 0000000000000005 00000002 0003 04 0008 0000000000000006 0101 01 0202 0001 0301 01 \
+         07 0008 0000000000000001 0108 0000000000000002 0208 0000000000000003 0301 01 \
+         0409 02 0000000000000005 0508 0000000000000006 0608 0000000000000001",
     );
     assert_eq!(value.to_stored(), Some(stored));
     assert_eq!(SharePartitionValue { next_offset: 6, ..value }.to_stored(), None);
+}
+
+#[test]
+fn a_page_of_a_share_partition_has_its_golden_bytes_and_is_checked_when_it_is_read() {
+    let run = UnfinishedRun { first_offset: Offset(5), record_count: 2, ..UnfinishedRun::default() };
+    let key = SharePageKey { group_id: "g", topic_id: TopicId(2), partition: 3, number: 4 };
+    let value = SharePageValue::from(&[run][..]);
+    golden(
+        &StoredGroupRecord::SharePage(key, Some(value.clone())),
+        "03ec 0001 67 00000000000000000000000000000002 00000003 0004",
+        "0000 02 0000000000000005 00000002 0000 00 00",
+    );
+    assert_eq!(value.to_runs(), Some(vec![run]));
+    for runs in [&[][..], &[run, run]] {
+        assert_eq!(SharePageValue::from(runs).to_runs(), None);
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! stays the same. Fields that the current version does not have, and unknown tagged fields, are lost.
 
 use ouzel_protocol::kafka::consumer_protocol::assigned_partitions;
-use ouzel_protocol::kafka::{SharePartitionValue, StoredGroupRecord};
+use ouzel_protocol::kafka::{SharePageValue, SharePartitionValue, StoredGroupRecord};
 
 use crate::oracle::{Heap, bounded};
 
@@ -20,6 +20,11 @@ pub(super) fn record(bytes: &[u8]) -> bool {
         && let Some(stored) = value.to_stored()
     {
         assert_eq!(SharePartitionValue::from(&stored), *value);
+    }
+    if let StoredGroupRecord::SharePage(_, Some(value)) = &record
+        && let Some(runs) = value.to_runs()
+    {
+        assert_eq!(SharePageValue::from(&*runs), *value);
     }
 
     let (key, value) = written(&record);

@@ -2,22 +2,23 @@
 
 use std::ops::Range;
 
+use ouzel_broker_core::ShareRules;
 use ouzel_broker_core::coordination::Now;
 use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::share::{AcknowledgeType, DeadCause};
+use ouzel_protocol::share::{AcknowledgeType, DeadCause, DeliveryHistory};
 
 use super::SharePartition;
-use crate::limits::RETURN_COUNT_MAX;
 use crate::queue::acknowledgements::{AcknowledgeError, Acknowledgements};
+use crate::queue::lock_owner::LockOwner;
 use crate::queue::retries;
-use crate::queue::runs::{LockOwner, Run, State, count_of};
+use crate::queue::runs::{Run, State, count_of};
 use crate::queue::stores::Receipt;
 
 /// The way in which a share session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionEnd {
-    /// The member has closed the session. Its records are available at once.
+    /// The member has closed the session. Its records are available immediately, unless one is being tried alone.
     Closed,
     /// The connection has ended. A record may have killed the worker, so the back-off applies.
     Lost,
@@ -39,9 +40,31 @@ pub struct DeadRange {
 enum Outcome {
     Accepted,
     Rejected,
-    Failed,
-    /// The worker has stopped in an orderly way.
+    Released,
+    /// The lock has expired, or the connection has ended.
+    Abandoned,
+    /// The worker has closed its session. It may have crashed on the record, or never have started it.
     Returned,
+}
+
+impl Outcome {
+    /// Adds the delivery to a record's history. Returns whether it counts as a failed attempt, and why the record is
+    /// dead if it is.
+    fn record(self, rules: &ShareRules, history: &mut DeliveryHistory) -> (bool, Option<DeadCause>) {
+        let was_isolated = retries::needs_isolation(rules, *history);
+        history.was_abandoned |= matches!(self, Self::Abandoned | Self::Returned);
+        if self == Self::Returned && !was_isolated {
+            history.return_count = history.return_count.saturating_add(1);
+            return (false, None);
+        }
+
+        history.failure_count = history.failure_count.saturating_add(1);
+        // A record that has made a worker close twice is to blame for its earlier returns too (rule S14).
+        let is_culprit = self == Self::Returned && history.failure_count > 1;
+        let used_count = if is_culprit { history.delivery_count() } else { history.failure_count };
+        let exhausted = (used_count >= rules.delivery_count_max).then_some(DeadCause::Exhausted);
+        (true, if self == Self::Rejected { Some(DeadCause::Rejected) } else { exhausted })
+    }
 }
 
 impl SharePartition {
@@ -65,37 +88,51 @@ impl SharePartition {
                 AcknowledgeType::Accept | AcknowledgeType::Gap => {
                     receipt = self.unlock(offsets, Outcome::Accepted, now)
                 }
-                AcknowledgeType::Release => receipt = self.unlock(offsets, Outcome::Failed, now),
+                AcknowledgeType::Release => receipt = self.unlock(offsets, Outcome::Released, now),
                 AcknowledgeType::Reject => receipt = self.unlock(offsets, Outcome::Rejected, now),
             }
         }
         self.finish_deleted(now);
-
-        if Mutation::KeyFreedBeforeStore.is_active() {
-            self.order_keys();
-        }
         Ok(if Mutation::ConfirmBeforeStore.is_active() { Receipt::default() } else { receipt })
     }
 
     /// Releases the records of a session that has ended.
     pub fn release_all(&mut self, owner: LockOwner, end: SessionEnd, now: Now) -> Receipt {
         self.tick(now);
-        if end == SessionEnd::Lost {
-            return self.unlock_all(|run| run.is_locked_by(owner), Outcome::Failed, now);
+        let outcome = if end == SessionEnd::Lost { Outcome::Abandoned } else { Outcome::Returned };
+        let mut receipt = Receipt::default();
+        for offsets in self.active_where(|run| run.is_locked_by(owner)) {
+            receipt = self.unlock(offsets, outcome, now);
         }
+        self.finish_deleted(now);
+        receipt
+    }
 
-        // A last attempt has one record. The worker has only fetched its further ones in advance (rule S14).
-        let own = self.runs.iter_mut().map(|(_, run)| run).filter(|run| run.is_locked_by(owner));
-        let last_attempts = own.filter(|run| run.attempt() >= self.rules.delivery_count_max);
-        last_attempts.skip(1).for_each(|run| run.state = State::Available);
-        self.unlock_all(|run| run.is_locked_by(owner), Outcome::Returned, now)
+    /// Returns whether any session holds a lock.
+    pub fn has_locks(&self) -> bool {
+        self.runs.active().any(|(_, run)| matches!(run.state, State::Acquired { .. }))
+    }
+
+    /// Returns whether this session holds a lock.
+    pub fn has_locks_of(&self, owner: LockOwner) -> bool {
+        self.runs.active().any(|(_, run)| run.is_locked_by(owner))
+    }
+
+    /// Returns whether any session of a member holds a record that it may not have started. Renewed locks do not count,
+    /// because a worker that renews them while it fetches runs its jobs concurrently (rule S15).
+    pub fn keeps_busy(&self, member: u32) -> bool {
+        let is_held =
+            |state| matches!(state, State::Acquired { owner, is_renewed: false, .. } if owner.member() == member);
+        self.runs.active().any(|(_, run)| is_held(run.state))
     }
 
     /// Takes back acquired records that were left out of the response. Their delivery does not count.
     pub fn withdraw(&mut self, owner: LockOwner, offsets: Range<Offset>, now: Now) {
-        for (_, run) in self.runs.within_mut(offsets).filter(|(_, run)| run.is_locked_by(owner)) {
-            run.state = State::Available;
-        }
+        self.runs.update(offsets, |_, run| {
+            if run.is_locked_by(owner) {
+                run.state = State::Available;
+            }
+        });
         self.finish_deleted(now);
     }
 
@@ -115,16 +152,21 @@ impl SharePartition {
 
     /// Finishes records whose dead letters are durable.
     pub fn archived(&mut self, offsets: Range<Offset>) {
-        for (_, run) in self.runs.within_mut(offsets) {
-            if matches!(run.state, State::Archiving { .. }) {
-                run.state = State::Finishing { receipt: self.stores.note_change() };
-            }
+        let archiving = self.runs.within(offsets).filter(|(_, run)| matches!(run.state, State::Archiving { .. }));
+        for offsets in Vec::from_iter(archiving.map(|(offsets, _)| offsets)) {
+            let receipt = self.note_change(offsets.clone());
+            self.runs.update(offsets, |_, run| run.state = State::Finishing { receipt });
         }
     }
 
-    pub(super) fn expire_locks(&mut self, now: Now) {
-        let is_expired = |run: &Run| matches!(run.state, State::Acquired { until, .. } if until <= now.monotonic);
-        self.unlock_all(is_expired, Outcome::Failed, now);
+    pub(super) fn expire_lock(&mut self, offsets: Range<Offset>, now: Now) {
+        self.unlock(offsets, Outcome::Abandoned, now);
+        self.finish_deleted(now);
+    }
+
+    /// Returns the acquired, archiving and finishing records that meet a condition.
+    pub(super) fn active_where(&self, condition: impl Fn(&Run) -> bool) -> Vec<Range<Offset>> {
+        self.runs.active().filter(|(_, run)| condition(run)).map(|(offsets, _)| offsets).collect()
     }
 
     /// Checks that a session has the locks on these offsets. As in Kafka, offsets below the start need none.
@@ -150,57 +192,48 @@ impl SharePartition {
     }
 
     fn renew(&mut self, offsets: Range<Offset>, now: Now) {
-        for (_, run) in self.runs.within_mut(offsets) {
-            let State::Acquired { until, .. } = &mut run.state else { unreachable!("the locks were checked") };
-            *until = now.monotonic.after(self.rules.lock_duration_ms);
-            self.deadline = self.deadline.min(*until);
-        }
-    }
-
-    fn unlock_all(&mut self, condition: impl Fn(&Run) -> bool, outcome: Outcome, now: Now) -> Receipt {
-        let locked: Vec<_> = self.runs.iter().filter(|(_, run)| condition(run)).map(|(offsets, _)| offsets).collect();
-        let mut receipt = Receipt::default();
-        for offsets in locked {
-            receipt = self.unlock(offsets, outcome, now);
-        }
-        self.finish_deleted(now);
-        receipt
+        self.runs.update(offsets, |_, run| {
+            let State::Acquired { owner, .. } = run.state else { unreachable!("the locks were checked") };
+            let until = now.monotonic.after(self.rules.lock_duration_ms);
+            run.state = State::Acquired { owner, until, is_renewed: true };
+        });
     }
 
     /// Ends the delivery of acquired records.
     fn unlock(&mut self, offsets: Range<Offset>, outcome: Outcome, now: Now) -> Receipt {
-        let receipt = self.stores.note_change();
-        let attempt_max =
-            self.rules.delivery_count_max + if outcome == Outcome::Returned { RETURN_COUNT_MAX } else { 0 };
-        for (offsets, run) in self.runs.within_mut(offsets) {
+        let receipt = self.note_change(offsets.clone());
+        self.runs.update(offsets, |offsets, run| {
             assert!(matches!(run.state, State::Acquired { .. }), "only acquired records are unlocked");
-            let mut give_up = |cause| {
-                self.totals.dead_count = self.totals.dead_count.saturating_add(count_of(&offsets));
-                if self.keeps_dead_letters { State::Archiving { cause, receipt } } else { State::Finishing { receipt } }
-            };
+            if outcome == Outcome::Accepted {
+                run.state = State::Finishing { receipt };
+                return;
+            }
 
-            run.state = match outcome {
-                Outcome::Accepted => State::Finishing { receipt },
-                Outcome::Rejected => give_up(DeadCause::Rejected),
-                _ if run.attempt() >= attempt_max => give_up(DeadCause::Exhausted),
-                Outcome::Failed if self.rules.backoff_ms > 0 => {
-                    let wait_ms = retries::backoff_ms(&self.rules, run.attempt(), self.ticket.0 ^ offsets.start.0);
+            let (has_failed, death) = outcome.record(&self.rules, &mut run.history);
+            run.is_suspect = retries::is_suspect(&self.rules, run.history);
+            run.state = match death {
+                Some(cause) if self.keeps_dead_letters => State::Archiving { cause, receipt },
+                Some(_) => State::Finishing { receipt },
+                None if has_failed && self.rules.backoff_ms > 0 => {
+                    let seed = self.ticket.0 ^ offsets.start.0;
+                    let wait_ms = retries::backoff_ms(&self.rules, run.history.failure_count, seed);
                     State::BackingOff { until: now.monotonic.after(wait_ms) }
                 }
-                Outcome::Failed | Outcome::Returned => State::Available,
+                None => State::Available,
             };
-            if outcome != Outcome::Accepted {
-                run.failure_count = run.attempt();
+            if death.is_some() {
+                self.totals.dead_count = self.totals.dead_count.saturating_add(count_of(&offsets));
+            } else {
+                self.unsent.failed_count += count_of(&offsets);
             }
-            self.deadline = self.deadline.min(run.deadline());
-        }
+        });
         receipt
     }
 
     fn dead_ranges(&self) -> impl Iterator<Item = DeadRange> {
-        self.runs.iter().filter_map(|(offsets, run)| match run.state {
+        self.runs.active().filter_map(|(offsets, run)| match run.state {
             State::Archiving { cause, receipt } if self.stores.is_confirmed(receipt) => {
-                Some(DeadRange { offsets, delivery_count: run.failure_count, cause })
+                Some(DeadRange { offsets, delivery_count: run.history.delivery_count(), cause })
             }
             _ => None,
         })

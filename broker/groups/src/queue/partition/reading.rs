@@ -5,8 +5,8 @@ use std::ops::{ControlFlow, Range};
 use ouzel_broker_core::coordination::{Now, WallMs};
 use ouzel_protocol::Offset;
 
-use super::SharePartition;
-use crate::queue::runs::{Key, State, count_of};
+use super::{Company, SharePartition};
+use crate::queue::runs::{Key, Run, State, count_of};
 
 /// A batch that the leader has read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,12 +42,27 @@ pub struct ListedRecord {
 }
 
 impl SharePartition {
-    /// Returns the offset at which a fetch should read. `None` means that only another event can free a record.
-    pub fn next_read(&self) -> Option<Offset> {
-        let mut open = self.runs.within(Offset::ZERO..self.window_end().min(self.first_unstored_gap()));
-        let known = open.find(|(_, run)| run.is_ready() || (self.needs_keys() && run.key == Key::Unread));
+    /// Returns the offset at which a fetch should read, which may be the end of the log. `None` means that only another
+    /// event can free a record.
+    pub fn next_read(&self, company: Company, log_end: Offset) -> Option<Offset> {
+        if self.lock_room() == 0 {
+            return None;
+        }
+
+        let open_end = self.window_end().min(self.first_unstored_gap());
+        let known = Offset::ZERO..open_end.min(self.ordered_end());
+        let first = |is_suspect| self.runs.ready(known.clone(), is_suspect).next().map(|(offsets, _)| offsets.start);
+        let unread = self.runs.first_unread().filter(|offset| *offset < open_end);
         let takes_more = self.room() > 0 && self.delayed_until.is_none();
-        known.map(|(offsets, _)| offsets.start).or(takes_more.then_some(self.read_end))
+        let healthy = first(false).or(unread).or(takes_more.then_some(self.read_end));
+
+        // Suspects come only a few at a time, so a long line of them must not keep the healthy records waiting.
+        let prefers_healthy = match company {
+            Company::Others => true,
+            Company::Unknown => self.is_healthy_turn && healthy.is_some_and(|offset| offset < log_end),
+            Company::Alone => false,
+        };
+        if prefers_healthy { healthy } else { first(true).or(healthy) }
     }
 
     /// Returns whether the group has order by key.
@@ -57,8 +72,7 @@ impl SharePartition {
 
     /// Returns the offset from which a read must list the records, if the group has order by key.
     pub fn first_unread_key(&self) -> Option<Offset> {
-        let mut unread = self.runs.iter().filter(|(_, run)| run.key == Key::Unread);
-        self.needs_keys().then(|| unread.next().map_or(self.read_end, |(offsets, _)| offsets.start))
+        self.needs_keys().then(|| self.runs.first_unread().unwrap_or(self.read_end))
     }
 
     /// Returns the offset at which a log without gaps reaches the lock limit.
@@ -83,17 +97,21 @@ impl SharePartition {
             self.totals.expired_count = self.totals.expired_count.saturating_add(count);
             self.totals.expired_at_ms = now.wall.0;
         }
-        self.order_keys();
     }
 
-    /// Returns the offset at which a lowered lock limit ends. The unfinished records behind it stay as they are.
+    /// Returns the offset at which a lowered limit ends. The unfinished records after it stay as they are (rule S13).
     pub(super) fn window_end(&self) -> Offset {
-        self.runs.end_of_first(self.rules.lock_count_max.into()).unwrap_or(Offset::MAX)
+        self.runs.end_of_first(self.unfinished_count_max.into()).unwrap_or(Offset::MAX)
+    }
+
+    /// Returns the offset from which an earlier record with an unknown key may block any record (rule S10).
+    pub(super) fn ordered_end(&self) -> Offset {
+        self.first_unstored_gap().min(self.runs.first_unread().unwrap_or(Offset::MAX))
     }
 
     /// Returns the offset from which records wait for a store. The next leader may still have a record that is gone
     /// here, and that record may have any key (rule S10).
-    pub(super) fn first_unstored_gap(&self) -> Offset {
+    fn first_unstored_gap(&self) -> Offset {
         self.unstored_gaps.values().copied().min().unwrap_or(Offset::MAX)
     }
 
@@ -132,7 +150,6 @@ impl SharePartition {
         }
         let until = now.monotonic.after((delay_ms - age_ms) as u32);
         self.delayed_until = Some(until);
-        self.deadline = self.deadline.min(until);
         ControlFlow::Break(())
     }
 
@@ -141,16 +158,20 @@ impl SharePartition {
         if *next >= end {
             return ControlFlow::Continue(());
         }
-        let key = if self.needs_keys() { key } else { Key::Unread };
-        if key != Key::Unread && self.runs.within(*next..end).any(|(_, run)| run.key == Key::Unread) {
-            self.runs.within_mut(*next..end).for_each(|(_, run)| run.key = key);
+        let key = if self.needs_keys() { key } else { Key::None };
+        if key != Key::Unread && self.runs.first_unread().is_some_and(|unread| unread < end) {
+            self.runs.update(*next..end, |_, run| {
+                if run.key == Key::Unread {
+                    run.key = key;
+                }
+            });
         }
         *next = end;
 
         let new = self.read_end..end.min(self.room_end());
         if !new.is_empty() {
             self.read_end = new.end;
-            self.runs.push(new, State::Available, 0, key);
+            self.runs.push(new.start, Run::fresh(new.end, key));
         }
         if self.read_end < end { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
@@ -170,12 +191,12 @@ impl SharePartition {
     /// Finishes those of the offsets that wait for a delivery, and returns their number.
     fn note_absent(&mut self, offsets: Range<Offset>) -> u64 {
         assert!(offsets.start <= self.read_end, "no unread record is skipped");
-        let mut count = self.runs.remove(offsets.clone(), |run| {
+        let mut count = self.runs.retain(offsets.clone(), |_, run| {
             // No later read can show the key of a record that stays.
             if run.key == Key::Unread {
                 run.key = Key::None;
             }
-            matches!(run.state, State::Available | State::BackingOff { .. })
+            !matches!(run.state, State::Available | State::BackingOff { .. })
         });
         if offsets.end > self.read_end {
             count += count_of(&(self.read_end..offsets.end));
@@ -184,7 +205,7 @@ impl SharePartition {
         }
 
         if count > 0 {
-            let receipt = self.stores.note_change();
+            let receipt = self.note_change(offsets.clone());
             if self.needs_keys() {
                 let first = self.unstored_gaps.entry(receipt).or_insert(offsets.start);
                 *first = offsets.start.min(*first);
@@ -193,8 +214,10 @@ impl SharePartition {
         count
     }
 
-    /// Returns the number of further records that the lock limit allows (rule S8).
+    /// Returns the number of further records to take in from the log: as many as workers could lock, unless too many
+    /// are waiting for a retry or for their key (rule S8).
     fn room(&self) -> u64 {
-        u64::from(self.rules.lock_count_max).saturating_sub(self.runs.record_count())
+        let unfinished_room = u64::from(self.unfinished_count_max).saturating_sub(self.runs.record_count());
+        self.lock_room().saturating_sub(self.runs.healthy_count()).min(unfinished_room)
     }
 }

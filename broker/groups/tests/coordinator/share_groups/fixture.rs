@@ -10,7 +10,7 @@ use ouzel_groups::{
 };
 use ouzel_protocol::kafka::ShareGroupHeartbeatRequest;
 use ouzel_protocol::peer::{FoundOffset, LoadShareRequest, LoadedShare, StoreShareRequest};
-use ouzel_protocol::share::{ShareKey, ShareSequence, ShareState, ShareTicket, UnfinishedRun};
+use ouzel_protocol::share::{OffsetRange, ShareKey, ShareSequence, ShareState, ShareTicket, UnfinishedRun};
 use ouzel_protocol::{LeaderEpoch, MetadataVersion, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 pub(super) const GROUP: &str = "jobs";
@@ -170,8 +170,8 @@ impl Fixture {
 
     /// Returns the start offsets of the partitions that have a state.
     pub(super) fn starts(&self) -> Vec<u64> {
-        let partitions = self.groups.share_group(GROUP).into_iter().flat_map(|group| group.partitions());
-        partitions.map(|(_, stored)| stored.state.start_offset().0).collect()
+        let partitions = self.groups.share_progress(GROUP).into_iter().flatten();
+        partitions.map(|(_, stored)| stored.start_offset().0).collect()
     }
 
     /// Resets the first partition of `orders`. Loads and stores are about this partition too.
@@ -189,7 +189,10 @@ impl Fixture {
     }
 
     pub(super) fn load(&mut self, epoch: u32) -> Result<Option<LoadedShare>, TicketError> {
-        let request = LoadShareRequest { key: key(), leader_epoch: LeaderEpoch(epoch) };
+        self.load_with(LoadShareRequest { key: key(), leader_epoch: LeaderEpoch(epoch), awaits_close: false })
+    }
+
+    pub(super) fn load_with(&mut self, request: LoadShareRequest) -> Result<Option<LoadedShare>, TicketError> {
         let drawn = self.draw();
         self.event(|groups, _| groups.load_share(&request, drawn))
     }
@@ -198,9 +201,13 @@ impl Fixture {
         self.load(1).unwrap().unwrap().ticket
     }
 
+    /// Replaces the whole state.
     pub(super) fn store(&mut self, ticket: ShareTicket, sequence: u64, state: ShareState) -> Result<(), TicketError> {
-        let request = StoreShareRequest { key: key(), ticket, sequence: ShareSequence(sequence), state };
-        self.event(|groups, _| groups.store_share(&request)).map(drop)
+        self.store_with(&store_request(ticket, sequence, state))
+    }
+
+    pub(super) fn store_with(&mut self, request: &StoreShareRequest) -> Result<(), TicketError> {
+        self.event(|groups, _| groups.store_share(request)).map(drop)
     }
 
     fn draw(&mut self) -> u64 {
@@ -218,9 +225,26 @@ pub(super) fn request<'a>(
     ShareGroupHeartbeatRequest { group_id: GROUP, member_id, member_epoch, rack_id: None, subscribed_topic_names }
 }
 
-/// Returns a state with this start offset, and with runs of one record.
+pub(super) fn store_request(ticket: ShareTicket, sequence: u64, state: ShareState) -> StoreShareRequest {
+    StoreShareRequest {
+        key: key(),
+        ticket,
+        sequence: ShareSequence(sequence),
+        base: ShareSequence(0),
+        replaced: vec![OffsetRange { start: Offset::ZERO, end: Offset::MAX }],
+        state,
+        is_closed: false,
+    }
+}
+
+/// Returns a state with this start offset, and with runs of one record that cannot be merged.
 pub(super) fn state(start: u64, run_count: u64) -> ShareState {
-    let run = |offset| UnfinishedRun { first_offset: Offset(offset), record_count: 1, ..UnfinishedRun::default() };
+    let run = |offset| UnfinishedRun {
+        first_offset: Offset(offset),
+        record_count: 1,
+        due_ms: offset as i64,
+        ..UnfinishedRun::default()
+    };
     let unfinished = (start..start + run_count).map(run).collect();
     ShareState { unfinished, ..ShareState::starting_at(Offset(start + run_count), LeaderEpoch(1)) }
 }
@@ -229,6 +253,6 @@ fn found(offset: u64) -> FoundOffset {
     FoundOffset { offset: Offset(offset), leader_epoch: LeaderEpoch(1) }
 }
 
-fn key() -> ShareKey {
+pub(super) fn key() -> ShareKey {
     ShareKey { group: GROUP.to_owned(), topic_id: ORDERS, partition: PartitionIndex(0) }
 }

@@ -1,4 +1,4 @@
-//! Random events of one group id. Each assignment must be even, and each way to load the group must give its state.
+//! Random events of one group id. Each assignment must be complete, and each way to load the group must give its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const MEMBERS: [&str; 5] = ["a", "b", "c", "d", "e"];
 type Clients = BTreeMap<&'static str, (i32, PartitionSet)>;
 
 #[test]
-fn random_events_keep_the_assignment_even_and_the_log_complete() {
+fn random_events_keep_the_assignment_and_the_log_complete() {
     for seed in seeds(100) {
         let _seed = SeedOnPanic(seed);
         let mut rng = SmallRng::seed_from_u64(seed);
@@ -37,7 +37,7 @@ fn random_events_keep_the_assignment_even_and_the_log_complete() {
                 10 => _ = super::commit(&mut fixture, None),
                 11..=12 => {
                     let Some(loaded) = fixture.load(1).unwrap() else { continue };
-                    fixture.store(loaded.ticket, 1, state(9, rng.random_range(0..50))).unwrap();
+                    fixture.store(loaded.ticket, 1, state(9, rng.random_range(0..300))).unwrap();
                 }
                 _ => heartbeat(&mut fixture, &mut clients, &mut rng),
             }
@@ -67,10 +67,10 @@ fn heartbeat(fixture: &mut Fixture, clients: &mut Clients, rng: &mut SmallRng) {
     let members = fixture.groups.share_group(GROUP).unwrap().describe().members;
     assert!(members.iter().any(|member| member.member_id == outcome.member_id && member.partitions == partitions));
     clients.insert(member_id, (outcome.epoch.0, partitions));
-    assert_even(fixture);
+    assert_complete(fixture);
 }
 
-fn assert_even(fixture: &Fixture) {
+fn assert_complete(fixture: &Fixture) {
     let group = fixture.groups.share_group(GROUP).unwrap();
     for (name, view) in &fixture.metadata.topics {
         let is_of_topic = |at: &TopicPartition| at.topic_id == view.topic_id;
@@ -78,19 +78,13 @@ fn assert_even(fixture: &Fixture) {
             group.describe().members.into_iter().partition(|one| one.subscription.topics.contains(&(*name).into()));
         assert!(!others.iter().flat_map(|one| one.partitions.iter()).any(|at| is_of_topic(&at)));
 
-        let started = group.partitions().map(|(at, _)| at).filter(is_of_topic);
-        let of_partitions = started.map(|at| readers.iter().filter(|one| one.partitions.contains(at)).count());
-        let of_readers = readers.iter().map(|one| one.partitions.iter().filter(is_of_topic).count());
-        let loads: [BTreeSet<usize>; 2] = [of_partitions.collect(), of_readers.collect()];
-        let is_even = |loads: &BTreeSet<usize>| {
-            loads.first().zip(loads.last()).is_some_and(|(least, most)| *least > 0 && most - least <= 1)
-        };
-        assert!(loads.iter().any(BTreeSet::is_empty) || loads.iter().all(is_even), "{name}: {loads:?}");
+        let assigned = readers.iter().map(|one| Vec::from_iter(one.partitions.iter().filter(is_of_topic)));
+        assert!(BTreeSet::from_iter(assigned).len() <= 1, "the readers of {name} have different partitions");
     }
 }
 
 /// Returns a log with only the last record for each key of the share group.
-fn compacted(log: &[GroupRecord]) -> Vec<GroupRecord> {
+pub(super) fn compacted(log: &[GroupRecord]) -> Vec<GroupRecord> {
     let mut seen = BTreeSet::new();
     let is_last = |record: &&GroupRecord| {
         let GroupRecord::Share { record, .. } = record else { return true };
@@ -98,7 +92,8 @@ fn compacted(log: &[GroupRecord]) -> Vec<GroupRecord> {
             ShareRecord::Group(_) => (None, None, None),
             ShareRecord::Member(member_id, _) => (Some(member_id.clone()), None, None),
             ShareRecord::Topic(topic_id, _) => (None, Some(*topic_id), None),
-            ShareRecord::Partition(at, _) => (None, None, Some(*at)),
+            ShareRecord::Partition(at, _) => (None, None, Some((*at, None))),
+            ShareRecord::Page(at, number, _) => (None, None, Some((*at, Some(*number)))),
         })
     };
     let mut kept: Vec<_> = log.iter().rev().filter(is_last).cloned().collect();

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use ouzel_broker_core::GroupRules;
-use ouzel_groups::queue::{AcquireRequest, LockOwner, LogBatch, Receipt, SessionEnd, SharePartition, ShareStore};
+use ouzel_groups::queue::{
+    AcquireRequest, Company, LockOwner, LogBatch, Receipt, SessionEnd, SharePartition, ShareStore,
+};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::share::AcknowledgeType::{self, Accept, Reject, Release, Renew};
 use ouzel_protocol::share::{ShareSequence, StoredShare};
@@ -13,7 +15,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::{acknowledgements, at, batch, keep_dead_letters, keyed, read};
+use super::{acknowledgements, apply, at, batch, keep_dead_letters, keyed, read};
 use crate::support::seeds::{SeedOnPanic, seeds};
 
 const JOB_COUNT: usize = 40;
@@ -149,20 +151,23 @@ impl World {
         let mut rules = self.rules.clone();
         rules.share.lock_count_max = self.rng.random_range(1..=rules.share.lock_count_max);
         self.leaders[epoch].partition.configure(&rules, at(self.now_ms));
+        self.leaders[epoch].partition.set_tight(self.rng.random());
     }
 
     fn fetch(&mut self, epoch: usize, owner: LockOwner) {
         let stale = self.fails(4).then(|| Offset(self.rng.random_range(0..JOB_COUNT as u64)));
         let leader = &mut self.leaders[epoch];
-        let Some(from) = stale.or(leader.partition.next_read()) else { return };
+        let company = *[Company::Others, Company::Unknown, Company::Alone].choose(&mut self.rng).unwrap();
+        let next = leader.partition.next_read(company, Offset(self.jobs.len() as u64));
+        let Some(from) = stale.or(next) else { return };
         let batches = read(&self.log, from);
         let batches = &batches[..batches.len().min(self.rng.random_range(1..4))];
         let record_count_max = self.rng.random_range(1..6);
-        let request = AcquireRequest { owner, record_count_max, is_exact: self.rng.random() };
+        let request = AcquireRequest { owner, record_count_max, company };
 
-        let acquired = leader.partition.acquire(request, from, batches, at(self.now_ms));
+        let acquired = leader.partition.acquire(request, from, batches, at(self.now_ms)).ranges;
         let offsets: Vec<u64> = acquired.iter().flat_map(|range| range.offsets.start.0..range.offsets.end.0).collect();
-        assert!(!request.is_exact || offsets.len() <= record_count_max as usize);
+        assert!(offsets.len() <= record_count_max as usize);
         assert!(acquired.iter().all(|range| range.delivery_count <= self.rules.share.delivery_count_max));
 
         for offset in offsets {
@@ -216,11 +221,13 @@ impl World {
     }
 
     /// Returns whether the coordinator confirms a store.
-    fn coordinate(&mut self, ShareStore { ticket, sequence, state }: ShareStore) -> bool {
-        assert!(state.is_sound() && state.unfinished_count() <= u64::from(self.rules.share.lock_count_max));
+    fn coordinate(&mut self, store: ShareStore) -> bool {
+        let ShareStore { ticket, sequence, base, .. } = store;
         if ticket == self.stored.ticket && sequence > self.stored.sequence {
+            assert!(base <= self.stored.sequence);
             self.stored.sequence = sequence;
-            self.stored.state = state;
+            apply(&mut self.stored.state, &store);
+            assert!(self.stored.state.is_sound());
         }
         (ticket, sequence) == (self.stored.ticket, self.stored.sequence)
     }

@@ -11,7 +11,7 @@ use ouzel_groups::TopicPartition;
 use ouzel_groups::limits::GROUP_ID_BYTES_MAX;
 use ouzel_groups::queue::{AcquiredRange, SessionEnd, SessionError, ShareSession};
 use ouzel_protocol::access::{Operation, QuotaKey};
-use ouzel_protocol::kafka::{KafkaError, ShareAcknowledgeRequest, ShareFetchRequest, share_acquire_mode};
+use ouzel_protocol::kafka::{KafkaError, ShareAcknowledgeRequest, ShareFetchRequest};
 use ouzel_runtime::{Instant, pace};
 
 use self::rows::Rows;
@@ -178,11 +178,7 @@ async fn change_partitions(session: &mut ShareSession, rows: &Rows, fetch: &Shar
 /// Returns the records that a fetch wants; `None` if it only acknowledges.
 fn demand(state: &ShardState, fetch: &ShareFetchRequest<'_>) -> Option<Demand> {
     let positive = |limit: i32| u32::try_from(limit).ok().filter(|limit| *limit > 0);
-    Some(Demand {
-        record_count: positive(fetch.max_records)?,
-        is_exact: fetch.share_acquire_mode == share_acquire_mode::RECORD_LIMIT,
-        bytes: bytes_most(state, positive(fetch.max_bytes)?),
-    })
+    Some(Demand { record_count: positive(fetch.max_records)?, bytes: bytes_most(state, positive(fetch.max_bytes)?) })
 }
 
 /// Returns the end of the long poll. A large request holds memory that others may need, so it waits only briefly.
@@ -203,8 +199,11 @@ async fn acquire(
     let state = &connection.state;
     let in_turn =
         open.session.next_turn().map(|TopicPartition { topic_id, partition }| PartitionRef { topic_id, partition });
-    let partitions = in_turn.collect_paced().await;
-    let mut fetched = connection.queues.fetch(connection, &open.worker, &partitions, demand, deadline).await?;
+    let mut partitions = in_turn.collect_paced().await;
+    let mut fetched = connection.queues.fetch(connection, &open.worker, &mut partitions, demand, deadline).await?;
+    if let Some(PartitionRef { topic_id, partition }) = fetched.suspect {
+        open.session.resume_at(TopicPartition { topic_id, partition });
+    }
 
     let mut conversion = Conversion::default();
     let thinning_deadline = state.shard.now() + THINNING_TIME_MAX;

@@ -67,7 +67,7 @@ impl SessionTurn<'_> {
         let session = ShareSession::open(group, member);
         let (worker, memory) = match earlier {
             Some(earlier) => (earlier.worker, earlier.memory),
-            None => (Worker::new(connection, session.group()), None),
+            None => (Worker::new(connection, session.group(), member), None),
         };
         self.open.insert(OpenSession { session, worker, name_bytes: group.len() + member.len(), memory })
     }

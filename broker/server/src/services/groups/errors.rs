@@ -67,7 +67,9 @@ pub(crate) fn of_share_offsets(error: &GroupError) -> KafkaError {
 /// Maps the error of a partition leader's call. The leader then drops its state and loads it again (rule S3).
 pub(crate) fn of_ticket(error: TicketError) -> ErrorCode {
     match error {
-        TicketError::Fenced | TicketError::Unsound | TicketError::MemoryFull => ErrorCode::FencedStateEpoch,
+        TicketError::Fenced | TicketError::StillOpen | TicketError::Unsound | TicketError::MemoryFull => {
+            ErrorCode::FencedStateEpoch
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use super::{Groups, errors};
 use crate::limits::OFFSET_LOOKUP_COUNT_MAX;
 use crate::partitions::owner;
 use crate::peers::call::CallResult;
-use crate::peers::calls::{FindOffset, LoadShare, StoreShare};
+use crate::peers::calls::{FindOffset, LoadShare, ResumeDeadLetters, StoreShare};
 use crate::requests::partition_requests::{LogPoint, PartitionRef};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::metadata_changes::{catch_up, refresh};
@@ -25,6 +25,9 @@ use crate::shard::rpc::Target;
 const LOOKUP_WAIT: Duration = Duration::from_secs(3);
 /// How long a heartbeat waits for the metadata leader.
 const METADATA_WAIT: Duration = Duration::from_secs(1);
+/// How often leaders are reminded of pending dead letters, and how many reminders are in flight.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(5);
+const REMINDER_COUNT_MAX: usize = 16;
 
 impl Groups {
     pub(super) async fn load_share(self: Rc<Self>, call: LoadShare, _: Caller) -> CallResult<Option<LoadedShare>> {
@@ -34,6 +37,24 @@ impl Groups {
 
     pub(super) async fn store_share(self: Rc<Self>, call: StoreShare, _: Caller) -> CallResult<bool> {
         Ok(self.decide(call.coordinator, |groups| groups.store_share(&call.request)).await?)
+    }
+
+    /// Reminds leaders of the dead letters that they have to write, until the broker stops (rule S11).
+    pub(super) async fn resume_dead_letters(self: Rc<Self>) {
+        let state = &self.state;
+        while !state.stops_within(REMINDER_INTERVAL).await {
+            for coordinator in self.existing() {
+                let pending = coordinator.direct(|groups, _| groups.awaiting_dead_letters()).unwrap_or_default();
+                let reminders = stream::iter(pending).for_each_concurrent(REMINDER_COUNT_MAX, async |(group, at)| {
+                    let image = state.topics.image();
+                    let Some(partition) = image.partition(at.topic_id, at.partition) else { return };
+                    let call = ResumeDeadLetters { partition: partition.partition_id, group: group.as_str().into() };
+                    // The next round repeats a call that fails.
+                    let _ = state.rpc().call(Target::LeaderOf(call.partition), call).await;
+                });
+                reminders.await;
+            }
+        }
     }
 
     /// Returns a metadata version that includes every earlier change, if the cluster confirms one in time.

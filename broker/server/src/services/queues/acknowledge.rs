@@ -1,10 +1,13 @@
 //! Releases the locks on delivered records, because a worker has acknowledged them, its session has ended, or the
 //! records were left out of a response. The connection's shard calls the owners of the partitions concurrently.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ouzel_groups::GroupId;
 use ouzel_groups::queue::{AcknowledgeError, Acknowledgements, AcquiredRange, Receipt, SessionEnd};
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{ErrorCode, ShardIndex};
@@ -19,6 +22,7 @@ use crate::peers::call::{Queue, ShardCall};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::now;
+use crate::shard::topic_table::Route;
 
 /// How long a request waits for the coordinator. This outlasts an election, but ends before clients give up.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -52,6 +56,17 @@ impl ShardCall for Acknowledge {
     const QUEUE: Queue = Queue::Parked;
 }
 
+/// Asks a shard for the partitions in which it is handing over the locks of a group (rule S16).
+#[derive(Clone)]
+pub(super) struct ListHandovers {
+    group: GroupId,
+}
+
+impl ShardCall for ListHandovers {
+    type Output = BTreeSet<PartitionRef>;
+    const QUEUE: Queue = Queue::Requests;
+}
+
 /// Asks a shard to release all locks of a session. It may wait for the coordinator.
 pub(super) struct ReleaseLocks {
     worker: Worker,
@@ -82,7 +97,8 @@ impl Queues {
         worker: &Worker,
         mut requests: Vec<(PartitionRef, Acknowledgements)>,
     ) -> Vec<Confirmation> {
-        let routes = routes(&self.state, requests.iter().map(|(at, _)| *at)).await;
+        let mut routes = routes(&self.state, requests.iter().map(|(at, _)| *at)).await;
+        self.route_to_former_leaders(worker, &requests, &mut routes).await;
         let errors = routes.iter().map(|route| route.as_ref().err().copied().unwrap_or(ErrorCode::ShardUnavailable));
         let mut outcomes = errors.map(|error| Err(Unconfirmed::Failed(error))).collect_paced().await;
 
@@ -97,6 +113,34 @@ impl Queues {
             }
         }
         outcomes
+    }
+
+    /// Routes acknowledgements to the shards that have just stopped leading their partitions, because those may still
+    /// be waiting for them (rule S16).
+    async fn route_to_former_leaders(
+        &self,
+        worker: &Worker,
+        requests: &[(PartitionRef, Acknowledgements)],
+        routes: &mut [Result<Route, ErrorCode>],
+    ) {
+        let image = self.state.topics.image();
+        if !image.group_rules(worker.group.as_str()).share.is_ordered_by_key || routes.iter().all(Result::is_ok) {
+            return;
+        }
+
+        // After a move, the metadata no longer says which shard had the partition.
+        let call = ListHandovers { group: worker.group.clone() };
+        let Ok(handovers) = self.state.rpc().call_all_shards(call).await else { return };
+        let former = |at: PartitionRef| {
+            let shard = handovers.iter().position(|partitions| partitions.contains(&at))?;
+            Some(Route { shard: ShardIndex(shard as u16), topic: Arc::clone(image.topic(at.topic_id)?) })
+        };
+        let rerouted = routes.iter_mut().zip(requests).for_each_paced(|(route, (at, _))| {
+            if let Err(error) = *route {
+                *route = former(*at).ok_or(error);
+            }
+        });
+        rerouted.await;
     }
 
     /// Releases the locks of a session on all shards. No request of the session may be in flight.
@@ -118,7 +162,7 @@ impl Queues {
     pub(super) async fn acknowledge_here(self: Rc<Self>, call: Acknowledge, _: Caller) -> Vec<Confirmation> {
         let Acknowledge { worker, requests } = call;
         let deadline = self.state.shard.now() + STORE_WAIT_MAX;
-        let attachments = requests.iter().map(|(at, _)| self.attach(&worker, *at)).collect_paced().await;
+        let attachments = requests.iter().map(|(at, _)| self.attach_to_locks(&worker, *at)).collect_paced().await;
 
         let mut applied = Vec::with_capacity(requests.len());
         for (attachment, (_, acknowledgements)) in attachments.into_iter().zip(requests) {
@@ -140,10 +184,19 @@ impl Queues {
         outcomes
     }
 
+    pub(super) async fn list_handovers(self: Rc<Self>, call: ListHandovers, _: Caller) -> BTreeSet<PartitionRef> {
+        self.shares.leaving().iter().filter(|share| share.group == call.group).map(|share| share.at).collect()
+    }
+
     pub(super) async fn release_here(self: Rc<Self>, call: ReleaseLocks, _: Caller) {
         let ReleaseLocks { worker, end } = call;
         let mut released = Vec::new();
-        for share in self.shares.in_group(worker.group.as_str()) {
+        let mut shares = self.shares.in_group(worker.group.as_str());
+        // A connection to a node that is stopping ends even though the worker is still running its jobs.
+        if end == SessionEnd::Closed {
+            shares.extend(self.shares.leaving().into_iter().filter(|share| share.group == worker.group));
+        }
+        for share in shares {
             pace().await;
             if !share.remove_session(worker.owner) {
                 continue;
@@ -170,6 +223,16 @@ impl Queues {
 
         let now = now(&self.state);
         share.update(|machine| ranges.into_iter().for_each(|range| machine.withdraw(worker.owner, range.offsets, now)));
+    }
+
+    /// Returns the share partition in which a session has its locks, even if that is being handed over.
+    fn attach_to_locks(self: &Rc<Self>, worker: &Worker, at: PartitionRef) -> Result<Option<Attachment>, ErrorCode> {
+        match self.shares.find_leaving(&worker.group, at) {
+            Some(share) if share.view(|machine| machine.has_locks_of(worker.owner)) == Some(true) => {
+                Ok(Some(Attachment { share, ticket_check: Receipt::default() }))
+            }
+            _ => self.attach(worker, at),
+        }
     }
 
     /// Applies acknowledgements once the session's ticket check has passed. Returns the receipt of the store that will

@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ouzel_groups::queue::{AcquireRequest, AcquiredRange, SharePartition};
+use ouzel_groups::queue::{AcquireRequest, Acquired, AcquiredRange, Company, SharePartition};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Caller;
-use ouzel_protocol::share::UNFINISHED_COUNT_MAX;
+use ouzel_protocol::share::LOCK_COUNT_MAX;
 use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::{Instant, pace};
 
@@ -39,9 +39,8 @@ const RANGE_BYTES: usize = 64;
 /// The records that a fetch still wants.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
+    /// A strict limit. Kafka rounds it up to the end of a batch, which lets one worker take the jobs of idle ones.
     pub(crate) record_count: u32,
-    /// Whether the count is a strict limit. Otherwise it is rounded up to the end of a batch.
-    pub(crate) is_exact: bool,
     pub(crate) bytes: usize,
 }
 
@@ -58,6 +57,11 @@ pub(crate) struct Delivery {
 pub(super) struct Pass {
     demand: Demand,
     begun: Instant,
+    company: Company,
+    /// A partition whose next record needs the worker to be alone. It ends the pass (rule S15).
+    pub(super) suspect: Option<PartitionRef>,
+    /// Whether an owner has turned the worker away, because another of its sessions has claimed it.
+    pub(super) is_held_back: bool,
     /// The memory of the deliveries so far.
     pub(super) used_bytes: usize,
     pub(super) is_from_disk: bool,
@@ -83,15 +87,17 @@ impl ShardCall for AcquireRecords {
 }
 
 impl Pass {
-    pub(super) fn begin(state: &ShardState, demand: Demand) -> Self {
-        Self { demand, begun: state.shard.now(), used_bytes: 0, is_from_disk: false }
+    pub(super) fn begin(state: &ShardState, demand: Demand, company: Company) -> Self {
+        let begun = state.shard.now();
+        Self { demand, begun, company, suspect: None, is_held_back: false, used_bytes: 0, is_from_disk: false }
     }
 
     /// Returns whether the response should be sent now. Once a pass has records, their locks are already counting down,
     /// so it does not spend long looking for more.
     pub(super) fn is_complete(&self, state: &ShardState) -> bool {
         let is_full = self.demand.record_count == 0 || self.used_bytes >= self.demand.bytes;
-        self.used_bytes > 0 && (is_full || state.shard.now() > self.begun + FILLING_TIME_MAX)
+        self.suspect.is_some()
+            || (self.used_bytes > 0 && (is_full || state.shard.now() > self.begun + FILLING_TIME_MAX))
     }
 }
 
@@ -99,6 +105,11 @@ impl Queues {
     /// Visits partitions of this shard until the pass is complete. Returns their results in order.
     pub(super) async fn acquire_here(self: Rc<Self>, call: AcquireRecords, _: Caller) -> (Pass, Vec<Attempt>) {
         let AcquireRecords { worker, mut pass, partitions } = call;
+        if self.holds.refuse(&worker.group, worker.owner, self.state.shard.now()) {
+            pass.is_held_back = true;
+            return (pass, partitions.iter().map(|_| Attempt::Empty(Wait::Pause)).collect());
+        }
+
         let mut attempts = Vec::with_capacity(partitions.len());
         for at in partitions {
             pace_at(attempts.len()).await;
@@ -148,12 +159,18 @@ impl Acquisition<'_> {
         let share = self.share;
         let isolation = isolation_level(state, share);
         let viewer = Viewer { client: self.worker.client, rack: ClientRack::default(), isolation };
-        let wanted_count = (self.pass.demand.record_count as usize).min(UNFINISHED_COUNT_MAX as usize);
+        let wanted_count = (self.pass.demand.record_count as usize).min(LOCK_COUNT_MAX as usize);
         let expected_bytes = (wanted_count * share.record_bytes.get() / 2 * 3).max(READ_BYTES_MIN);
 
         for round in 0..EMPTY_READ_COUNT_MAX {
             let end = keeper::follow_log(state, share)?.end(isolation);
-            let Some(from) = share.view(SharePartition::next_read).flatten().filter(|from| *from < end) else { break };
+            let company = self.pass.company;
+            let from = share.view(|machine| machine.next_read(company, end)).flatten();
+            let Some(from) = from.filter(|from| *from < end) else { break };
+            if company == Company::Unknown && share.view(|machine| machine.needs_isolation(from)) == Some(true) {
+                self.pass.suspect = Some(share.at);
+                return Ok(Attempt::Empty(Wait::Pause));
+            }
             if state.shard.now() > self.pass.begun + READ_TIME_MAX && (round > 0 || self.pass.is_from_disk) {
                 break;
             }
@@ -189,27 +206,27 @@ impl Acquisition<'_> {
         let limit = ReadLimit { bytes_max, at_least_one: self.pass.used_bytes == 0 };
 
         let read_log = PartitionLog::new(state, share.partition.partition_id).read(state, viewer, &request, limit);
-        let read = match self.expected_count().filter(|count| excerpting::suits(*count, room_bytes)) {
-            Some(count) => self.queues.read_excerpt(share, viewer.isolation, from, count, read_log).await?,
-            None => read_log.await?,
+        let count = self.expected_count();
+        let read = if excerpting::suits(count, room_bytes) {
+            self.queues.read_excerpt(share, viewer.isolation, from, count, read_log).await?
+        } else {
+            read_log.await?
         };
         self.pass.is_from_disk |= read.is_from_disk;
         Ok(read)
     }
 
-    /// Estimates the number of records in the next delivery, or returns `None` if it will consist of whole batches. A
-    /// delivery is smaller than that if the worker sets a strict limit, or if keys hold most records back.
-    fn expected_count(&self) -> Option<u32> {
-        let demand = self.pass.demand;
-        let by_keys = self.share.view(SharePartition::needs_keys)?.then(|| self.share.delivered_count.get());
-        by_keys.into_iter().chain(demand.is_exact.then_some(demand.record_count)).min()
+    /// Estimates the number of records in the next delivery, which is below the demand if keys hold most records back.
+    fn expected_count(&self) -> u32 {
+        let is_ordered = self.share.view(SharePartition::needs_keys) == Some(true);
+        self.pass.demand.record_count.min(if is_ordered { self.share.delivered_count.get() } else { u32::MAX })
     }
 
     /// Offers the batches of a read to the share partition, and returns the records that it has locked for the worker.
     async fn lock(&mut self, from: Offset, mut read: ReadOutcome) -> Result<Option<Delivery>, ErrorCode> {
         let state = &*self.queues.state;
         let share = self.share;
-        let Demand { record_count, is_exact, .. } = self.pass.demand;
+        let record_count = self.pass.demand.record_count;
         keeper::configure(state, share);
         let Some(listing) = share.view(|machine| Listing::new(machine, from, record_count)) else { return Ok(None) };
         let batches = listing.describe(state, &read.records, std::mem::take(&mut read.aborted)).await;
@@ -220,14 +237,25 @@ impl Acquisition<'_> {
         {
             return Err(ErrorCode::NotLeader);
         }
-        let request = AcquireRequest { owner: self.worker.owner, record_count_max: record_count, is_exact };
-        let ranges = share.update(|machine| machine.acquire(request, from, &batches, now(state))).unwrap_or_default();
+        if share.is_leaving() {
+            return Err(ErrorCode::NotLeader);
+        }
+        // Another session may have claimed the worker during the read.
+        let owner = self.worker.owner;
+        if self.queues.holds.claimant(self.worker).is_some_and(|claimant| claimant != owner) {
+            return Ok(None);
+        }
+
+        let request = AcquireRequest { owner, record_count_max: record_count, company: self.pass.company };
+        let acquired = share.update(|machine| machine.acquire(request, from, &batches, now(state)));
+        let Acquired { ranges, are_suspects } = acquired.unwrap_or_default();
         let Some(last) = ranges.last() else { return Ok(None) };
 
         // The pieces keep the whole read in memory, even after they are cut.
         self.pass.used_bytes += read.bytes() + ranges.len() * RANGE_BYTES;
         let acquired_count = batches::count_within(&ranges, from..last.offsets.end);
-        self.pass.demand.record_count = record_count.saturating_sub(acquired_count as u32);
+        self.pass.demand.record_count = if are_suspects { 0 } else { record_count - acquired_count as u32 };
+        self.pass.company = Company::Others;
         batches::cut_at(&mut read.records, last.offsets.end);
         share.delivered_count.set(acquired_count as u32);
         share.record_bytes.set(read.bytes().div_ceil(acquired_count as usize));

@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use futures_util::future::{select, select_all};
 use ouzel_broker_core::access::Resource;
+use ouzel_groups::queue::Company;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::sync::Permit;
@@ -32,6 +33,10 @@ pub(crate) struct Fetched {
     pub(crate) permits: Option<(Permit, FairPermit)>,
     /// The client's turn at its fetch quota. Keep it until the records have been charged.
     pub(crate) turn: Option<FetchTurn>,
+    /// A partition with a record for this worker, as soon as it has finished its other jobs (rule S15).
+    pub(crate) suspect: Option<PartitionRef>,
+    /// Whether another session of this worker has claimed it.
+    is_held_back: bool,
 }
 
 /// The events for which a fetch waits, by owner.
@@ -44,11 +49,13 @@ impl Queues {
         &self,
         connection: &Connection,
         worker: &Worker,
-        partitions: &[PartitionRef],
+        partitions: &mut [PartitionRef],
         demand: Demand,
         deadline: Instant,
     ) -> Result<Fetched, ConnectionError> {
         let state = &self.state;
+        let mut company = Company::Unknown;
+        let mut has_waited = false;
         loop {
             let turn = connection.fetch_turn(deadline).await?;
             let quota_bytes = connection.fetch_bytes_max();
@@ -61,15 +68,41 @@ impl Queues {
             }
 
             let bytes = demand.bytes.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
-            let (fetched, waits) = self.acquire(connection, worker, partitions, Demand { bytes, ..demand }).await?;
-            if !fetched.results.is_empty() || waits.is_empty() || state.shard.now() >= deadline {
+            let demand = Demand { bytes, ..demand };
+            let (fetched, waits) = self.acquire(connection, worker, partitions, demand, company).await?;
+            let Fetched { suspect, is_held_back, .. } = fetched;
+            let is_due = match suspect {
+                // While this fetch waited, the worker may have run its last job from another node, and be about to
+                // close. Only a new fetch shows that it is still polling, and so would start the suspect.
+                Some(_) => has_waited,
+                None => waits.is_empty() || state.shard.now() >= deadline || !fetched.results.is_empty(),
+            };
+            if is_due {
                 return Ok(Fetched { turn, ..fetched });
             }
+            // A pass that stops at a suspect has no records, but other partitions may have errors.
+            let Fetched { results: errors, permits, .. } = fetched;
+            drop((permits, turn));
 
-            drop((fetched, turn));
-            if timeout_at(&state.shard, deadline, self.park(connection, worker, waits)).await.is_err() {
-                return Ok(Fetched::default());
+            company = Company::Unknown;
+            let waits = if let Some(at) = suspect {
+                partitions.rotate_left(partitions.iter().position(|other| *other == at).unwrap_or(0));
+                if Box::pin(self.isolate(worker)).await {
+                    company = Company::Alone;
+                    continue;
+                }
+                if !errors.is_empty() {
+                    return Ok(Fetched { results: errors, suspect, ..Fetched::default() });
+                }
+                vec![(state.index, vec![(at, Wait::Pause)])]
+            } else {
+                waits
+            };
+            // A client that asks one node at a time, like librdkafka, must get back to the node that has claimed it.
+            if timeout_at(&state.shard, deadline, self.park(connection, worker, waits)).await.is_err() || is_held_back {
+                return Ok(Fetched { suspect, ..Fetched::default() });
             }
+            has_waited = true;
         }
     }
 
@@ -80,6 +113,7 @@ impl Queues {
         worker: &Worker,
         partitions: &[PartitionRef],
         demand: Demand,
+        company: Company,
     ) -> Result<(Fetched, Waits), ConnectionError> {
         let state = &self.state;
         let mut routes = routes(state, partitions.iter().copied()).await;
@@ -95,7 +129,7 @@ impl Queues {
         });
         checked.await;
 
-        let mut pass = Pass::begin(state, demand);
+        let mut pass = Pass::begin(state, demand, company);
         let mut waits = Waits::new();
         for (shard, indices) in by_shard(&routes) {
             if pass.is_complete(state) {
@@ -123,7 +157,8 @@ impl Queues {
         }
 
         connection.reads_disk.set(pass.is_from_disk);
-        Ok((Fetched { results, permits: Some(trim(permits, pass.used_bytes)), turn: None }, waits))
+        let permits = Some(trim(permits, pass.used_bytes));
+        Ok((Fetched { results, permits, turn: None, suspect: pass.suspect, is_held_back: pass.is_held_back }, waits))
     }
 
     /// Waits at all owners for the first event, or until the connection closes or the broker stops. Cancel-safe.

@@ -1,18 +1,22 @@
 //! The task that keeps a share partition running on its owner. It loads the state from the group coordinator, stores
 //! the changes, runs the timers and writes the dead letters (rules S2 to S7). When the task ends, so does the share
 //! partition, and the next request starts a new one.
+//!
+//! With order by key, the task outlives its leadership by a moment, to hand its locks over (rule S16). That needs no
+//! access to the log, so it works the same way for a restart, a leadership transfer and a move, and delays none of them.
 
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::select;
+use futures_util::future::{Either, select};
 use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{Partition, StateKind};
-use ouzel_groups::limits::TIGHT_LOCK_COUNT_MAX;
+use ouzel_groups::GroupId;
 use ouzel_groups::queue::{Receipt, SharePartition, ShareStore};
-use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::peer::{Caller, LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::share::ShareKey;
 use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionId};
 use ouzel_runtime::{Account, Instant, timeout_at};
@@ -24,7 +28,8 @@ use super::worker::Worker;
 use crate::memory::state_memory::EntryCharge;
 use crate::partitions::epoch_ends;
 use crate::partitions::log::PartitionLog;
-use crate::peers::calls::{LoadShare, StoreShare};
+use crate::peers::call::CallResult;
+use crate::peers::calls::{LoadShare, ResumeDeadLetters, StoreShare};
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
 use crate::services::coordinators::{now, partition_of};
@@ -34,6 +39,12 @@ use crate::shard::state::ShardState;
 
 /// The pause between attempts to load a share partition that has no stored state or no coordinator.
 const LOAD_PAUSE: Duration = Duration::from_millis(250);
+/// How long a leader that is leaving waits for the acknowledgements of running jobs, and then for its last store.
+const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_secs(1);
+const LAST_STORE_WAIT: Duration = Duration::from_secs(5);
+/// How long a new leader waits for that store, which never comes after a crash, and how often it looks.
+const CLOSE_WAIT: Duration = Duration::from_secs(3);
+const CLOSE_POLL_PAUSE: Duration = Duration::from_millis(50);
 /// The longest time for which a timer sleeps.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
 
@@ -49,8 +60,12 @@ impl Queues {
     /// enough memory.
     pub(super) fn attach(self: &Rc<Self>, worker: &Worker, at: PartitionRef) -> Result<Option<Attachment>, ErrorCode> {
         let partition = self.state.topics.owned(at)?;
+        if self.stopping.is_set() {
+            return Err(ErrorCode::ShuttingDown);
+        }
+
         let current = self.shares.find(worker.group.as_str(), at).filter(|share| share.is_in_epoch(partition));
-        if let Some(share) = current.or_else(|| self.start_share(worker, at, partition))
+        if let Some(share) = current.or_else(|| self.start_share(&worker.group, &worker.holder, at, partition))
             && let Some(ticket_check) = share.add_session(worker.owner)
         {
             share.produce_quota.borrow_mut().clone_from(&worker.produce_quota);
@@ -61,11 +76,27 @@ impl Queues {
         Ok(None)
     }
 
+    /// Starts a share partition without any session. It runs until its dead letters are written (rule S11).
+    pub(super) async fn resume_dead_letters(self: Rc<Self>, call: ResumeDeadLetters, _: Caller) -> CallResult<()> {
+        let (at, _) = self.state.topics.locate(call.partition)?;
+        let partition = self.state.topics.owned(at)?;
+        if self.shares.find(&call.group, at).is_none() && !self.stopping.is_set() {
+            self.start_share(&call.group.as_str().into(), &Holder::UNKNOWN, at, partition);
+        }
+        Ok(())
+    }
+
     /// Creates a share partition and starts its task. Returns `None` if there is not enough memory.
-    fn start_share(self: &Rc<Self>, worker: &Worker, at: PartitionRef, partition: Partition) -> Option<Rc<LedShare>> {
+    fn start_share(
+        self: &Rc<Self>,
+        group: &GroupId,
+        holder: &Holder,
+        at: PartitionRef,
+        partition: Partition,
+    ) -> Option<Rc<LedShare>> {
         let state = &self.state;
-        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, &worker.holder, LedShare::BYTES)?;
-        let share = Rc::new(LedShare::new(&worker.group, at, partition, charge));
+        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, holder, LedShare::BYTES)?;
+        let share = Rc::new(LedShare::new(group, at, partition, charge));
         self.shares.insert(&share);
 
         let keeper = Keeper { queues: Rc::clone(self), share: Rc::clone(&share) };
@@ -76,11 +107,12 @@ impl Queues {
 
 /// Applies the current settings of a group to one of its share partitions.
 pub(super) fn configure(state: &ShardState, share: &LedShare) {
-    let mut rules = state.topics.image().group_rules(share.group.as_str()).clone();
-    if share.is_tight.get() || !share.may_grow() {
-        rules.share.lock_count_max = rules.share.lock_count_max.min(TIGHT_LOCK_COUNT_MAX);
-    }
-    share.update(|machine| machine.configure(&rules, now(state)));
+    let image = state.topics.image();
+    let is_tight = share.is_tight.get() || !share.may_grow();
+    share.update(|machine| {
+        machine.configure(image.group_rules(share.group.as_str()), now(state));
+        machine.set_tight(is_tight);
+    });
 }
 
 /// Marks the records that retention has deleted as finished, and returns the offsets of the log.
@@ -102,26 +134,13 @@ struct Keeper {
 
 impl Keeper {
     async fn run(self) {
-        select(select(pin!(self.follow_metadata()), pin!(self.state().stopping.wait())), pin!(self.serve())).await;
+        select(pin!(self.state().stopping.wait()), pin!(self.serve())).await;
         self.queues.shares.end(&self.share);
     }
 
-    /// Applies changed settings until the leader epoch ends, or the partition is frozen or deleted.
-    async fn follow_metadata(&self) {
-        let state = self.state();
-        while state.topics.owned(self.share.at).is_ok_and(|partition| self.share.is_in_epoch(partition)) {
-            configure(state, &self.share);
-            state.topics.changed.notified().await;
-        }
-    }
-
     async fn serve(&self) {
-        while let Err(error) = Box::pin(self.load()).await {
-            self.record_stall("loaded", error);
-            self.state().shard.sleep(LOAD_PAUSE).await;
-            if error == ErrorCode::GroupIdNotFound || self.share.is_unused() {
-                return;
-            }
+        if !matches!(select(pin!(self.lead()), pin!(self.load_patiently())).await, Either::Right((true, _))) {
+            return;
         }
 
         let dead_letters = async {
@@ -129,17 +148,78 @@ impl Keeper {
                 Box::pin(self.queues.write_dead_letters(&self.share)).await;
             }
         };
-        select(select(pin!(self.run_timers()), pin!(dead_letters)), pin!(self.store_changes())).await;
+        let lifetime = async {
+            select(select(pin!(self.lead()), pin!(self.until_unused())), pin!(dead_letters)).await;
+            self.hand_over().await;
+        };
+        select(select(pin!(self.run_timers()), pin!(self.store_changes())), pin!(lifetime)).await;
     }
 
-    async fn load(&self) -> Result<(), ErrorCode> {
+    /// Applies changed settings until the leader epoch ends, the partition is frozen or deleted, or the node stops.
+    async fn lead(&self) {
+        let state = self.state();
+        let share = &self.share;
+        while state.topics.owned(share.at).is_ok_and(|partition| share.is_in_epoch(partition))
+            && !self.queues.stopping.is_set()
+        {
+            configure(state, share);
+            select(state.topics.changed.notified(), pin!(self.queues.stopping.wait())).await;
+        }
+    }
+
+    async fn until_unused(&self) {
+        while !self.share.is_unused() {
+            self.share.changed.notified().await;
+        }
+    }
+
+    /// With order by key, lets running jobs finish for a moment, and then stores the remaining locks (rule S16).
+    async fn hand_over(&self) {
+        let shard = &self.state().shard;
+        let share = &self.share;
+        if share.view(SharePartition::needs_keys) != Some(true) {
+            return;
+        }
+
+        self.queues.shares.retire(share);
+        let _ =
+            timeout_at(shard, shard.now() + ACKNOWLEDGEMENT_WAIT, share.until(|machine| !machine.has_locks())).await;
+        if let Some(receipt) = share.update(SharePartition::close) {
+            // If the store fails, the locks are lost as they would be in a crash (rule S5).
+            let _ = timeout_at(shard, shard.now() + LAST_STORE_WAIT, share.confirms(receipt)).await;
+        }
+    }
+
+    /// Loads the state, with retries. Returns false if there is none, or if nobody needs it any more.
+    async fn load_patiently(&self) -> bool {
+        let state = self.state();
+        let mut refused_at = None;
+        loop {
+            let is_ordered = state.topics.image().group_rules(self.share.group.as_str()).share.is_ordered_by_key;
+            let awaits_close = is_ordered && refused_at.is_none_or(|at| state.shard.now() < at + CLOSE_WAIT);
+            let Err(error) = Box::pin(self.load(awaits_close)).await else { return true };
+            if awaits_close && error == ErrorCode::FencedStateEpoch {
+                refused_at.get_or_insert(state.shard.now());
+                state.shard.sleep(CLOSE_POLL_PAUSE).await;
+                continue;
+            }
+
+            self.record_stall("loaded", error);
+            state.shard.sleep(LOAD_PAUSE).await;
+            if error == ErrorCode::GroupIdNotFound || self.share.is_unused() {
+                return false;
+            }
+        }
+    }
+
+    async fn load(&self, awaits_close: bool) -> Result<(), ErrorCode> {
         let state = self.state();
         let share = &*self.share;
         let _permit = self.queues.loads.acquire(1).await;
 
         let leader_epoch = share.partition.leader_epoch;
         let coordinator = self.coordinator()?;
-        let call = LoadShare { coordinator, request: LoadShareRequest { key: self.key(), leader_epoch } };
+        let call = LoadShare { coordinator, request: LoadShareRequest { key: self.key(), leader_epoch, awaits_close } };
         let loaded = state.rpc().call(Target::LeaderOf(coordinator), call).await?;
         let LoadedShare { ticket, state: stored, is_tight } = loaded.ok_or(ErrorCode::GroupIdNotFound)?;
         if !stored.is_sound() {
@@ -164,23 +244,25 @@ impl Keeper {
         found.end.map(|(_, end)| end).ok_or(ErrorCode::NotLeader)
     }
 
-    /// Stores the state whenever a store is due, until the coordinator rejects one or the share partition is unused.
+    /// Stores the changes whenever a store is due, until the coordinator rejects one.
     async fn store_changes(&self) {
         let state = self.state();
         let share = &*self.share;
-        while let Some(deadline) = share.view(SharePartition::store_deadline)
-            && !share.is_unused()
-        {
+        let mut dead_count = share.view(SharePartition::dead_count).unwrap_or(0);
+        while let Some(deadline) = share.view(SharePartition::store_deadline) {
             if !self.is_due(deadline).await {
                 continue;
             }
-            if follow_log(state, share).is_err() {
-                return;
-            }
+            // A leader that is leaving may no longer have the log, and the next fetch reports any other error.
+            let _ = follow_log(state, share);
             let Some(store) = share.update(|machine| machine.next_store(now(state))).flatten() else { continue };
 
-            let ShareStore { ticket, sequence, state: stored } = store;
-            let request = StoreShareRequest { key: self.key(), ticket, sequence, state: stored };
+            let ShareStore { ticket, sequence, base, replaced, state: changed, is_closed } = store;
+            self.warn_of_dropped_jobs(changed.totals.dead_count - dead_count);
+            dead_count = changed.totals.dead_count;
+
+            let request =
+                StoreShareRequest { key: self.key(), ticket, sequence, base, replaced, state: changed, is_closed };
             let Ok(coordinator) = self.coordinator() else { return };
             let stored = state.rpc().call(Target::LeaderOf(coordinator), StoreShare { coordinator, request }).await;
             match stored.map_err(ErrorCode::from) {
@@ -197,7 +279,25 @@ impl Keeper {
         }
     }
 
-    /// Clears any stall, and adapts the lock limit to the memory that the coordinator has left (rule S13).
+    /// Logs that jobs have died, if that leaves no trace in a dead-letter topic.
+    fn warn_of_dropped_jobs(&self, count: u64) {
+        let state = self.state();
+        let LedShare { group, at, .. } = &*self.share;
+        let image = state.topics.image();
+        if count > 0
+            && image.group_rules(group.as_str()).dead_letters.is_none()
+            && let Some(topic) = image.topic(at.topic_id)
+            && self.queues.dropped_job_lines.admits(state.shard.now())
+        {
+            tracing::warn!(
+                group = group.as_str(), topic = %topic.name, partition = at.partition.0, count,
+                "dropped jobs that were rejected or ran out of attempts; to keep such jobs, give the group a \
+                 dead-letter topic with errors.deadletterqueue.topic.name"
+            );
+        }
+    }
+
+    /// Clears any stall, and adapts the limit of unfinished records to the memory that the coordinator has left (rule S13).
     fn on_response(&self, is_tight: bool) {
         self.share.state_stall.end();
         self.share.is_tight.set(is_tight);

@@ -31,6 +31,8 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(super) struct SharePartitions {
     by_group: RefCell<BTreeMap<GroupId, BTreeMap<PartitionRef, Rc<LedShare>>>>,
+    /// The share partitions that no longer deliver records, but are still handing over their locks (rule S16).
+    leaving: RefCell<BTreeMap<(GroupId, PartitionRef), Rc<LedShare>>>,
     stall_lines: LogLimit,
 }
 
@@ -71,6 +73,7 @@ pub(crate) struct LedShare {
     sessions: RefCell<BTreeMap<LockOwner, Receipt>>,
     /// Notified after the load and after each store, and when the share partition ends.
     stored: Notify,
+    is_leaving: Cell<bool>,
     has_ended: Cell<bool>,
     charge: EntryCharge,
 }
@@ -86,6 +89,14 @@ impl SharePartitions {
 
     pub(super) fn all(&self) -> Vec<Rc<LedShare>> {
         self.by_group.borrow().values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    pub(super) fn find_leaving(&self, group: &GroupId, at: PartitionRef) -> Option<Rc<LedShare>> {
+        self.leaving.borrow().get(&(group.clone(), at)).cloned()
+    }
+
+    pub(super) fn leaving(&self) -> Vec<Rc<LedShare>> {
+        self.leaving.borrow().values().cloned().collect()
     }
 
     /// Returns up to `count_max` groups that have been stalled for too long, each with one reason.
@@ -112,26 +123,38 @@ impl SharePartitions {
         }
     }
 
-    /// Adds a share partition, and ends its predecessor from an earlier leader epoch.
+    /// Adds a share partition, and retires its predecessor from an earlier leader epoch.
     pub(super) fn insert(&self, share: &Rc<LedShare>) {
         if let Some(earlier) = self.find(share.group.as_str(), share.at) {
-            self.end(&earlier);
+            self.retire(&earlier);
         }
         self.by_group.borrow_mut().entry(share.group.clone()).or_default().insert(share.at, Rc::clone(share));
     }
 
-    /// Removes a share partition with its locks (rule S5), and wakes its requests. A second call has no effect.
-    pub(super) fn end(&self, share: &LedShare) {
-        if share.has_ended.replace(true) {
+    /// Stops offering a share partition to fetches, and wakes those that are parked. A second call has no effect.
+    pub(super) fn retire(&self, share: &Rc<LedShare>) {
+        if share.is_leaving.replace(true) {
             return;
         }
         share.wake_all();
 
         let mut by_group = self.by_group.borrow_mut();
-        let shares = by_group.get_mut(&share.group).expect("a share partition is listed until it ends");
+        let shares = by_group.get_mut(&share.group).expect("a share partition is listed until it retires");
         shares.remove(&share.at);
         if shares.is_empty() {
             by_group.remove(&share.group);
+        }
+        self.leaving.borrow_mut().entry((share.group.clone(), share.at)).or_insert_with(|| Rc::clone(share));
+    }
+
+    /// Removes a share partition with its locks (rule S5), and wakes its requests.
+    pub(super) fn end(&self, share: &Rc<LedShare>) {
+        self.retire(share);
+        share.has_ended.set(true);
+        share.wake_all();
+
+        if self.find_leaving(&share.group, share.at).is_some_and(|leaving| Rc::ptr_eq(&leaving, share)) {
+            self.leaving.borrow_mut().remove(&(share.group.clone(), share.at));
         }
     }
 }
@@ -165,6 +188,7 @@ impl LedShare {
             machine: RefCell::new(None),
             sessions: RefCell::default(),
             stored: Notify::new(),
+            is_leaving: Cell::new(false),
             has_ended: Cell::new(false),
             charge,
         }
@@ -173,6 +197,18 @@ impl LedShare {
     /// Returns whether the entry belongs to the leader epoch of `partition`.
     pub(super) fn is_in_epoch(&self, partition: Partition) -> bool {
         self.partition.leader_epoch == partition.leader_epoch
+    }
+
+    /// Returns whether the share partition has stopped delivering records.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_leaving.get()
+    }
+
+    /// Waits until the share partition has ended. Cancel-safe.
+    pub(super) async fn until_ended(&self) {
+        while !self.has_ended.get() {
+            self.stored.notified().await;
+        }
     }
 
     /// Reads the state machine. Returns `None` during the load, and after the end.

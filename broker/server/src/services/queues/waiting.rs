@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{Either, select};
 use futures_util::stream::FuturesUnordered;
-use ouzel_groups::queue::SharePartition;
+use ouzel_groups::queue::Company;
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{IsolationLevel, Offset, PartitionId};
 use ouzel_runtime::remote_oneshot::Receiver;
@@ -35,7 +35,8 @@ pub(super) enum Wait {
     Records,
     /// The records at this offset have been loaded from the bucket.
     Load(Offset),
-    /// A short pause has passed. This is used when memory is short, or when compaction has overtaken the read.
+    /// A short pause has passed. This is used when memory is short, when compaction has overtaken the read, and while
+    /// the worker is being isolated.
     Pause,
 }
 
@@ -92,7 +93,9 @@ pub(super) fn isolation_level(state: &ShardState, share: &LedShare) -> Isolation
 /// Waits until the share partition has records that no woken fetch is about to take, or has ended.
 async fn until_available(state: &ShardState, share: &LedShare) {
     let id = share.partition.partition_id;
-    while let Some(next_read) = share.view(SharePartition::next_read) {
+    while let Some(next_read) = share.view(|machine| machine.next_read(Company::Unknown, Offset::ZERO))
+        && !share.is_leaving()
+    {
         let isolation = isolation_level(state, share);
         let changed = share.changed.notified();
 

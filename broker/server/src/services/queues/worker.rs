@@ -23,10 +23,10 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(connection: &Connection, group: &GroupId) -> Self {
+    pub(crate) fn new(connection: &Connection, group: &GroupId, member: &str) -> Self {
         Self {
             group: group.clone(),
-            owner: LockOwner(connection.state.shard.random() as u64),
+            owner: LockOwner::new(member, connection.state.shard.random() as u32),
             holder: connection.gate.holder(),
             produce_quota: None,
             client: connection.peer,

@@ -171,6 +171,7 @@ impl Reporter {
             image: self.state.topics.image(),
             is_wanted,
             groups_left: group_counts.cut_to(count_max as u64),
+            spare_count: (offset_count_max as u64).saturating_sub(offset_counts.total()),
             offsets_left: offset_counts.cut_to(offset_count_max as u64),
         };
         for coordinator in self.groups.existing() {
@@ -193,6 +194,8 @@ struct GroupSelection {
     is_wanted: fn(&Group) -> bool,
     groups_left: Holdings,
     offsets_left: Holdings,
+    /// The room for partitions that share groups have not started yet, which no holder has been charged for.
+    spare_count: u64,
 }
 
 impl GroupsSnapshot {
@@ -204,11 +207,15 @@ impl GroupsSnapshot {
         last: Option<GroupId>,
         selection: &mut GroupSelection,
     ) -> Option<GroupId> {
-        let GroupSelection { image, is_wanted, groups_left, offsets_left } = selection;
+        let GroupSelection { image, is_wanted, groups_left, offsets_left, spare_count } = selection;
         let mut end = None;
         for (listing, group) in groups.groups_after(last).take(limits::ADMIN_SLICE_COUNT) {
             if is_wanted(group) && groups_left.take(group.holder(), 1) > 0 {
-                let offset_count = offsets_left.take(group.holder(), position_count(group) as u64);
+                let stored_count = stored_position_count(group);
+                let unstarted_count =
+                    (position_count(image, group).saturating_sub(stored_count) as u64).min(*spare_count);
+                *spare_count -= unstarted_count;
+                let offset_count = offsets_left.take(group.holder(), stored_count as u64) + unstarted_count;
                 self.add_group(image, group, &listing, offset_count as usize);
             }
             end = Some(listing.group_id);
@@ -221,7 +228,7 @@ impl GroupsSnapshot {
     /// Adds one group, with its first `offset_count` offsets.
     fn add_group(&mut self, image: &MetadataImage, group: &Group, listing: &GroupListing, offset_count: usize) {
         let committed = committed(image, group, offset_count);
-        let offsets_left_out = position_count(group) - offset_count;
+        let offsets_left_out = position_count(image, group) - offset_count;
         self.offsets_left_out += offsets_left_out;
         self.groups.push(GroupSnapshot {
             group_id: listing.group_id.to_string(),
@@ -241,7 +248,15 @@ impl GroupsSnapshot {
 }
 
 /// Returns the number of a group's committed offsets, or of its share partitions.
-fn position_count(group: &Group) -> usize {
+fn position_count(image: &MetadataImage, group: &Group) -> usize {
+    match group.kind() {
+        GroupKind::Share(group) => group.positions(image).count(),
+        GroupKind::Classic(_) | GroupKind::Consumer(_) => group.offsets().count(),
+    }
+}
+
+/// Returns the number of those that the coordinator stores.
+fn stored_position_count(group: &Group) -> usize {
     match group.kind() {
         GroupKind::Share(group) => group.partition_count(),
         GroupKind::Classic(_) | GroupKind::Consumer(_) => group.offsets().count(),
@@ -251,12 +266,12 @@ fn position_count(group: &Group) -> usize {
 /// Returns a group's first offsets. Leaves out negative commits, which have no position and therefore no lag.
 fn committed(image: &MetadataImage, group: &Group, count_max: usize) -> Vec<PartitionCommit> {
     if let GroupKind::Share(group) = group.kind() {
-        let starts = group.partitions().take(count_max).filter_map(|(at, stored)| {
+        let starts = group.partitions(image).take(count_max).filter_map(|(at, stored)| {
             Some(PartitionCommit {
                 topic: TopicName::from(&*image.topic(at.topic_id)?.name),
                 partition: at.partition,
-                offset: stored.state.start_offset(),
-                share: Some(ShareProgress::Stored(Arc::clone(stored))),
+                offset: stored.start_offset(),
+                share: Some(ShareProgress::Stored(stored)),
             })
         });
         return starts.collect();
@@ -273,7 +288,7 @@ fn committed(image: &MetadataImage, group: &Group, count_max: usize) -> Vec<Part
 fn detail(image: &MetadataImage, groups: &GroupCoordinator, group_id: &str) -> Option<Box<GroupDetail>> {
     let describe = Box::new(described(groups, group_id)?);
     let group = groups.group(group_id)?;
-    let left_out = position_count(group).saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
+    let left_out = position_count(image, group).saturating_sub(limits::ADMIN_ROW_COUNT_MAX);
     let committed = committed(image, group, limits::ADMIN_ROW_COUNT_MAX);
     Some(Box::new(GroupDetail { describe, committed_count: committed.len() + left_out, committed }))
 }

@@ -10,10 +10,9 @@ use std::rc::Rc;
 
 use ouzel_broker_core::MetadataImage;
 use ouzel_groups::queue::SharePartition;
-use ouzel_groups::{Group, GroupCoordinator, GroupKind};
+use ouzel_groups::{Group, GroupCoordinator, GroupKind, StoredProgress};
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::Caller;
-use ouzel_protocol::share::ShareState;
 use ouzel_protocol::units::counted;
 use ouzel_protocol::{Offset, TopicId};
 use ouzel_runtime::{pace, timeout_at};
@@ -136,7 +135,7 @@ async fn warnings(state: &ShardState, found: &[GroupSnapshot]) -> Vec<Finding> {
         }
 
         let Some(share) = commit.share.as_ref().and_then(ShareProgress::state) else { return };
-        if share.totals.expired_at_ms > since_ms || log.is_some_and(|log| commit.offset < log.log_start) {
+        if share.totals().expired_at_ms > since_ms || log.is_some_and(|log| commit.offset < log.log_start) {
             losses.entry(group).or_default().add(&stored_jobs(share, log));
         }
     });
@@ -148,7 +147,7 @@ async fn warnings(state: &ShardState, found: &[GroupSnapshot]) -> Vec<Finding> {
         Some(Finding {
             what: format!("no topic accepts the dead letters of group {}", group.group_id.escape_debug()),
             advice: format!(
-                "failed jobs will pile up until the queue stalls; find the topic with `ouzel group settings GROUP`, \
+                "dead jobs will pile up until the queue stalls; find the topic with `ouzel group settings GROUP`, \
                  then run {remedy}"
             ),
         })
@@ -183,7 +182,7 @@ async fn warnings(state: &ShardState, found: &[GroupSnapshot]) -> Vec<Finding> {
         .collect()
 }
 
-fn stored_jobs(share: &ShareState, log: Option<&PartitionLog>) -> JobCounts {
+fn stored_jobs(share: &StoredProgress, log: Option<&PartitionLog>) -> JobCounts {
     let log_start = log.map_or(Offset(0), |log| log.log_start);
     // No leader has added these offsets to the totals yet.
     let newly_expired = unfinished_count(share, &(Offset(0)..log_start));
@@ -191,8 +190,8 @@ fn stored_jobs(share: &ShareState, log: Option<&PartitionLog>) -> JobCounts {
         unknown_partitions: log.is_none().into(),
         unfinished: log.map_or(0, |log| unfinished_count(share, &(log_start..log.high_watermark))),
         retried: retried_count(share, &(log_start..Offset::MAX)),
-        dead: share.totals.dead_count,
-        expired: share.totals.expired_count.saturating_add(newly_expired),
+        dead: share.totals().dead_count,
+        expired: share.totals().expired_count.saturating_add(newly_expired),
         ..JobCounts::default()
     }
 }

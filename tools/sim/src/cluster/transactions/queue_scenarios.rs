@@ -5,8 +5,8 @@ use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{Cause, Command};
 use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
 use ouzel_protocol::share::AcknowledgeType::{self, Accept, Reject, Release};
-use ouzel_protocol::share::{ShareKey, ShareSequence};
-use ouzel_protocol::{ErrorCode, NodeId, Outcome, PartitionId, PartitionIndex};
+use ouzel_protocol::share::{OffsetRange, ShareKey, ShareSequence};
+use ouzel_protocol::{ErrorCode, NodeId, Offset, Outcome, PartitionId, PartitionIndex};
 use ouzel_runtime::sync::oneshot;
 
 use super::fixture::{COORDINATOR, Fixture};
@@ -193,7 +193,7 @@ impl QueueFixture {
         let key = self.key();
         let partition = *self.fixture.image().partition(key.topic_id, key.partition).expect("the topic stays");
         let leader_epoch = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].epoch(&partition);
-        let request = LoadShareRequest { key, leader_epoch };
+        let request = LoadShareRequest { key, leader_epoch, awaits_close: false };
         let loaded = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].load_share(self.coordinator, request);
         match self.finish_call(loaded) {
             Ok(Some(loaded)) => loaded,
@@ -202,7 +202,15 @@ impl QueueFixture {
     }
 
     fn store(&mut self, loaded: LoadedShare, sequence: ShareSequence) -> Result<bool, ErrorCode> {
-        let request = StoreShareRequest { key: self.key(), ticket: loaded.ticket, sequence, state: loaded.state };
+        let request = StoreShareRequest {
+            key: self.key(),
+            ticket: loaded.ticket,
+            sequence,
+            base: ShareSequence(0),
+            replaced: vec![OffsetRange { start: Offset::ZERO, end: Offset::MAX }],
+            state: loaded.state,
+            is_closed: false,
+        };
         let stored = self.fixture.cluster.nodes.of(COORDINATOR).shards()[0].store_share(self.coordinator, request);
         self.finish_call(stored)
     }

@@ -2,10 +2,9 @@
 //! group's state, from its coordinator, with the log ends, from the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use ouzel_broker_core::MetadataImage;
-use ouzel_groups::{GroupCoordinator, TopicPartition};
+use ouzel_groups::{GroupCoordinator, StoredProgress, TopicPartition};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
@@ -14,7 +13,7 @@ use ouzel_protocol::kafka::{
 };
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 use ouzel_protocol::peer::FoundOffset;
-use ouzel_protocol::share::StoredShare;
+use ouzel_protocol::share::{LOCK_COUNT_MAX, UnfinishedRun};
 use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
 use ouzel_runtime::{Instant, pace};
 
@@ -33,7 +32,7 @@ const LAG_FROM: i16 = 1;
 const PARTITION_BYTES: usize = 512;
 
 /// The states of a group, in ascending order.
-type States = Vec<(TopicPartition, Arc<StoredShare>)>;
+type States = Vec<(TopicPartition, StoredProgress)>;
 
 /// The partitions of one topic that a response lists.
 struct ListedTopic<'a> {
@@ -58,10 +57,11 @@ pub(in crate::api::kafka) async fn handle(
 ) -> HandlerResult {
     let body: DescribeShareGroupOffsetsRequest<'_> = request.message_paced().await?;
     let group_ids = body.groups.iter().map(|group| group.group_id);
-    let found = match describe_each(connection, &mut permit, group_ids, states_of, work_bytes).await {
-        Ok(found) => found,
-        Err(error) => return refuse(connection, request, permit, error).await,
-    };
+    let found =
+        match describe_each(connection, &mut permit, group_ids, GroupCoordinator::share_progress, work_bytes).await {
+            Ok(found) => found,
+            Err(error) => return refuse(connection, request, permit, error).await,
+        };
     permit.resources.work.fix();
 
     let image = connection.state.topics.image();
@@ -88,13 +88,10 @@ pub(in crate::api::kafka) async fn handle(
     permit.respond_rows(connection, writer)
 }
 
-fn states_of(groups: &GroupCoordinator, group_id: &str) -> Option<States> {
-    Some(groups.share_group(group_id)?.partitions().map(|(at, stored)| (at, Arc::clone(stored))).collect())
-}
-
-/// Returns the work memory of states. Their runs count, because the group may replace them during the lookups.
+/// Returns the work memory of states. Some of their runs count, because the group may replace them during the lookups.
 fn work_bytes(_: &MetadataImage, states: &States) -> usize {
-    let of_states = states.iter().map(|(_, stored)| PARTITION_BYTES + size_of_val(&*stored.state.unfinished));
+    let run_counts = states.iter().map(|(_, stored)| stored.run_count().min(LOCK_COUNT_MAX as usize));
+    let of_states = run_counts.map(|count| PARTITION_BYTES + count * size_of::<UnfinishedRun>());
     let topic_count = states.chunk_by(|one, next| one.0.topic_id == next.0.topic_id).count();
     of_states.sum::<usize>() + topic_count * RESPONSE_COPY_COUNT * TOPIC_NAME_BYTES_MAX
 }
@@ -153,18 +150,18 @@ impl Progress<'_> {
     }
 
     fn row<'r>(&self, at: TopicPartition, error_code: KafkaError) -> DescribeShareOffsetsPartitionResponse<'r> {
-        let state = self.stored(at).map(|stored| &stored.state);
+        let state = self.stored(at);
         DescribeShareOffsetsPartitionResponse {
             partition_index: at.partition.0.cast_signed(),
             start_offset: state.map_or(-1, |state| state.start_offset().0.cast_signed()),
-            leader_epoch: state.map_or(0, |state| state.leader_epoch.0.cast_signed()),
+            leader_epoch: state.map_or(0, |state| state.leader_epoch().0.cast_signed()),
             lag: state.zip(self.ends.get(&at)).map_or(-1, |(state, end)| state.lag(end.offset).cast_signed()),
             error_code,
             error_message: None,
         }
     }
 
-    fn stored(&self, at: TopicPartition) -> Option<&StoredShare> {
+    fn stored(&self, at: TopicPartition) -> Option<&StoredProgress> {
         let position = self.states.binary_search_by_key(&at, |(at, _)| *at).ok()?;
         Some(&self.states[position].1)
     }

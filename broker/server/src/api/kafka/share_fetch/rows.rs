@@ -1,5 +1,8 @@
 //! Tracks the partitions of one ShareFetch or ShareAcknowledge from request to response. The response has a row for
 //! every partition that the request named, and for any other partition that has records or an error.
+//!
+//! Workers process a response from its first row to its last, so the rows with records keep the order in which the
+//! partitions had their turn. Otherwise the jobs of the same partitions would always wait longest.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +47,8 @@ struct Row {
     /// The cause of `fetch_error`, which is often more specific than Kafka's code.
     fetch_cause: Option<ErrorCode>,
     delivery: Delivery,
+    /// The position of the delivery in the fetch's turn.
+    turn: Option<usize>,
 }
 
 impl Rows {
@@ -107,7 +112,10 @@ impl Rows {
             pace_at(index).await;
             let row = self.0.entry(at).or_default();
             match result {
-                Ok(delivery) => row.delivery = delivery,
+                Ok(delivery) => {
+                    row.delivery = delivery;
+                    row.turn = Some(index);
+                }
                 Err(cause) => {
                     let mapped = error_map::of_fetch(cause, TopicNaming::Id);
                     row.fetch_error = error_map::for_client(connection.protocol, cause, mapped);
@@ -123,7 +131,8 @@ impl Rows {
         permit: ResponsePermit,
         lock_duration_ms: i32,
     ) -> HandlerResult {
-        let (topics, hints) = self.by_topic(connection, Row::fetch_response).await;
+        let rows = self.in_order().await;
+        let (topics, hints) = by_topic(&rows, connection, Row::fetch_response).await;
         let topic = |(topic_id, rows)| ShareFetchTopicResponse { topic_id, partitions: Array::from(rows) };
         let response = ShareFetchResponse {
             throttle_time_ms: connection.throttle_time_ms(QuotaKey::ConsumerByteRate),
@@ -132,7 +141,7 @@ impl Rows {
             node_endpoints: hints.endpoints(),
             ..ShareFetchResponse::default()
         };
-        let records = self.0.values().flat_map(|row| &row.delivery.records).cloned();
+        let records = rows.iter().flat_map(|(_, row)| &row.delivery.records).cloned();
         permit.respond_with_records(connection, &response, next_of(records, Outgoing::push))
     }
 
@@ -142,7 +151,7 @@ impl Rows {
         permit: ResponsePermit,
         lock_duration_ms: i32,
     ) -> HandlerResult {
-        let (topics, hints) = self.by_topic(connection, Row::acknowledge_response).await;
+        let (topics, hints) = by_topic(&self.in_order().await, connection, Row::acknowledge_response).await;
         let topic = |(topic_id, rows)| ShareAcknowledgeTopicResponse { topic_id, partitions: Array::from(rows) };
         let response = ShareAcknowledgeResponse {
             acquisition_lock_timeout_ms: lock_duration_ms,
@@ -153,27 +162,40 @@ impl Rows {
         permit.respond(connection, &response)
     }
 
-    /// Returns the rows of the response by topic, and the leaders that they name.
-    async fn by_topic<'r, R>(
-        &'r self,
-        connection: &KafkaConnection,
-        response: impl Fn(&'r Row, i32, CurrentLeader) -> R,
-    ) -> (Vec<(TopicId, Vec<R>)>, LeaderHints) {
-        let mut topics: Vec<(TopicId, Vec<R>)> = Vec::new();
-        let mut hints = LeaderHints::default();
-        for (index, (at, row)) in self.0.iter().enumerate() {
-            pace_at(index).await;
-            let error = if row.fetch_error.is_none() { row.acknowledge_code() } else { row.fetch_error };
-            let is_elsewhere = error == KafkaError::NOT_LEADER_OR_FOLLOWER;
-            let leader = if is_elsewhere { hints.of(connection, error, || *at) } else { NO_HINT };
-            let response = response(row, at.partition.0.cast_signed(), leader);
-            match topics.last_mut() {
-                Some((topic_id, rows)) if *topic_id == at.topic_id => rows.push(response),
-                _ => topics.push((at.topic_id, vec![response])),
-            }
+    /// Returns the rows of each topic next to each other, with the deliveries first and in their turn.
+    async fn in_order(&self) -> Vec<(&PartitionRef, &Row)> {
+        let mut rows = self.0.iter().collect_paced().await;
+        if rows.iter().filter(|(_, row)| row.turn.is_some()).count() > 1 {
+            let turn = |(_, row): &(_, &Row)| row.turn.unwrap_or(usize::MAX);
+            let mut topics = Vec::from_iter(rows.chunk_by_mut(|one, next| one.0.topic_id == next.0.topic_id));
+            topics.iter_mut().for_each(|topic| topic.sort_by_key(turn));
+            topics.sort_by_key(|topic| turn(&topic[0]));
+            return topics.into_iter().flatten().map(|row| *row).collect();
         }
-        (topics, hints)
+        rows
     }
+}
+
+/// Returns the rows of the response by topic, and the leaders that they name.
+async fn by_topic<'r, R>(
+    rows: &[(&PartitionRef, &'r Row)],
+    connection: &KafkaConnection,
+    response: impl Fn(&'r Row, i32, CurrentLeader) -> R,
+) -> (Vec<(TopicId, Vec<R>)>, LeaderHints) {
+    let mut topics: Vec<(TopicId, Vec<R>)> = Vec::new();
+    let mut hints = LeaderHints::default();
+    for (index, (at, row)) in rows.iter().copied().enumerate() {
+        pace_at(index).await;
+        let error = if row.fetch_error.is_none() { row.acknowledge_code() } else { row.fetch_error };
+        let is_elsewhere = error == KafkaError::NOT_LEADER_OR_FOLLOWER;
+        let leader = if is_elsewhere { hints.of(connection, error, || *at) } else { NO_HINT };
+        let response = response(row, at.partition.0.cast_signed(), leader);
+        match topics.last_mut() {
+            Some((topic_id, rows)) if *topic_id == at.topic_id => rows.push(response),
+            _ => topics.push((at.topic_id, vec![response])),
+        }
+    }
+    (topics, hints)
 }
 
 impl Row {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ouzel_groups::{Generation, GroupId, GroupRecord, ShareRecord, ShareSubscription, TopicName, TopicPartition};
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
-    ConsumerGroupKey, ConsumerGroupMemberKey, ShareGroupMetadataValue, ShareMemberValue, SharePartitionKey,
-    SharePartitionValue, ShareTopicKey, ShareTopicValue, StoredGroupRecord,
+    ConsumerGroupKey, ConsumerGroupMemberKey, ShareGroupMetadataValue, ShareMemberValue, SharePageKey, SharePageValue,
+    SharePartitionKey, SharePartitionValue, ShareTopicKey, ShareTopicValue, StoredGroupRecord,
 };
 
 /// Returns the stored form of a record.
@@ -28,6 +28,10 @@ pub(super) fn to_stored<'a>(group_id: &'a GroupId, record: &'a ShareRecord) -> S
         ShareRecord::Partition(at, stored) => StoredGroupRecord::SharePartition(
             SharePartitionKey { group_id, topic_id: at.topic_id, partition: at.partition.0.cast_signed() },
             stored.as_deref().map(SharePartitionValue::from),
+        ),
+        ShareRecord::Page(at, number, page) => StoredGroupRecord::SharePage(
+            SharePageKey { group_id, topic_id: at.topic_id, partition: at.partition.0.cast_signed(), number: *number },
+            page.as_deref().map(SharePageValue::from),
         ),
     }
 }
@@ -52,6 +56,15 @@ pub(super) fn from_stored(stored: &StoredGroupRecord<'_>) -> Option<GroupRecord>
                 None => None,
             };
             (key.group_id, ShareRecord::Partition(TopicPartition { topic_id: key.topic_id, partition }, stored))
+        }
+        StoredGroupRecord::SharePage(key, value) => {
+            let at =
+                TopicPartition { topic_id: key.topic_id, partition: PartitionIndex(key.partition.try_into().ok()?) };
+            let page = match value {
+                Some(value) => Some(value.to_runs()?.into()),
+                None => None,
+            };
+            (key.group_id, ShareRecord::Page(at, key.number, page))
         }
         _ => return None,
     };

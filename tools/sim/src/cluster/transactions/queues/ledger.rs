@@ -47,6 +47,8 @@ pub(super) struct Delivery {
     received: Duration,
     /// Set if a deposed leader may have had its lease (rule G22), or a restore may have taken the delivery back.
     is_doubtful: bool,
+    /// Set if the worker has closed its session without an acknowledgement, which need not count as a failure (rule S14).
+    pub(super) is_returned: bool,
     /// The acknowledgement; `None` if the worker has sent none, or had lost its lock.
     pub(super) verdict: Option<AcknowledgeType>,
     pub(super) sent: Duration,
@@ -89,7 +91,16 @@ impl Job {
 
 impl Delivery {
     pub(super) fn new(count: i16, requested: Duration, received: Duration, is_doubtful: bool) -> Self {
-        Self { count, requested, received, is_doubtful, verdict: None, sent: NEVER, confirmed: NEVER }
+        Self {
+            count,
+            requested,
+            received,
+            is_doubtful,
+            is_returned: false,
+            verdict: None,
+            sent: NEVER,
+            confirmed: NEVER,
+        }
     }
 
     fn finishes(&self) -> bool {
@@ -144,7 +155,9 @@ impl Ledger {
             // A confirmation proves that the lock has lasted, unless the job was below the start offset by then.
             let finished_count = deliveries.iter().filter(|one| one.finishes() && one.sent < own.confirmed).count();
             let was_locked = self.needs_acknowledgement(job) && finished_count == usize::from(own.finishes());
-            let due = own.sent + Duration::from_millis(self.settings.backoff_ms << (own.count - 1).min(DOUBLINGS_MAX));
+            let returned_count = deliveries.iter().filter(|one| one.is_returned && one.count < own.count).count();
+            let doubling_count = (own.count - 1 - returned_count as i16).clamp(0, DOUBLINGS_MAX);
+            let due = own.sent + Duration::from_millis(self.settings.backoff_ms << doubling_count);
 
             for other in deliveries.iter().filter(|one| !one.is_doubtful) {
                 let is_later = other.requested >= own.confirmed;

@@ -92,7 +92,9 @@ impl Worker {
                     clients.pause(LOCK_MS).await;
                 }
                 3 => {
-                    self.held.truncate(self.held.len() / 2);
+                    for held in self.held.split_off(self.held.len() / 2) {
+                        self.ledger.borrow_mut().of(held.job)[held.delivery].is_returned = true;
+                    }
                     self.epoch = share_session_epoch::CLOSE;
                     self.acknowledge().await;
                 }
@@ -169,7 +171,7 @@ impl Worker {
         let outcome = code_of(result.acknowledge_error_code);
         self.note_outcome(outcome);
         self.note_deliveries(&result, requested);
-        assert!(!limits.is_exact || self.held.len() <= limits.max_records as usize, "too many jobs: {result:?}");
+        assert!(self.held.len() <= limits.max_records as usize, "too many jobs: {result:?}");
 
         let error = if result.error_code.is_none() { outcome } else { code_of(result.error_code) };
         self.recover_from(error).await;

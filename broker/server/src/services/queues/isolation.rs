@@ -1,0 +1,125 @@
+//! Makes sure that a suspect record is the only job that its worker holds in the whole cluster (rule S15).
+//!
+//! A worker fetches from all nodes concurrently, and works through the responses one after another. If it then crashes
+//! or hangs, no node can tell whether its own record was to blame, or whether it was still waiting behind another. So
+//! before a node delivers a record that could die this way, it has every shard *hold back* new records from that worker,
+//! and waits until none of them reports any locks.
+//!
+//! Nobody releases a hold. It ends once it has turned the worker away a few times without being renewed, so it outlasts
+//! a worker that is busy for a long time, but not a claimant that has lost interest or crashed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ouzel_groups::GroupId;
+use ouzel_groups::queue::LockOwner;
+use ouzel_protocol::peer::Caller;
+use ouzel_runtime::{Instant, pace};
+
+use super::Queues;
+use super::worker::Worker;
+use crate::peers::call::{CallResult, Queue, ShardCall};
+use crate::peers::calls::IsolateWorker;
+
+/// The number of times that a hold turns a worker away. A waiting fetch tries again every 100 ms.
+const REFUSAL_COUNT_MAX: u8 = 8;
+/// The most holds on one shard.
+const HOLD_COUNT_MAX: usize = 1_024;
+
+/// The workers from which a shard holds back records, by group and member.
+#[derive(Default)]
+pub(super) struct Holds(RefCell<BTreeMap<(GroupId, u32), Hold>>);
+
+struct Hold {
+    /// The session that wants the worker for itself.
+    claimant: LockOwner,
+    refusals_left: u8,
+    expires_at: Instant,
+}
+
+/// Asks a shard for its part of [`IsolateWorker`].
+#[derive(Clone)]
+pub(super) struct HoldWorker {
+    group: GroupId,
+    claimant: LockOwner,
+}
+
+impl ShardCall for HoldWorker {
+    type Output = bool;
+    const QUEUE: Queue = Queue::Requests;
+}
+
+impl Queues {
+    /// Claims a worker for one of its sessions, or renews that claim. Returns whether the worker holds no other job. A
+    /// node that does not respond counts as having none, because it must not stop the queue.
+    pub(super) async fn isolate(&self, worker: &Worker) -> bool {
+        let call = IsolateWorker { group: worker.group.as_str().into(), claimant: worker.owner.0 };
+        self.state.rpc().call_all_nodes(call).await.into_values().all(|is_alone| is_alone.unwrap_or(true))
+    }
+
+    pub(super) async fn isolate_on_node(self: Rc<Self>, call: IsolateWorker, _: Caller) -> CallResult<bool> {
+        let call = HoldWorker { group: call.group.as_str().into(), claimant: LockOwner(call.claimant) };
+        Ok(self.state.rpc().call_all_shards(call).await?.into_iter().all(|is_alone| is_alone))
+    }
+
+    pub(super) async fn isolate_here(self: Rc<Self>, call: HoldWorker, _: Caller) -> bool {
+        let HoldWorker { group, claimant } = call;
+        let shares = self.shares.in_group(group.as_str());
+
+        // The worker may need as long as its locks last before it fetches again.
+        let lock_ms = self.state.topics.image().group_rules(group.as_str()).share.lock_duration_ms;
+        let now = self.state.shard.now();
+        if !self.holds.claim(group, claimant, now, now + 2 * Duration::from_millis(lock_ms.into())) {
+            return false;
+        }
+
+        for share in shares {
+            if share.view(|machine| machine.keeps_busy(claimant.member())) == Some(true) {
+                return false;
+            }
+            pace().await;
+        }
+        true
+    }
+}
+
+impl Holds {
+    /// Returns the session that has claimed a worker, which may be its own.
+    pub(super) fn claimant(&self, worker: &Worker) -> Option<LockOwner> {
+        self.0.borrow().get(&(worker.group.clone(), worker.owner.member())).map(|hold| hold.claimant)
+    }
+
+    /// Returns whether a session has to wait because another one has claimed its worker, and counts that refusal.
+    pub(super) fn refuse(&self, group: &GroupId, session: LockOwner, now: Instant) -> bool {
+        let mut holds = self.0.borrow_mut();
+        let key = (group.clone(), session.member());
+        let Some(hold) = holds.get_mut(&key).filter(|hold| hold.claimant != session) else { return false };
+        if hold.refusals_left == 0 || now >= hold.expires_at {
+            holds.remove(&key);
+            return false;
+        }
+        hold.refusals_left -= 1;
+        true
+    }
+
+    /// Adds or renews a hold. If two sessions want the same worker, the lower one wins on every shard.
+    fn claim(&self, group: GroupId, claimant: LockOwner, now: Instant, expires_at: Instant) -> bool {
+        let key = (group, claimant.member());
+        let has_rival = self.0.borrow().get(&key).is_some_and(|hold| hold.claimant < claimant);
+        if has_rival && self.refuse(&key.0, claimant, now) {
+            return false;
+        }
+
+        let mut holds = self.0.borrow_mut();
+        holds.retain(|_, hold| now < hold.expires_at);
+        if holds.len() >= HOLD_COUNT_MAX
+            && let Some(oldest) = holds.iter().min_by_key(|(_, hold)| hold.expires_at).map(|(key, _)| key.clone())
+        {
+            holds.remove(&oldest);
+        }
+        holds.insert(key, Hold { claimant, refusals_left: REFUSAL_COUNT_MAX, expires_at });
+        true
+    }
+}
