@@ -19,6 +19,8 @@ pub struct GroupSetting {
     pub value: String,
     /// Whether nobody has set the value for this group.
     pub is_default: bool,
+    /// Whether the value comes from a cluster-wide setting that replaces the built-in default.
+    pub is_from_cluster: bool,
     /// The reason why the broker does not obey this value, without a full stop.
     pub warning: Option<String>,
 }
@@ -46,6 +48,7 @@ impl Admin {
             key: config.name.to_owned(),
             value: config.value.unwrap_or_default().to_owned(),
             is_default: config.config_source != config_source::GROUP,
+            is_from_cluster: ![config_source::GROUP, config_source::DEFAULT].contains(&config.config_source),
             warning: warning_of(&config),
         });
         Ok(settings.collect())

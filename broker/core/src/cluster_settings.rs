@@ -36,6 +36,12 @@ pub enum ClusterKey {
     RetentionCheckMs,
     SessionMsMax,
     SessionMsMin,
+    ShareDeliveryCountMax,
+    ShareGroupSizeMax,
+    ShareHeartbeatMs,
+    ShareLockCountMax,
+    ShareLockDurationMs,
+    ShareSessionMs,
     TransactionTimeoutMsMax,
     TransactionalIdExpirationMs,
     UploadIntervalMs,
@@ -68,6 +74,11 @@ impl ClusterKey {
     /// Returns whether the setting has an effect only with a bucket.
     pub fn is_of_bucket(self) -> bool {
         self.row().needs_bucket
+    }
+
+    /// Returns whether this is one of the `group.share.*` settings.
+    pub fn is_of_share_groups(self) -> bool {
+        self.name().starts_with("group.share.")
     }
 
     /// Formats a value for people.

@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use ouzel_protocol::holders::Holder;
 
+use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::topic_config::{QUOTED_CHARS_MAX, Value, unknown_setting};
 
@@ -45,7 +46,8 @@ impl GroupSettings {
         &UNSET
     }
 
-    /// Returns the settings after some changes. `None` removes a value, and succeeds for any name, as for topics.
+    /// Returns the settings after some changes. `None` removes a value, and succeeds for any name, as for topics. The
+    /// result uses the built-in defaults until the metadata stores it and applies the cluster's.
     pub fn changed<'a>(
         &self,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
@@ -58,6 +60,11 @@ impl GroupSettings {
             }
         }
         Ok(Self::of(values))
+    }
+
+    /// Returns the same settings, with rules that fall back to the cluster-wide defaults in `cluster`.
+    pub(crate) fn following(&self, cluster: impl Fn(ClusterKey) -> u64) -> Self {
+        Self { rules: GroupRules::of(&self.values, cluster), values: self.values.clone() }
     }
 
     /// Returns the rules that follow from these settings.
@@ -81,7 +88,13 @@ impl GroupSettings {
     }
 
     fn of(values: Values) -> Self {
-        Self { rules: GroupRules::of(&values), values }
+        Self { rules: GroupRules::of(&values, ClusterKey::default_value), values }
+    }
+}
+
+impl Default for GroupSettings {
+    fn default() -> Self {
+        Self::unset().clone()
     }
 }
 
@@ -132,6 +145,18 @@ mod tests {
             let mut others = candidates.into_iter().filter(|text| text != default);
             let after = others.find_map(|text| before.changed([(*name, Some(text))]).ok()).expect(name);
             assert_eq!(after.rules() == before.rules(), without_effect.is_some(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_share_setting_has_the_same_name_default_and_range_as_its_cluster_setting() {
+        for setting in GroupSetting::ALL.iter().filter(|setting| setting.name.starts_with("share.")) {
+            assert_eq!(setting.cluster_key, ClusterKey::named(&format!("group.{}", setting.name)));
+            let Some(key) = setting.cluster_key else { continue };
+
+            assert_eq!(key.text(key.default_value()), setting.default);
+            let refusal = key.parse("-1").unwrap_err().to_string();
+            assert!(refusal.contains(&setting.expected()), "{refusal}");
         }
     }
 

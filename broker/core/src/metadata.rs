@@ -57,7 +57,7 @@ use self::node_traits::NodeRegistry;
 use self::settings::Sources;
 use self::shares::Shares;
 use crate::access::Access;
-use crate::group_settings::ConfiguredGroup;
+use crate::group_settings::{ConfiguredGroup, GroupSettings};
 use crate::limits;
 use crate::topic_config::{ConfigWarning, TopicConfig};
 
@@ -92,6 +92,8 @@ pub struct MetadataImage {
     settings: Arc<Sources>,
     /// The defaults of topic settings that follow from `settings`.
     topic_defaults: Arc<TopicConfig>,
+    /// The settings of every group that has no entry in `groups`. Their rules follow from `settings`.
+    group_defaults: Arc<GroupSettings>,
     nodes: BTreeMap<NodeId, NodeState>,
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,

@@ -18,7 +18,7 @@ pub struct GroupConfig {
     /// cause one rebalance instead of one for each of them. A lone consumer pays for this with the delay, once. The
     /// default is Kafka's, because clients and their tests are tuned to it. Set 0 if consumers start one at a time.
     pub initial_rebalance_delay_ms: u32,
-    /// Largest number of members in one group.
+    /// Largest number of members in one classic group.
     pub member_count_max: usize,
     /// Time for which offsets are kept after their last use, in ms.
     pub offsets_retention_ms: u64,
@@ -26,6 +26,8 @@ pub struct GroupConfig {
     pub offsets_retention_check_interval_ms: u32,
     /// Settings of KIP-848 groups.
     pub consumer: ConsumerGroupConfig,
+    /// Settings of share groups, whose membership works like that of KIP-848 groups. `migration` does not apply.
+    pub share: ConsumerGroupConfig,
 }
 
 impl Default for GroupConfig {
@@ -38,6 +40,7 @@ impl Default for GroupConfig {
             offsets_retention_ms: OFFSETS_RETENTION_MS_DEFAULT,
             offsets_retention_check_interval_ms: OFFSETS_RETENTION_CHECK_INTERVAL_MS_DEFAULT,
             consumer: ConsumerGroupConfig::default(),
+            share: ConsumerGroupConfig::default(),
         }
     }
 }

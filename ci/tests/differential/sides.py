@@ -29,7 +29,8 @@ KAFKA_SETTINGS = {
     "offsets.retention.check.interval.ms": 3_600_000,
     "log.initial.task.delay.ms": 3_600_000,
 }
-OUZEL_SETTINGS = {"group.initial.rebalance.delay.ms": 0, "group.consumer.session.timeout.ms": 600_000}
+OUZEL_SETTINGS = {"group.initial.rebalance.delay.ms": 0, "group.consumer.session.timeout.ms": 600_000,
+                  "group.share.session.timeout.ms": 600_000}
 # Kafka's controller responds to these requests before the broker has applied the change.
 CONTROLLER_APIS = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs", "CreateAcls", "DeleteAcls",
                    "AlterClientQuotas"}

@@ -3,6 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use ouzel_protocol::share::LOCK_COUNT_MAX;
+
 use super::ClusterKey::{self, *};
 use crate::limits::{TOPIC_PARTITION_COUNT_DEFAULT, TOPIC_PARTITION_COUNT_MAX};
 use crate::topic_config::Domain;
@@ -117,7 +119,7 @@ const SETTINGS: &[ClusterSetting] = &[
         .why("Kafka's default, half an hour: a dead consumer's partitions can go unread for that long"),
     ClusterSetting::new(GroupSizeMax, "group.max.size", 1_000, Domain::Number(1, 10_000))
         .unit("members")
-        .explain("Maximum number of members in one group")
+        .explain("Maximum number of members in one consumer group")
         .why(
             "more than a typical topic can keep busy; Kafka has no limit, so a client that joins in a loop fills its \
              memory",
@@ -141,6 +143,42 @@ const SETTINGS: &[ClusterSetting] = &[
              must be less than the session timeout",
     )
     .why("Kafka's default: however many members there are, each learns of its new partitions within five seconds"),
+    ClusterSetting::new(
+        ShareLockDurationMs,
+        "group.share.record.lock.duration.ms",
+        30_000,
+        Domain::Time(1_000, 24 * HALF_AN_HOUR_MS),
+    )
+    .explain("Default time that a member of a share group has to acknowledge a record or renew its lock")
+    .why("Kafka's default: enough for most jobs, and the jobs of a stuck worker are soon delivered again"),
+    ClusterSetting::new(ShareDeliveryCountMax, "group.share.delivery.count.limit", 5, Domain::Number(2, 100))
+        .unit("deliveries")
+        .explain("Default number of delivery attempts after which a share group gives up on a record")
+        .why("Kafka's default: a job survives a few transient failures, but a broken one is not retried forever"),
+    ClusterSetting::new(
+        ShareLockCountMax,
+        "group.share.partition.max.record.locks",
+        2_000,
+        Domain::Number(100, LOCK_COUNT_MAX as i64),
+    )
+    .unit("records")
+    .explain("Default limit on the records per partition that the members of a share group hold at one time")
+    .why("Kafka's default: four workers can each fetch 500 records from the same partition"),
+    ClusterSetting::new(ShareSessionMs, "group.share.session.timeout.ms", 45_000, Domain::Time(1_000, HALF_AN_HOUR_MS))
+        .explain("Default time without a heartbeat after which a member of a share group expires")
+        .why("Kafka's default: nine missed heartbeats, which is longer than a GC pause or a restart"),
+    ClusterSetting::new(
+        ShareHeartbeatMs,
+        "group.share.heartbeat.interval.ms",
+        5_000,
+        Domain::Time(10, HALF_AN_HOUR_MS),
+    )
+    .explain("Default maximum heartbeat interval in a share group; must be less than the session timeout")
+    .why("Kafka's default: however many members there are, each learns of new partitions within five seconds"),
+    ClusterSetting::new(ShareGroupSizeMax, "group.share.max.size", 1_000, Domain::Number(1, 10_000))
+        .unit("members")
+        .explain("Maximum number of members in one share group")
+        .why("the same as for consumer groups; an autoscaled pool of workers can outgrow Kafka's default of 200"),
     ClusterSetting::new(OffsetsRetentionMinutes, "offsets.retention.minutes", 10_080, Domain::Number(1, INT_MAX))
         .unit("minutes")
         .explain("How long committed offsets are kept after the last member leaves the group")

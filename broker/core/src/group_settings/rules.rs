@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ouzel_protocol::IsolationLevel;
 
 use super::{GroupSetting, GroupSettings, ShareStart, Values};
+use crate::cluster_settings::ClusterKey;
 
 /// The rules of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub struct GroupRules {
     pub dead_letters: Option<DeadLetterRules>,
 }
 
-/// The times of a group's heartbeats. `None` stands for the value that the cluster has for consumer groups.
+/// The times of a group's heartbeats. `None` stands for the cluster's default for that kind of group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Heartbeats {
     /// Time without a heartbeat after which a member expires, in ms.
@@ -63,9 +64,13 @@ pub struct DeadLetterRules {
 }
 
 impl GroupRules {
-    pub(super) fn of(values: &Values) -> Self {
+    /// Derives the rules from a group's own values. `cluster` looks up the cluster-wide defaults.
+    pub(super) fn of(values: &Values, cluster: impl Fn(ClusterKey) -> u64) -> Self {
         let text = |setting| values.effective(&setting).text;
-        let number = |setting| values.effective(&setting).number as u32;
+        let number = |setting: GroupSetting| match setting.cluster_key {
+            Some(key) if !values.0.contains_key(setting.name) => cluster(key) as u32,
+            _ => values.effective(&setting).number as u32,
+        };
         let own_number = |setting: GroupSetting| values.0.get(setting.name).map(|value| value.number as u32);
         let heartbeats = |session, interval| Heartbeats {
             session_timeout_ms: own_number(session),

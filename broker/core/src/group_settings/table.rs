@@ -2,7 +2,7 @@
 //! takes one row here, its rule in `rules.rs`, and, after the first release, a feature level.
 
 use ouzel_protocol::check_topic_name;
-use ouzel_protocol::share::UNFINISHED_COUNT_MAX;
+use ouzel_protocol::share::LOCK_COUNT_MAX;
 
 use super::ShareStart;
 use crate::cluster_settings::ClusterKey;
@@ -109,19 +109,22 @@ settings! {
     START = "share.auto.offset.reset", "latest", STARTS,
         "Where a share group starts in a topic that it has not read before.";
     DELIVERY_COUNT = "share.delivery.count.limit", "5", Domain::Number(2, 100),
-        "Maximum number of delivery attempts per record.";
+        "Maximum number of delivery attempts per record.",
+        cluster_key: ClusterKey::ShareDeliveryCountMax;
     SHARE_HEARTBEAT = "share.heartbeat.interval.ms", "5000", INTERVALS,
         "Maximum time between heartbeats for share group members, in milliseconds.",
-        cluster_key: ClusterKey::ConsumerHeartbeatMs;
+        cluster_key: ClusterKey::ShareHeartbeatMs;
     ISOLATION = "share.isolation.level", "read_uncommitted", Domain::Word(&["read_uncommitted", "read_committed"]),
         "Whether a share group also receives records from open and aborted transactions.";
-    LOCK_COUNT = "share.partition.max.record.locks", "2000", Domain::Number(100, UNFINISHED_COUNT_MAX as i64),
-        "Maximum number of records per partition that are locked, awaiting a retry or held back for key order.";
+    LOCK_COUNT = "share.partition.max.record.locks", "2000", Domain::Number(100, LOCK_COUNT_MAX as i64),
+        "Maximum number of records per partition that workers hold at one time.",
+        cluster_key: ClusterKey::ShareLockCountMax;
     LOCK_DURATION = "share.record.lock.duration.ms", "30000", Domain::Time(1_000, 12 * HOUR_MS),
-        "How long a member has to acknowledge a record or renew its lock, in milliseconds.";
+        "How long a member has to acknowledge a record or renew its lock, in milliseconds.",
+        cluster_key: ClusterKey::ShareLockDurationMs;
     RENEWAL = "share.renew.acknowledge.enable", "true", Domain::Switch,
         "Whether a member may renew its locks.";
     SHARE_SESSION = "share.session.timeout.ms", "45000", SESSIONS,
         "How long a share group member can go without a heartbeat before it expires, in milliseconds.",
-        cluster_key: ClusterKey::ConsumerSessionMs;
+        cluster_key: ClusterKey::ShareSessionMs;
 }

@@ -36,7 +36,7 @@ impl MetadataImage {
             Record::Moved(step) => step.count() > 0,
             Record::PredecessorsForgotten => !self.predecessors.is_empty(),
             Record::BucketOwnerSet { owner } => self.bucket_owner != Some(*owner),
-            Record::GroupConfigured { group } => *self.group_settings(&group.id) != group.settings,
+            Record::GroupConfigured { group } => self.group_settings(&group.id).values().ne(group.settings.values()),
             Record::TiersChanged { tiers } => !tiers.is_empty(),
             Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,

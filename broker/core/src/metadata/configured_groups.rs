@@ -11,17 +11,18 @@ use ouzel_protocol::holders::Holder;
 use super::{MetadataImage, Record, Topic};
 use crate::error::MetadataError;
 use crate::limits::{self, CONFIGURED_GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
-use crate::{ClusterKey, ConfigWarning, ConfiguredGroup, GroupRules, GroupSetting, GroupSettings, Heartbeats};
+use crate::{ConfigWarning, ConfiguredGroup, GroupRules, GroupSetting, GroupSettings, Heartbeats};
 
 impl MetadataImage {
-    /// Returns the rules of any group.
+    /// Returns the rules of any group. Every share fetch calls this, so the cluster-wide defaults are merged in when a
+    /// setting changes rather than here.
     pub fn group_rules(&self, group: &str) -> &GroupRules {
         self.group_settings(group).rules()
     }
 
     /// Returns the settings of any group.
     pub fn group_settings(&self, group: &str) -> &GroupSettings {
-        self.groups.get(group).map_or(GroupSettings::unset(), |group| &group.settings)
+        self.groups.get(group).map_or(&*self.group_defaults, |group| &group.settings)
     }
 
     /// Returns the groups that have settings, ordered by id.
@@ -62,10 +63,12 @@ impl MetadataImage {
         let before = self.group_settings(id);
         let settings = before.changed(changes.iter().map(|(name, text)| (name.as_str(), text.as_deref())))?;
         if settings.rules().consumer != before.rules().consumer {
-            self.check_heartbeats(settings.rules().consumer, &GroupSetting::CONSUMER_HEARTBEAT)?;
+            let own = settings.rules().consumer;
+            self.check_heartbeats(own, &GroupSetting::CONSUMER_SESSION, &GroupSetting::CONSUMER_HEARTBEAT)?;
         }
         if settings.rules().share_heartbeats != before.rules().share_heartbeats {
-            self.check_heartbeats(settings.rules().share_heartbeats, &GroupSetting::SHARE_HEARTBEAT)?;
+            let own = settings.rules().share_heartbeats;
+            self.check_heartbeats(own, &GroupSetting::SHARE_SESSION, &GroupSetting::SHARE_HEARTBEAT)?;
         }
 
         let holder = self.groups.get(id).map_or(holder, |known| known.holder.clone());
@@ -77,9 +80,15 @@ impl MetadataImage {
         Ok(Record::GroupConfigured { group })
     }
 
-    fn check_heartbeats(&self, own: Heartbeats, interval: &GroupSetting) -> Result<(), MetadataError> {
-        let session_ms = own.session_timeout_ms.map_or(self.setting(ClusterKey::ConsumerSessionMs), u64::from);
-        let interval_ms = own.interval_ms.map_or(self.setting(ClusterKey::ConsumerHeartbeatMs), u64::from);
+    fn check_heartbeats(
+        &self,
+        own: Heartbeats,
+        session: &GroupSetting,
+        interval: &GroupSetting,
+    ) -> Result<(), MetadataError> {
+        let default = |setting: &GroupSetting| self.setting(setting.cluster_key.expect("the cluster has a default"));
+        let session_ms = own.session_timeout_ms.map_or(default(session), u64::from);
+        let interval_ms = own.interval_ms.map_or(default(interval), u64::from);
         if interval_ms < session_ms {
             return Ok(());
         }
@@ -104,8 +113,25 @@ impl MetadataImage {
         if !group.settings.is_empty() {
             let holder = self.shares.interned(&group.holder);
             self.shares.add(&holder, group.share());
-            self.groups.insert_mut(Arc::clone(&group.id), ConfiguredGroup { holder, ..group.clone() });
+            let settings = group.settings.following(|key| self.setting(key));
+            self.groups
+                .insert_mut(Arc::clone(&group.id), ConfiguredGroup { id: Arc::clone(&group.id), holder, settings });
         }
         Ok(())
+    }
+
+    /// Recomputes the rules of all groups if the cluster-wide defaults have changed.
+    pub(super) fn refresh_group_rules(&mut self) {
+        let defaults = GroupSettings::unset().following(|key| self.setting(key));
+        if defaults == *self.group_defaults {
+            return;
+        }
+
+        self.group_defaults = Arc::new(defaults);
+        let ids: Vec<_> = self.groups.keys().cloned().collect();
+        for id in ids {
+            let settings = self.group_settings(&id).following(|key| self.setting(key));
+            self.groups.get_mut(&id).expect("listed just now").settings = settings;
+        }
     }
 }

@@ -89,6 +89,7 @@ impl MetadataImage {
         use ClusterKey::{Partitions, TransactionTimeoutMsMax, TransactionalIdExpirationMs};
         self.shares_settings()
             || key.is_of_bucket()
+            || key.is_of_share_groups()
             || self.settings.changed.get(key).is_some()
             || matches!(key, Partitions | TransactionTimeoutMsMax | TransactionalIdExpirationMs)
     }
@@ -161,7 +162,7 @@ impl MetadataImage {
         }
     }
 
-    /// Changes a source, and lets all topics follow.
+    /// Changes a source, and lets all topics and groups follow.
     pub(super) fn change_settings(&mut self, change: impl FnOnce(&mut Sources)) {
         change(Arc::make_mut(&mut self.settings));
         let has_bucket = self.settings.node.topics.rules().tiering.has_bucket;
@@ -172,6 +173,7 @@ impl MetadataImage {
             let topic = Arc::make_mut(self.topics.get_mut(&topic).expect("listed just now"));
             topic.config = std::mem::take(&mut topic.config).following(&self.topic_defaults);
         }
+        self.refresh_group_rules();
     }
 
     /// Proposes changes, by the names that Kafka's brokers have for the settings.
@@ -210,6 +212,7 @@ fn check_group_times(sources: &Sources) -> Result<(), MetadataError> {
     for (lower, upper, gap) in [
         (ClusterKey::SessionMsMin, ClusterKey::SessionMsMax, 0),
         (ClusterKey::ConsumerHeartbeatMs, ClusterKey::ConsumerSessionMs, 1),
+        (ClusterKey::ShareHeartbeatMs, ClusterKey::ShareSessionMs, 1),
     ] {
         let value = sources.value(lower);
         let bound = sources.value(upper);

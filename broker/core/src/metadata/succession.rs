@@ -68,6 +68,7 @@ impl MetadataImage {
             first_leader_epoch: raised(self.first_leader_epoch, FIRST_LEADER_EPOCH_MAX.0),
             nodes: survivors.keys().map(|node| (*node, unstarted)).collect(),
             names: self.names.clone(),
+            group_defaults: Arc::clone(&self.group_defaults),
             groups: self.groups.clone(),
             index: self.index.clone(),
             shares: self.shares.clone(),

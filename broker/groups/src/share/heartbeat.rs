@@ -160,7 +160,7 @@ impl ShareGroup {
         after: &ShareSubscription,
     ) -> Result<(), GroupError> {
         check_length("client id", &after.client_id, NAME_BYTES_MAX)?;
-        let max = ctx.config.consumer.member_count_max;
+        let max = ctx.config.share.member_count_max;
         if before.is_none() && self.members.len() >= max {
             return Err(GroupError::GroupFull { max });
         }
@@ -203,7 +203,7 @@ impl ShareGroup {
     }
 
     fn own_config(&self, config: &GroupConfig, topics: &dyn Topics) -> ConsumerGroupConfig {
-        config.consumer.with(topics.group_rules(self.group_id.as_str()).share_heartbeats)
+        config.share.with(topics.group_rules(self.group_id.as_str()).share_heartbeats)
     }
 
     /// Sets the wake time to the end of the first session.

@@ -298,12 +298,16 @@ impl BrokerConfig {
             return impossible("group.min.session.timeout.ms", reason);
         }
 
-        let heartbeat_ms = self.cluster_settings.value(ClusterKey::ConsumerHeartbeatMs);
-        let session_ms = self.cluster_settings.value(ClusterKey::ConsumerSessionMs);
-        if heartbeat_ms >= session_ms {
-            let reason =
-                format!("{heartbeat_ms} must be less than `group.consumer.session.timeout.ms`, which is {session_ms}");
-            return impossible("group.consumer.heartbeat.interval.ms", reason);
+        for (heartbeat, session) in [
+            (ClusterKey::ConsumerHeartbeatMs, ClusterKey::ConsumerSessionMs),
+            (ClusterKey::ShareHeartbeatMs, ClusterKey::ShareSessionMs),
+        ] {
+            let heartbeat_ms = self.cluster_settings.value(heartbeat);
+            let session_ms = self.cluster_settings.value(session);
+            if heartbeat_ms >= session_ms {
+                let reason = format!("{heartbeat_ms} must be less than `{}`, which is {session_ms}", session.name());
+                return impossible(heartbeat.name(), reason);
+            }
         }
         Ok(())
     }
@@ -519,10 +523,13 @@ mod tests {
         let mut slow = good.clone();
         slow.cluster_settings
             .set_number(ClusterKey::ConsumerHeartbeatMs, ClusterKey::ConsumerSessionMs.default_value());
+        let mut brief = good.clone();
+        brief.cluster_settings.set_number(ClusterKey::ShareSessionMs, ClusterKey::ShareHeartbeatMs.default_value());
         let mut narrow = good.clone();
         narrow.cluster_settings.set_number(ClusterKey::SessionMsMin, ClusterKey::SessionMsMax.default_value() + 1);
         let cases = cases.into_iter().chain([
             (slow, "must be less than `group.consumer.session.timeout.ms`"),
+            (brief, "must be less than `group.share.session.timeout.ms`"),
             (narrow, "must not exceed `group.max.session.timeout.ms`"),
         ]);
         for (config, expected) in cases {

@@ -22,6 +22,10 @@ pub(crate) fn group_config(image: &MetadataImage) -> GroupConfig {
     config.consumer.heartbeat_interval_ms = setting_u32(image, ClusterKey::ConsumerHeartbeatMs);
     config.consumer.session_timeout_ms = setting_u32(image, ClusterKey::ConsumerSessionMs);
     config.consumer.member_count_max = config.member_count_max;
+
+    config.share.heartbeat_interval_ms = setting_u32(image, ClusterKey::ShareHeartbeatMs);
+    config.share.session_timeout_ms = setting_u32(image, ClusterKey::ShareSessionMs);
+    config.share.member_count_max = setting_u32(image, ClusterKey::ShareGroupSizeMax) as usize;
     config
 }
 
@@ -74,6 +78,7 @@ mod tests {
 
         let config = group_config(&image_with(settings));
         assert_eq!(config.member_count_max, MEMBER_COUNT_MAX);
+        assert_eq!(config.share.member_count_max, MEMBER_COUNT_MAX);
         assert_eq!(config.initial_rebalance_delay_ms, SESSION_TIMEOUT_MS_MAX);
         assert_eq!(config.consumer.session_timeout_ms, SESSION_TIMEOUT_MS_MAX);
         assert_eq!(config.consumer.heartbeat_interval_ms, SESSION_TIMEOUT_MS_MAX);
@@ -81,13 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_of_groups_reaches_the_coordinators() {
+    fn every_setting_of_groups_reaches_the_coordinators_or_the_rules() {
         let mut settings = ClusterSettings::default();
-        for (setting, value) in group_settings().zip(1..) {
-            settings.set_number(setting.key, value);
+        for (setting, step) in group_settings().zip(1..) {
+            settings.set_number(setting.key, setting.range().expect("a number").start() + step);
         }
 
-        let config = group_config(&image_with(settings.clone()));
+        let image = image_with(settings.clone());
+        let config = group_config(&image);
+        let rules = image.group_rules("workers").share;
         for setting in group_settings() {
             let value = match setting.key {
                 ClusterKey::ConsumerHeartbeatMs => config.consumer.heartbeat_interval_ms.into(),
@@ -97,6 +104,12 @@ mod tests {
                 ClusterKey::RebalanceDelayMs => config.initial_rebalance_delay_ms.into(),
                 ClusterKey::SessionMsMax => config.session_timeout_ms_max.into(),
                 ClusterKey::SessionMsMin => config.session_timeout_ms_min.into(),
+                ClusterKey::ShareDeliveryCountMax => rules.delivery_count_max.into(),
+                ClusterKey::ShareGroupSizeMax => config.share.member_count_max as u64,
+                ClusterKey::ShareHeartbeatMs => config.share.heartbeat_interval_ms.into(),
+                ClusterKey::ShareLockCountMax => rules.lock_count_max.into(),
+                ClusterKey::ShareLockDurationMs => rules.lock_duration_ms.into(),
+                ClusterKey::ShareSessionMs => config.share.session_timeout_ms.into(),
                 _ => panic!("{} has no field", setting.name),
             };
             assert_eq!(value, settings.value(setting.key), "{}", setting.name);

@@ -327,8 +327,8 @@ mod tests {
     #[test]
     fn every_bound_fits_its_field() {
         let most = SETTINGS.iter().filter_map(|setting| match setting.kind {
-            // These two are also bounded by another setting.
-            Kind::Number { .. } if ["shards", "group.consumer.heartbeat.interval.ms"].contains(&setting.key) => None,
+            // These are also bounded by another setting.
+            Kind::Number { .. } if setting.key == "shards" || setting.key.ends_with(".heartbeat.interval.ms") => None,
             Kind::Number { most, .. } => Some((setting.key, most.to_string())),
             _ => None,
         });

@@ -45,7 +45,10 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     ),
     (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
     (&[".threads", ".fetchers"], "`shards` sets the number of threads"),
-    (&["share."], "share groups are always on, and each group has its own settings"),
+    (
+        &["share.coordinator.", "share.fetch.purgatory.", "share.assignment.interval.", "share.assignor.offload."],
+        "share groups need no tuning",
+    ),
     (&["replication.factor"], "internal topics get three replicas once there are three nodes"),
     (
         &["transaction.", "transactional.id."],
@@ -62,12 +65,25 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
     (&["socket."], "the kernel sizes socket buffers, and `memory.bytes.max` limits requests"),
 ];
 
+/// Kafka's `group.share.*` settings whose absence clients can notice: the prefixes of their names, and what ouzel does
+/// instead. The others are cluster settings here too.
+const IGNORED_BY_SHARE_GROUPS: &[(&[&str], &str)] = &[
+    (
+        &["min.", "max.record.", "max.delivery.", "max.partition.", "max.session.", "max.heartbeat."],
+        "the allowed ranges of group settings are fixed, so a group may set a value outside this bound",
+    ),
+    (&["max.share.sessions", "max.groups"], "share groups and their sessions are limited by memory, not by count"),
+    (&["assignors"], "ouzel always uses its own assignor for share groups"),
+    (&["persister."], "the state of share groups is always stored in `__consumer_offsets`"),
+];
+
 /// Returns `; use ...` for one of Kafka's settings that has another name here, or the reason to remove it.
 pub(super) fn of_kafka(word: &str) -> Option<String> {
     if let Some((_, name, hint)) = OF_KAFKA.iter().find(|(known, ..)| *known == word) {
         return Some(format!("; use `{name}`{hint}"));
     }
-    of_topics(word).or_else(|| Some(format!("; remove it: {}", not_needed(word)?)))
+    of_topics(word)
+        .or_else(|| Some(format!("; remove it: {}", ignored_by_share_groups(word).or_else(|| not_needed(word))?)))
 }
 
 /// Returns the advice for a key that is the name of a topic setting.
@@ -80,6 +96,13 @@ pub(super) fn of_topics(word: &str) -> Option<String> {
 /// Returns the reason why one of Kafka's settings has no counterpart.
 pub(super) fn not_needed(word: &str) -> Option<&'static str> {
     NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| word.contains(part))).map(|(_, reason)| *reason)
+}
+
+/// Returns the reason why one of Kafka's `group.share.*` settings has no effect.
+pub(super) fn ignored_by_share_groups(word: &str) -> Option<&'static str> {
+    let name = word.strip_prefix("group.share.")?;
+    let family = IGNORED_BY_SHARE_GROUPS.iter().find(|(prefixes, _)| prefixes.iter().any(|p| name.starts_with(p)));
+    family.map(|(_, reason)| *reason)
 }
 
 /// Returns the number of letters to insert, drop or replace to turn one word into the other.

@@ -202,7 +202,11 @@ mod tests {
         let of_brokers = SETTINGS.iter().filter(|setting| setting.scope != Scope::Topics);
         let (of_security, others): (Vec<&Setting>, Vec<_>) = of_brokers.partition(|setting| setting.is_of_security());
         let of_bucket = others.iter().filter(|setting| setting.is_of_bucket()).count();
-        assert!(others.len() - of_bucket < 40 && of_security.len() <= 12 && of_bucket <= 12);
+        // Like the defaults of topics, those of queues only repeat settings that exist anyway.
+        let of_queues = others.iter().filter(|setting| setting.key.starts_with("group.share.")).count();
+        assert!(
+            others.len() - of_bucket - of_queues < 40 && of_security.len() <= 12 && of_bucket <= 12 && of_queues <= 6
+        );
         for setting in SETTINGS.iter() {
             for words in [unit(setting), &range(setting), setting.explain, setting.why] {
                 assert!(!words.is_empty() && !words.ends_with('.'), "{}: {words}", setting.key);

@@ -21,7 +21,10 @@ use crate::common::OUZEL;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn settings() -> TestBrokerConfig {
-    TestBrokerConfig::default().program(OUZEL).setting("group.consumer.heartbeat.interval.ms", "50")
+    TestBrokerConfig::default()
+        .program(OUZEL)
+        .setting("group.consumer.heartbeat.interval.ms", "50")
+        .setting("group.share.heartbeat.interval.ms", "50")
 }
 
 /// Starts a broker with the topic `t`.

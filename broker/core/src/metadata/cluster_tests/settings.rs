@@ -71,6 +71,7 @@ fn a_change_that_cannot_work_is_refused() {
     for (key, value, words) in [
         ("group.min.session.timeout.ms", "8s", "at most 7000"),
         ("group.consumer.session.timeout.ms", "5000", "at most 4999"),
+        ("group.share.session.timeout.ms", "5000", "at most 4999"),
         ("default.replication.factor", "0", "from 1 to 5"),
         ("auto.create.topics.enable", "1", "true or false"),
     ] {

@@ -1,10 +1,10 @@
 //! Tests of the settings of groups in the metadata.
 
 use ouzel_protocol::native::{Field, Reader};
-use ouzel_protocol::{Incarnation, NodeId, TopicId};
+use ouzel_protocol::{ClusterId, Incarnation, NodeId, TopicId};
 
 use super::*;
-use crate::Command;
+use crate::{ClusterSettings, Command};
 
 const LOCK: &str = "share.record.lock.duration.ms";
 
@@ -26,6 +26,60 @@ fn alter(user: &str, group: &str, name: &str, text: Option<&str>) -> Command {
     let changes = vec![(name.to_owned(), text.map(str::to_owned))];
     Command::AlterGroupSettings { group: group.to_owned(), changes, holder: Holder::UNKNOWN }
         .charged_to(&Holder::user(user))
+}
+
+fn alter_default(name: &str, text: Option<&str>) -> Command {
+    Command::AlterCluster { configs: vec![(format!("group.{name}"), text.map(str::to_owned))] }
+}
+
+#[test]
+fn a_group_prefers_its_own_value_then_a_runtime_change_then_the_configuration() {
+    let locks = |image: &MetadataImage| {
+        ["own", "ordered", "unconfigured"].map(|group| image.group_rules(group).share.lock_duration_ms)
+    };
+    let mut image = started();
+    // A group's own value wins even if it equals the built-in default.
+    run(&mut image, &alter("shop", "own", LOCK, Some("30s"))).unwrap();
+    run(&mut image, &alter("shop", "ordered", "ouzel.share.order", Some("key"))).unwrap();
+
+    let mut configuration = ClusterSettings::default();
+    configuration.set("group.share.record.lock.duration.ms", Some("60s")).unwrap();
+    image.set_node_settings(configuration);
+    assert_eq!(locks(&image), [30_000, 60_000, 60_000]);
+
+    run(&mut image, &alter_default(LOCK, Some("90s"))).unwrap();
+    assert_eq!(locks(&image), [30_000, 90_000, 90_000]);
+
+    run(&mut image, &alter_default(LOCK, None)).unwrap();
+    run(&mut image, &alter("shop", "own", LOCK, None)).unwrap();
+    assert_eq!(locks(&image), [60_000; 3]);
+}
+
+#[test]
+fn the_defaults_reach_new_entries_and_survive_a_snapshot_and_a_restore() {
+    let mut image = started();
+    run(&mut image, &alter_default("share.delivery.count.limit", Some("10"))).unwrap();
+    run(&mut image, &alter_default("share.partition.max.record.locks", Some("300"))).unwrap();
+    let own_lock = alter("shop", "mail", LOCK, Some("1s"));
+    run(&mut image, &own_lock).unwrap();
+    assert!(!image.is_changed_by(&image.propose(own_lock).unwrap()));
+
+    let decoded = MetadataImage::decode_snapshot(&image.encode_snapshot()).unwrap();
+    assert_eq!(decoded, image);
+    for image in [image.restored(ClusterId(2), NodeId(0), []), decoded] {
+        for group in ["mail", "other"] {
+            let rules = image.group_rules(group).share;
+            assert_eq!((rules.delivery_count_max, rules.lock_count_max), (10, 300), "{group}");
+        }
+    }
+}
+
+#[test]
+fn a_session_is_checked_against_the_default_heartbeat_of_its_own_kind() {
+    let mut image = started();
+    run(&mut image, &alter_default("share.heartbeat.interval.ms", Some("1s"))).unwrap();
+    assert!(run(&mut image, &alter("shop", "mail", "share.session.timeout.ms", Some("2s"))).is_ok());
+    assert!(run(&mut image, &alter("shop", "mail", "consumer.session.timeout.ms", Some("2s"))).is_err());
 }
 
 #[test]

@@ -54,8 +54,10 @@ async fn has_started(admin: &Admin, group: &str) -> bool {
 
 fn print(group: &str, settings: Vec<GroupSetting>, json: bool) -> Result<()> {
     if json {
-        let entries = settings.into_iter().map(|GroupSetting { key, value, is_default, warning }| {
-            (key, json!({ "value": value, "default": is_default, "warning": warning }))
+        let entries = settings.into_iter().map(|setting| {
+            let source = source(&setting);
+            let GroupSetting { key, value, is_default, warning, .. } = setting;
+            (key, json!({ "value": value, "default": is_default, "source": source, "warning": warning }))
         });
         return print_json(&json!({ "group": group, "settings": Map::from_iter(entries) }));
     }
@@ -63,7 +65,15 @@ fn print(group: &str, settings: Vec<GroupSetting>, json: bool) -> Result<()> {
     for warning in settings.iter().filter_map(|setting| setting.warning.as_ref()) {
         print_note(&format!("warning: {warning}"));
     }
-    let source = |is_default| if is_default { "default" } else { "group" }.to_owned();
-    let rows = settings.into_iter().map(|setting| vec![setting.key, setting.value, source(setting.is_default)]);
+    let rows =
+        settings.iter().map(|setting| vec![setting.key.clone(), setting.value.clone(), source(setting).to_owned()]);
     print_line(&table(&["key", "value", "from"], &[], rows))
+}
+
+fn source(setting: &GroupSetting) -> &'static str {
+    match setting {
+        GroupSetting { is_from_cluster: true, .. } => "cluster",
+        GroupSetting { is_default: true, .. } => "default",
+        _ => "group",
+    }
 }

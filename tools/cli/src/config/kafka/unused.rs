@@ -17,7 +17,6 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
         &["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"],
         "this value does not turn on any security",
     ),
-    (&["share."], "share groups are always on, and each group has its own settings"),
     (&["confluent."], "only Confluent Server has these features"),
     (
         &["offsets.topic.", "transaction.state.log."],
@@ -32,9 +31,10 @@ const NOT_NEEDED: &[(&[&str], &str)] = &[
 ];
 
 /// Features that are always on.
-const ALWAYS_ON: [(&str, &str); 3] = [
+const ALWAYS_ON: [(&str, &str); 4] = [
     ("auto.leader.rebalance.enable", "the cluster still moves leaders; see `balance.enable`"),
     ("delete.topic.enable", "topic deletion is always enabled; use ACLs to restrict it"),
+    ("group.share.enable", "share groups are always enabled; use ACLs to restrict them"),
     ("log.cleaner.enable", "topics with the cleanup policy `compact` are always compacted"),
 ];
 
@@ -58,6 +58,9 @@ fn verdict_on(key: &str, text: &str) -> (Verdict, String) {
     }
     if OLD_ADDRESS.contains(&key) {
         return (Verdict::NotObeyed, "set the address in `listeners` and `advertised.listeners`".to_owned());
+    }
+    if let Some(reason) = nearest::ignored_by_share_groups(key) {
+        return (Verdict::NotObeyed, reason.to_owned());
     }
     let family = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| key.contains(part)));
     if let Some(reason) = family.map(|(_, reason)| *reason).or_else(|| nearest::not_needed(key)) {

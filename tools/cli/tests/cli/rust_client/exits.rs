@@ -42,6 +42,7 @@ mod timed {
 
         fn start(directory: TempDir, flags: &[&str], config: ClientConfig) -> Fixture {
             let mut words = vec!["--shards", "1", "--set", "group.consumer.heartbeat.interval.ms=50"];
+            words.extend(["--set", "group.share.heartbeat.interval.ms=50"]);
             words.extend_from_slice(flags);
             let broker = Broker::start(&directory.path().join("data"), &words);
             let fixture = Fixture { broker, config, _directory: directory };
