@@ -7,6 +7,7 @@ use crate::admin::Admin;
 use crate::cluster::Cluster;
 use crate::config::{ClientConfig, ConsumerConfig, ProducerConfig};
 use crate::consumer::Consumer;
+use crate::dead_letters::DeadLetters;
 use crate::error::ClientError;
 use crate::group_config::GroupConsumerConfig;
 use crate::group_consumer::GroupConsumer;
@@ -105,6 +106,15 @@ impl Client {
     ) -> Result<Queue, ClientError> {
         let topics = topics.into_iter().map(Into::into).collect();
         Queue::join(Arc::clone(&self.cluster), group, topics).await
+    }
+
+    /// Looks up the dead letters of a share group, so that you can count them or move them back to the queue. Returns
+    /// `None` if the group has no dead-letter topic. Cancel-safe.
+    ///
+    /// # Errors
+    /// If that topic does not exist, an ACL is missing, or no broker responded within the operation timeout.
+    pub async fn dead_letters(&self, group: &str) -> Result<Option<DeadLetters>, ClientError> {
+        DeadLetters::find(self, group).await
     }
 
     /// Returns the interface to administer topics, groups, transactions, users, ACLs and quotas.

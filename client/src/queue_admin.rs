@@ -41,6 +41,42 @@ impl Admin {
         self.cluster().retried(|| self.ask_for_positions(group)).await
     }
 
+    /// Returns the topics in which a share group has a position. There are none if the group does not exist.
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    /// If no broker responded within the operation timeout.
+    pub async fn queue_topics(&self, group: &str) -> Result<BTreeSet<String>, ClientError> {
+        let positions = empty_if_absent(self.queue_positions(group).await)?;
+        Ok(positions.into_keys().map(|at| at.topic.to_string()).collect())
+    }
+
+    /// Starts a share group at the beginning of a topic, so that its backlog is reported before any worker has joined.
+    /// Creates the group if necessary. Partitions that already have a position keep it, so the call is safe to repeat.
+    /// A group with members is left alone, because it starts its partitions by itself.
+    ///
+    /// # Errors
+    /// If the topic does not exist, a consumer group has that id, or no broker responded within the operation timeout.
+    pub async fn start_queue(&self, group: &str, topic: &str) -> Result<(), ClientError> {
+        check_group_id(group)?;
+        let count = self.partition_count(topic).await?;
+        match self.cluster().retried(|| self.start_new_partitions(group, topic, count)).await {
+            Err(error) if error.code() == Some(ErrorCode::NonEmptyGroup) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn start_new_partitions(&self, group: &str, topic: &str, count: u32) -> Result<(), ClientError> {
+        let positions = empty_if_absent(self.ask_for_positions(group).await)?;
+        let new = (0..count).map(|index| TopicPartition::new(topic, index)).filter(|at| !positions.contains_key(at));
+        // The broker raises an offset to the start of the log.
+        let starts = Vec::from_iter(new.map(|at| (at, Offset(0))));
+        if starts.is_empty() {
+            return Ok(());
+        }
+        self.reset_queue(group, &starts).await
+    }
+
     async fn ask_for_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, QueuePosition>, ClientError> {
         let groups = [DescribeShareOffsetsGroup { group_id: group, topics: None }].into();
         let request = DescribeShareGroupOffsetsRequest { groups };
@@ -140,6 +176,13 @@ impl Admin {
             .responses
             .iter()
             .try_for_each(|topic| check_topic(topic.topic_name, topic.error_code, topic.error_message))
+    }
+}
+
+fn empty_if_absent<T: Default>(result: Result<T, ClientError>) -> Result<T, ClientError> {
+    match result {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
+        result => result,
     }
 }
 

@@ -217,6 +217,35 @@ pub struct MovedOffset {
     pub to: u64,
 }
 
+/// A request to move a queue's dead letters back to its topics.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Redrive {
+    /// The most letters to move. One request never moves more than 1,000, which is also the default.
+    pub count: Option<u64>,
+    pub dry_run: bool,
+}
+
+/// The result of a redrive, or of its dry run.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Redriven {
+    pub group: String,
+    pub dead_letter_topic: String,
+    pub dry_run: bool,
+    pub moved: u64,
+    /// The letters that remain in the dead-letter topic.
+    pub left: u64,
+    pub stuck: Vec<StuckLetter>,
+}
+
+/// A dead letter that cannot be moved, and holds up the later ones in its partition.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct StuckLetter {
+    pub partition: u32,
+    pub offset: u64,
+    pub reason: String,
+}
+
 /// The response to the deletion of a group.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct GroupDeleted {

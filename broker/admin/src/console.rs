@@ -61,6 +61,7 @@ assets! {
     "/console/forms.js" = "forms.js" as SCRIPT;
     "/console/settings.js" = "settings.js" as SCRIPT;
     "/console/reset.js" = "reset.js" as SCRIPT;
+    "/console/dead_letters.js" = "dead_letters.js" as SCRIPT;
     "/console/groups.js" = "groups.js" as SCRIPT;
     "/console/transactions.js" = "transactions.js" as SCRIPT;
     "/console/session.js" = "session.js" as SCRIPT;

@@ -42,6 +42,7 @@ mod process;
 mod queues;
 mod quotas;
 mod records;
+mod redrive;
 mod remote;
 mod replica_sets;
 mod responses;

@@ -16,7 +16,7 @@ use super::responses::{HttpError, Json};
 use super::{
     Admin, access, api_thread, backups, bucket, changes, cluster, configuration, connections, console, counters,
     group_settings, group_summaries, groups, guard, health, history, lag_history, log_level, maintenance, metrics,
-    moves, openapi, quotas, records, security, session, topics, traffic, transactions, usage, verifications,
+    moves, openapi, quotas, records, redrive, security, session, topics, traffic, transactions, usage, verifications,
 };
 
 const GET: Method = Method::GET;
@@ -85,6 +85,7 @@ fn api() -> Routes {
         .add(PATCH, "/groups/{group}", Group(AlterConfigs), group_settings::change)
         .add(DELETE, "/groups/{group}", Group(Delete), changes::delete_group)
         .add(POST, "/groups/{group}/reset", Group(Read), changes::reset_group)
+        .add(POST, "/groups/{group}/redrive", Group(DescribeConfigs), redrive::run)
         .add(GET, "/transactions", Filtered, transactions::list)
         .add(POST, "/transactions/{id}/abort", Cluster(Alter), transactions::abort)
         .add(POST, "/verifications", Cluster(Alter), verifications::begin)

@@ -3,6 +3,7 @@ import contextlib
 
 import pytest
 
+from harness.program import execute
 from harness.queues import ATTEMPTS, REJECT, Queue
 from harness.transactions.client import Client
 
@@ -32,6 +33,26 @@ def test_the_pages_of_groups_have_the_jobs(console, browser, broker):
 
         browser.click(".tabs a[href$=settings]")
         browser.see(ATTEMPTS)
+
+
+def test_dead_letters_are_inspected_and_redriven(console, browser, broker):
+    broker.run("queue", "create", "hooks")
+    broker.run("produce", "hooks", lines="a\nb\nc\n")
+    execute(broker.binary, "queue", "work", "hooks", "--bootstrap", broker.native, "--count", 3, "--", "sh", "-c", "exit 65")
+
+    console.page("groups/hooks", "dlq.hooks holds 3 dead letters")
+    browser.click("#dead-letters a")
+    console.listed("cba")
+    browser.see("a consumer rejected the record")
+
+    console.page("groups/hooks", "dlq.hooks holds 3 dead letters")
+    browser.click("#redrive summary")
+    browser.type("#redrive-count", "2" + ENTER)
+    browser.see("Moved 2 dead letters back to the queue.")
+    browser.see("dlq.hooks holds 1 dead letter.")
+    browser.screenshot("redrive")
+    assert broker.run("queue", "work", "hooks", "--count", 2).split() == ["a", "b"]
+    broker.run("queue", "delete", "hooks")
 
 
 def test_a_setting_is_refused_changed_and_restored_before_its_group_exists(console, browser):

@@ -2,82 +2,87 @@
 import json
 import pathlib
 import re
-import signal
 import sys
-import textwrap
 import time
 
 import pytest
 
 from harness import command
 from harness.program import Program
-from harness.queues import COPIES_RECORDS, DEAD_LETTERS, DELAY_MS, LOCK_MS, REJECT, START, TAKES_DEAD_LETTERS, Queue, values
+from harness.queues import ATTEMPTS, DEAD_LETTERS, DELAY_MS, REJECT, START, Queue, values
 from harness.results import until
 from harness.runbook import Section
 
 from .marks import own_broker
 
 PAGE = "guides/queues.md"
+LANGUAGES = ["python", pytest.param("java", marks=pytest.mark.full)]
 
 
 @pytest.fixture
 def mail(testbed, client):
-    """The page's queue, before its first worker."""
-    queue = Queue(client, client.create(2, name="mail"), "workers")
+    """A queue with the page's name that is set up by hand, before its first worker."""
+    queue = Queue(client, client.create(2, name="mail"), "mail")
     testbed.callback(queue.close)
     return queue
 
 
-@pytest.mark.parametrize("language", ["python", pytest.param("java", marks=pytest.mark.full)])
+@pytest.mark.parametrize("language", LANGUAGES)
 def test_a_worker_rejects_a_job_and_gets_its_dead_letter_again(testbed, language):
-    def expect_finished(dead_count):
-        def progress():
-            [group] = [row for row in json.loads(broker.get("/api/v1/cluster/groups")[1])["groups"] if row["jobs"]]
-            return group["lag"], group["jobs"]["dead"]
-        assert until((0, dead_count), progress) == (0, dead_count)
-
     broker = testbed.ouzel()
     with Section(PAGE, "Create a queue") as steps:
-        assert "ada@example.com" in steps.run_rest(broker)[-1]
+        assert steps.run_rest(broker)[0] in steps.blocks("text")
+    with Section(PAGE, "Run a command for each job") as steps:
+        assert steps.run(broker) == steps.blocks("text")
 
-    start_worker(testbed, broker, language)
-    expect_finished(1)
+    worker = start_worker(testbed, broker, language)
+    expect_jobs(broker, waiting=0, locked=0, dead=1)
 
     with Section(PAGE, "Watch a queue") as steps:
-        _, described, settings = steps.run_rest(broker)
-    assert "Stable (Share)" in described
+        listed, described = steps.run_rest(broker)
+        assert listed in steps.blocks("text")
+        assert described.startswith(steps.blocks("text").removeprefix(listed).removesuffix("...\n"))
 
     with Section(PAGE, "Replay dead letters") as steps:
-        steps.run_rest(broker)
-    expect_finished(2)
-    assert broker.run("consume", "dlq.mail", "-e").split() == ["nobody", "nobody"]
+        letter, redriven = steps.run_rest(broker)
+        assert letter.endswith("a consumer rejected the record\tnobody\n") and redriven in steps.blocks("text")
+    expect_jobs(broker, waiting=0, locked=0, dead=2)
+    assert broker.run("consume", "dlq.mail", "-e").split() == ["nobody"]
 
+    assert "stop them first" in Section(PAGE, "Skip or repeat jobs").run(broker, status=1)
+    worker.stop()
     with Section(PAGE, "Skip or repeat jobs") as steps:
-        assert "stop them first" in steps.run(broker, status=1)
+        steps.run(broker)
+        steps.run_quoted(broker, "ouzel group reset-offsets mail --to-earliest --execute")
+    expect_jobs(broker, waiting=4)
 
-    reference = pathlib.Path(command.ROOT, "docs/reference/group-settings.md").read_text()
-    assert [key for key in re.findall(r"(?m)^\w+\.\S+", settings) if f"`{key}`" not in reference] == []
-
-
-def test_the_worker_in_rust_is_part_of_the_example():
-    shown = Section(PAGE, "Write a worker").blocks("rust")
-    assert shown and textwrap.indent(shown, "    ") in pathlib.Path(command.ROOT, "client/examples/queue.rs").read_text()
+    with Section(PAGE, "Delete a queue") as steps:
+        assert steps.run(broker).splitlines()[-1] in steps.blocks("text")
 
 
-@own_broker()
-def test_the_worker_in_python_repeats_one_job_after_a_lost_lock_and_closes(testbed, broker, mail):
-    addresses = [f"{number}@example.com" for number in range(20)]
-    mail.start({LOCK_MS: 2000}).add(*addresses)
-    stall = "def work(job):\n    if (job.offset(), job.delivery_count()) == (5, 1): __import__('time').sleep(3)"
-    worker = start_worker(testbed, broker, edit=lambda source: source.replace("def work(job):", stall))
-    mail.expect_finished()
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_on_sigterm_a_worker_finishes_its_job_and_leaves_without_failing_the_others(testbed, language):
+    def slow(source):
+        source = source.replace("def send(address):", "def send(address):\n    print('started'); __import__('time').sleep(2)")
+        return source.replace("throws IOException {", """throws IOException {
+            System.out.println("started");
+            java.util.concurrent.locks.LockSupport.parkNanos(2_000_000_000L);""")
 
-    worker.process.send_signal(signal.SIGINT)
+    broker = testbed.ouzel()
+    broker.run("queue", "create", "mail")
+    broker.run("produce", "mail", lines="".join(f"{number}@example.com\n" for number in range(20)))
+    worker = start_worker(testbed, broker, language, slow)
+    log = pathlib.Path(worker.log)
+    assert until(True, lambda: "started" in log.read_text(), within_s=60)
+
+    worker.ask_to_end()
     worker.process.wait(worker.stopped_within_s)
-    log = pathlib.Path(worker.log).read_text()
-    sent = re.findall(r"sent to (\S+)", log)
-    assert set(sent) == set(addresses) and 1 <= len(sent) - len(addresses) <= log.count("not confirmed") < 5
-    Section(PAGE, "Skip or repeat jobs").run(broker)
+    sent_count = log.read_text().count("sent to")
+    assert sent_count == log.read_text().count("started") < 20
+    expect_jobs(broker, waiting=20 - sent_count, locked=0, dead=0)
+    assert json.loads(broker.run("queue", "describe", "mail", "--json"))["workers"] == []
+    # A job that had failed would be in its backoff.
+    assert len(broker.run("queue", "work", "mail", "--idle-timeout", "2s").split()) == 20 - sent_count
 
 
 @own_broker()
@@ -86,60 +91,30 @@ def test_a_worker_with_the_name_of_a_consumer_group_fails(testbed, broker, mail)
     worker = start_worker(testbed, broker)
 
     assert worker.process.wait(worker.stopped_within_s) != 0
-    assert Section(PAGE, "Create a queue").quote("group id does not exist") in pathlib.Path(worker.log).read_text()
+    assert Section(PAGE, "Limitations").quote("group id does not exist") in pathlib.Path(worker.log).read_text()
 
 
 @own_broker()
-def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(broker, client, mail):
-    client.create(name="dlq.mail", config={TAKES_DEAD_LETTERS: "true"})
-    mail.start({DEAD_LETTERS: "dlq.mail", COPIES_RECORDS: "true"})
-    for partition in (0, 1):
-        shell(broker, f"echo job | ouzel produce mail -p {partition} -k ada -H trace=7 -H bare -H __dlq.errors.partition=9")
-        session = mail.session(partition=partition)
-        session.settle(session.take(), REJECT)
-    assert until(2, lambda: client.end_offset("dlq.mail")) == 2
-
-    jobs, letters = records_of(broker, "mail"), records_of(broker, "dlq.mail")
-    assert [len(letter["headers"]) for letter in letters] == [2 + 6] * 2
-    Section(PAGE, "Replay dead letters").run_rest(broker)
-    for job, again in zip(jobs, records_of(broker, "mail")[2:], strict=True):
-        assert again == job | {"offset": 1, "timestamp": again["timestamp"], "headers": job["headers"][:2]}
-        assert again["timestamp"] > letters[-1]["timestamp"]
-
-    assert "from topic mail" in shell(broker, "ouzel produce dlq.mail -f dead-letters < dead.jsonl", status=1)
-    assert "not a dead letter" in shell(broker, "ouzel consume mail -e -f json | ouzel produce mail -f dead-letters", status=1)
-
-
-@pytest.mark.parametrize(("header_count", "batch_bytes"), [(500, 1500), (4097, 1 << 20)])
-@own_broker()
-def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(broker, client, mail, header_count, batch_bytes):
-    client.create(name="dlq.mail", config={TAKES_DEAD_LETTERS: "true", "max.message.bytes": batch_bytes})
-    session = mail.start({DEAD_LETTERS: "dlq.mail", COPIES_RECORDS: "true"}).session()
-    shell(broker, f"echo job | ouzel produce mail -p 0 $(printf -- '-Hh %.0s' $(seq {header_count}))")
-    session.settle(session.take(), REJECT)
-    mail.expect_finished()
-
-    with Section(PAGE, "Replay dead letters") as steps:
-        steps.run(broker)
-        assert "does not contain the original job" in steps.run(broker, status=1)
+def test_the_reference_has_every_group_setting(broker):
+    reference = pathlib.Path(command.ROOT, "docs/reference/group-settings.md").read_text()
+    settings = json.loads(broker.run("group", "settings", "mail", "--json"))["settings"]
+    assert ATTEMPTS in settings and [key for key in settings if f"`{key}`" not in reference] == []
 
 
 @own_broker()
 def test_the_commands_name_the_remedies_for_a_late_start_a_pipe_and_a_deletion(broker, mail):
     mail.add("early")
-    assert "closest matches are ouzel.share.retry.backoff.ms," in shell(broker, "ouzel group alter workers -c share.retry.backoff.ms=1", status=1)
-    assert "warning" not in shell(broker, f"ouzel group alter workers -c {START}=latest")
-    assert "--count" in shell(broker, "ouzel consume mail --queue workers --timeout-ms 100 | cat")
+    assert "closest matches are ouzel.share.retry.backoff.ms," in shell(broker, "ouzel group alter mail -c share.retry.backoff.ms=1", status=1)
+    assert "warning" not in shell(broker, f"ouzel group alter mail -c {START}=latest")
+    assert "--count" in shell(broker, "ouzel consume mail --queue mail --timeout-ms 100 | cat")
     mail.join().leave()
 
-    assert "reset-offsets" in shell(broker, f"ouzel group alter workers -c {START}=earliest")
-    Section(PAGE, "Skip or repeat jobs").run_quoted(broker, "ouzel group reset-offsets workers --to-earliest --execute")
-    assert shell(broker, "ouzel consume mail --queue workers --count 1 | cat") == "early\n"
+    assert "reset-offsets" in shell(broker, f"ouzel group alter mail -c {START}=earliest")
+    Section(PAGE, "Skip or repeat jobs").run_quoted(broker, "ouzel group reset-offsets mail --to-earliest --execute")
+    assert shell(broker, "ouzel consume mail --queue mail --count 1 | cat") == "early\n"
 
-    with Section(PAGE, "Delete a queue") as steps:
-        warning = steps.run(broker)
-        assert f"`{steps.lines[0]}`" in warning
-        steps.run(broker)
+    [remedy] = re.findall(r"`(ouzel group alter .*?)`", shell(broker, "ouzel group delete mail"))
+    shell(broker, remedy)
     mail.join().leave()
     assert mail.progress() == (1, 0)
 
@@ -151,7 +126,7 @@ def test_removing_the_delay_frees_a_job_from_the_future(broker, mail):
     shell(broker, f"echo '{job}' | ouzel produce mail -p 0 -f json")
     assert session.poll() == []
 
-    Section(PAGE, "Retries, delay and order").run_quoted(broker, "ouzel group alter workers -c ouzel.share.delay.ms=")
+    Section(PAGE, "Retries, delay and order").run_quoted(broker, "ouzel group alter mail -c ouzel.share.delay.ms=")
     assert values(session.take()) == ["ahead"]
 
 
@@ -198,6 +173,9 @@ def shell(broker, line, **options):
     return Section(PAGE, "Queues").execute(broker, line, **options)
 
 
-def records_of(broker, topic):
-    records = map(json.loads, broker.run("consume", topic, "-e", "--format", "json").splitlines())
-    return sorted(records, key=lambda record: (record["offset"], record["partition"]))
+def expect_jobs(broker, **expected):
+    """Waits until the only queue has these job counts."""
+    def counts():
+        [queue] = json.loads(broker.run("queue", "list", "--json"))["groups"]
+        return {name: queue["jobs"][name] for name in expected}
+    assert until(expected, counts, within_s=60) == expected

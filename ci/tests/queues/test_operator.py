@@ -28,7 +28,7 @@ def test_all_views_have_the_same_jobs(broker, new_queue):
     expect_jobs(broker, queue, waiting=5, locked=3, retried=1, dead=2)
 
     for node in nodes_of(broker):
-        assert re.search(rf"{queue.group} +0 +5 +3 +1 +0 +2 +0 +\d", ask(node, "queues"))
+        assert re.search(rf"{queue.group} +0 +5 +3 +1 +0 +2 +0 +\d", node.run("queue", "list"))
         for described in api(node, f"groups/{queue.group}"), json.loads(node.run("group", "describe", queue.group, "--json")):
             assert described["kind"] == "Share"
             assert [(row["committed_offset"], row["end_offset"], row["lag"]) for row in described["offsets"]] == [(0, 12, 8)]
@@ -64,7 +64,7 @@ def test_a_setting_is_changed_refused_and_restored(broker):
     group = fresh("queue")
     for text, value, is_default in ("7", "7", False), ("", "5", True):
         changed = json.loads(broker.run("group", "alter", group, "-c", f"{ATTEMPTS}={text}", "--json"))["settings"]
-        assert changed == {ATTEMPTS: {"value": value, "default": is_default, "warning": None}}
+        assert changed == {ATTEMPTS: {"value": value, "default": is_default, "source": "default" if is_default else "group", "warning": None}}
     with pytest.raises(RuntimeError, match=f"ended with 1: .*{ATTEMPTS}"):
         broker.run("group", "alter", group, "-c", f"{ATTEMPTS}=0")
 

@@ -60,6 +60,7 @@ ROUTES = [
     Route("PATCH", "/groups/{group}", "AlterConfigs Group", {"configs": {"ouzel.share.order": None}}),
     Route("GET", "/cluster/topics", ""),
     Route("POST", "/groups/{group}/reset", "Read Group, Read Topic", {"topic": TOPIC, "to": "earliest", "dry_run": False}),
+    Route("POST", "/groups/{group}/redrive", "DescribeConfigs Group, Describe Group", {"dry_run": True}),
     Route("DELETE", "/groups/{group}", "Delete Group", names={"group": f"{GROUP}-absent"}),
 ]
 # A logout needs no login.

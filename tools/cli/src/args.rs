@@ -20,6 +20,7 @@ use crate::commands::man::ManArgs;
 use crate::commands::migration::MigrationCommand;
 use crate::commands::produce::args::ProduceArgs;
 use crate::commands::profile::ProfileCommand;
+use crate::commands::queue::args::QueueCommand;
 use crate::commands::quota::QuotaCommand;
 use crate::commands::security::SecurityCommand;
 use crate::commands::serve::ServeArgs;
@@ -39,6 +40,7 @@ Examples:
   seq 1 1000 | ouzel produce orders                       send each line as a record
   ouzel consume orders --from earliest --count 1000       print each record as a line
   ouzel group describe billing                            show members, assignment and lag
+  ouzel queue create mail                                 create a job queue with retries
   ouzel cluster try                                       run a three-node cluster on this host
   ouzel token create > token                              create a token to secure a cluster
   ouzel top                                               watch the broker live
@@ -105,6 +107,10 @@ pub(crate) enum Command {
     /// Manage consumer groups and share groups
     #[command(after_help = "Examples:\n  ouzel group list\n  ouzel group describe billing")]
     Group(BrokerCommand<GroupCommand>),
+    /// Create job queues, run workers and redrive dead letters
+    #[command(after_help = "Examples:\n  ouzel queue create mail\n  ouzel queue work mail -- ./send-mail.sh\n  \
+                            ouzel queue list")]
+    Queue(BrokerCommand<QueueCommand>),
     /// List, describe and abort transactions
     #[command(after_help = "Examples:\n  ouzel transaction list --older-than 5m\n  ouzel transaction abort billing-0")]
     Transaction(BrokerCommand<TransactionCommand>),

@@ -17,6 +17,7 @@ pub(crate) mod man;
 pub(crate) mod migration;
 pub(crate) mod produce;
 pub(crate) mod profile;
+pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod security;
 pub(crate) mod serve;

@@ -22,11 +22,7 @@ impl Interrupt {
     /// Handles SIGINT, SIGTERM and SIGHUP from now on. The process ends if stdout blocks after the first signal, or if
     /// SIGINT follows. Other repeats do not count: `timeout` and a closing terminal send their signals twice.
     pub(crate) fn watch() -> Result<Interrupt> {
-        let mut signals = Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hangup: (!is_ignored(SignalKind::hangup())).then(|| signal(SignalKind::hangup())).transpose()?,
-        };
+        let mut signals = Signals::new()?;
         let (tell, signalled) = watch::channel(false);
         let (printed, is_printed) = oneshot::channel();
         tokio::spawn(async move {
@@ -56,7 +52,8 @@ impl Interrupt {
     }
 }
 
-struct Signals {
+/// The signals that ask a command to stop.
+pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
     /// `None` under `nohup`.
@@ -64,7 +61,17 @@ struct Signals {
 }
 
 impl Signals {
-    async fn next(&mut self) -> SignalKind {
+    /// Handles SIGINT, SIGTERM and SIGHUP from now on, so that they no longer end the process.
+    pub(crate) fn new() -> Result<Signals> {
+        Ok(Signals {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+            hangup: (!is_ignored(SignalKind::hangup())).then(|| signal(SignalKind::hangup())).transpose()?,
+        })
+    }
+
+    /// Waits for the next signal. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> SignalKind {
         tokio::select! {
             _ = self.interrupt.recv() => SignalKind::interrupt(),
             _ = self.terminate.recv() => SignalKind::terminate(),

@@ -49,7 +49,7 @@ use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
     acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man,
-    migration, produce, quota, security, serve, token, top, topic, transaction, user, version,
+    migration, produce, queue, quota, security, serve, token, top, topic, transaction, user, version,
 };
 use crate::logging::LogFormat;
 
@@ -100,6 +100,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Consume(args) => consume::run(&args, cli.global.json),
         Command::Profile(command) => commands::profile::run(command, cli.global.json),
         Command::Group(asking) => group::run(asking.command, &asking.broker, cli.global.json),
+        Command::Queue(asking) => queue::run(asking.command, &asking.broker, cli.global.json),
         Command::Transaction(asking) => transaction::run(asking.command, &asking.broker, cli.global.json),
         Command::Cluster(ClusterCommand::Status(args)) => cluster::status(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Maintenance(args)) => cluster::maintenance::run(&args, cli.global.json),
@@ -109,7 +110,6 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Cluster(ClusterCommand::Balance(args)) => cluster::moves::balance(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Usage(args)) => cluster::usage::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Lag(args)) => cluster::lag::run(&args, cli.global.json),
-        Command::Cluster(ClusterCommand::Queues(args)) => cluster::lag::queues(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Moves(args)) => cluster::moves::list(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Rescue(args)) => cluster::rescue::run(&args, cli.global.json),
         Command::Cluster(ClusterCommand::Recover(args)) => cluster::recover::run(&args, cli.global.json),

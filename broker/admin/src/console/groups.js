@@ -1,6 +1,7 @@
 // The groups of all nodes, with their lag and their jobs: all groups, the groups of one topic, and one group.
 
 import { EVERY_MS, get, optional } from "./api.js";
+import { deadLetters } from "./dead_letters.js";
 import { atLeast, badge, command, el, empty, facts, fill, known, link, notice, partialSum, pending } from "./dom.js";
 import { count, seconds } from "./format.js";
 import { deletion } from "./forms.js";
@@ -95,6 +96,7 @@ export function group(name) {
   const plots = lagPlots();
   const plotRow = el("div", { class: "plots", hidden: true }, plots.map((plot) => plot.node));
   const tables = el("div");
+  const letters = deadLetters(name);
 
   const refresh = async () => {
     const [shown, history] = await Promise.all([get("groups", name), optional("groups", name, "history")]);
@@ -102,9 +104,10 @@ export function group(name) {
     fill(tables, tablesOf(shown));
     plotRow.hidden = false;
     plots.forEach((plot) => plot.show(history, fittingSpan(history)));
+    if (shown.jobs && mayHere("describe-configs")) await letters.refresh();
   };
 
-  return groupPage(name, "Offsets", refresh, summary, plotRow, tables,
+  return groupPage(name, "Offsets", refresh, summary, plotRow, letters.node, tables,
     mayHere("read") && resetPanel(name, refresh),
     mayHere("delete") && deletion("group", name, "Deleting a group removes all of its committed offsets. Stop its consumers first."));
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, Command};
 use clap_complete::{Shell, generate};
+use ouzel_client::SHARE_GROUP_KIND;
 use serde_json::json;
 
 use crate::connect::{BrokerArgs, block_on, bootstrap_behind_command, connect};
@@ -116,7 +117,7 @@ fn names_after(root: Command, mut words: Vec<OsString>) -> Option<Vec<String>> {
     let broker = BrokerArgs { bootstrap: flag("bootstrap"), profile: flag("profile"), login };
     match argument.get_value_names()?.first()?.as_str() {
         "PROFILE" => profile::names().ok(),
-        kind @ ("TOPIC" | "GROUP") => {
+        kind @ ("TOPIC" | "GROUP" | "QUEUE") => {
             block_on(async { tokio::time::timeout(PATIENCE, ask(&broker, kind)).await? }).ok()
         }
         _ => None,
@@ -127,6 +128,9 @@ async fn ask(broker: &BrokerArgs, kind: &str) -> Result<Vec<String>> {
     let admin = connect(broker).await?.admin();
     Ok(match kind {
         "TOPIC" => admin.list_topics().await?.into_iter().map(|(name, ..)| name).collect(),
-        _ => admin.available_groups(&[], &[]).await?.items.into_iter().map(|group| group.group_id).collect(),
+        _ => {
+            let kinds: &[&str] = if kind == "QUEUE" { &[SHARE_GROUP_KIND] } else { &[] };
+            admin.available_groups(&[], kinds).await?.items.into_iter().map(|group| group.group_id).collect()
+        }
     })
 }

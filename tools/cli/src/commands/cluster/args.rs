@@ -32,11 +32,6 @@ pub(crate) enum ClusterCommand {
     /// Exits with 1 if the results are incomplete.
     #[command(after_help = "Examples:\n  ouzel cluster lag\n  ouzel cluster lag --json")]
     Lag(AdminArgs),
-    /// Show each share group's backlog
-    ///
-    /// Counts the waiting, locked, retried and dead jobs, and shows the age of the oldest job.
-    #[command(after_help = "Examples:\n  ouzel cluster queues\n  ouzel cluster queues --json")]
-    Queues(AdminArgs),
     /// Show or change cluster-wide settings, such as topic defaults
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"

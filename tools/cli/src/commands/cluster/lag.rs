@@ -1,4 +1,4 @@
-//! `ouzel cluster lag` and `ouzel cluster queues`: show the lag of all groups and the jobs of share groups, the
+//! `ouzel cluster lag` and `ouzel queue list`: show the lag of all groups and the jobs of share groups, the
 //! largest lag first. Runs on the CLI's main thread.
 
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ pub(crate) fn queues(args: &AdminArgs, json: bool) -> Result<()> {
     let mut listed = ask(args)?;
     listed.groups.retain(|group| group.jobs.is_some());
 
-    let columns = ["group", "workers", "waiting", "locked", "retried", "blocked", "dead", "expired", "oldest"];
+    let columns = ["queue", "workers", "waiting", "locked", "retried", "blocked", "dead", "expired", "oldest"];
     let text = table(&columns, &Vec::from_iter(1..columns.len()), listed.groups.iter().map(queue_row));
     print(listed, &text, json)
 }

@@ -187,7 +187,7 @@ impl Waiting<'_> {
         if self.args.stop().is_some() {
             "waiting for records; press Ctrl-C to stop"
         } else if self.args.queue.is_some() {
-            "waiting for jobs; a new queue skips existing records, and `ouzel group describe` shows its backlog"
+            "waiting for jobs; `ouzel queue describe` shows the backlog, and a new group may skip existing records"
         } else if self.args.group.is_some() {
             "waiting for new records; `ouzel group describe` shows the group's offsets"
         } else if printed == 0 && self.args.start() != Position::EARLIEST {

@@ -18,7 +18,7 @@ pub(crate) enum GroupCommand {
                       ouzel group describe billing --json\n  \
                       ouzel group describe --regex 'shop-.*'\n\n\
                       `ouzel cluster lag` shows the lag of all groups, in records and in time.\n\
-                      `ouzel cluster queues` shows the waiting, locked and dead jobs of share groups.")]
+                      `ouzel queue list` shows the waiting, locked and dead jobs of share groups.")]
     Describe(GroupNameArgs),
     /// Show a group's settings
     #[command(after_help = "Examples:\n  ouzel group settings mail\n  ouzel group settings mail --json")]

@@ -37,7 +37,7 @@ pub(crate) struct ProduceArgs {
     ///
     /// Use json to replay the output of `ouzel consume --format json` with its keys, values, headers, timestamps and
     /// partitions. If that output came from a dead letter topic, use dead-letters to send each job back to its original
-    /// partition with a new timestamp.
+    /// partition with a new timestamp. Unless you need to select or edit the letters, `ouzel queue redrive` is easier.
     #[arg(short, long, value_name = "FORMAT")]
     #[arg(conflicts_with_all = ["key", "key_separator", "files", "tombstone", "empty_as_tombstone"])]
     pub(crate) format: Option<InputFormat>,

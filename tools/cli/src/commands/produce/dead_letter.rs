@@ -1,11 +1,11 @@
 //! Turns a dead letter of a queue back into its job. Pure.
 
 use anyhow::{Context, Result, ensure};
+use ouzel_client::DEAD_LETTER_HEADER_PREFIX;
 
 use crate::record_json::JsonRecord;
 
-/// The beginning of the names of the headers that the broker adds.
-const PREFIX: &[u8] = b"__dlq.errors.";
+const PREFIX: &[u8] = DEAD_LETTER_HEADER_PREFIX.as_bytes();
 
 /// Returns the job of a letter, which must be from `topic` if that is given. An error continues the name of the line.
 ///

@@ -1,0 +1,70 @@
+// The dead letters of a queue: how many there are, a link to read them, and the form that moves them back.
+
+import { change, optional } from "./api.js";
+import { el, field, fill, link, notice } from "./dom.js";
+import { counted } from "./format.js";
+import { form, panel } from "./forms.js";
+import { topicHash } from "./topics.js";
+
+const TOPIC_SETTING = "errors.deadletterqueue.topic.name";
+/** The letters that one request moves. A request has a time limit, so a large redrive takes several. */
+const STEP_COUNT = 250;
+
+/** Returns the section of a group's page: its `node`, which is hidden until `refresh` has found the settings. */
+export function deadLetters(group) {
+  const summary = el("div");
+  let waiting = 0;
+
+  const refresh = async () => {
+    const settings = (await optional("groups", group, "settings"))?.settings;
+    const topic = settings?.find(({ key }) => key === TOPIC_SETTING).value;
+    const [described, allowed] = topic ? await Promise.all([optional("topics", topic), optional("session", "topics", topic)]) : [];
+    const may = (operation) => allowed?.operations.includes(operation) ?? false;
+
+    waiting = described?.partitions.reduce((sum, { log_start_offset, end_offset }) => sum + Math.max(0, end_offset - log_start_offset), 0) ?? 0;
+    node.hidden = !settings;
+    redrive.hidden = !described || !may("read") || !may("delete");
+    fill(summary, summaryOf(topic, described, waiting, may("read")));
+  };
+
+  const redrive = redrivePanel(group, () => waiting, refresh);
+  const node = el("div", { id: "dead-letters", hidden: true }, el("h2", {}, "Dead letters"), summary, redrive);
+  return { node, refresh };
+}
+
+function summaryOf(topic, described, waiting, mayRead) {
+  if (!topic) return notice("busy", "This queue has no dead-letter topic.", `Jobs that fail for good are dropped. To keep them, set \`${TOPIC_SETTING}\`.`);
+  if (!described) return notice("", `The dead-letter topic ${topic} is missing, or you may not see it.`);
+
+  const isPartial = described.partitions.some(({ end_offset }) => end_offset === null);
+  return el("p", {}, `The topic ${topic} holds ${isPartial ? "at least " : ""}${counted(waiting, "dead letter")}. `,
+    waiting > 0 && mayRead && link(topicHash(topic), "Inspect them"));
+}
+
+function redrivePanel(group, waiting, done) {
+  const limit = el("input", { type: "number", min: 1, placeholder: "all", id: "redrive-count" });
+  const send = async () => {
+    // The total is fixed in advance, because jobs that fail again would otherwise keep the redrive going for ever.
+    const total = Math.min(waiting(), Number(limit.value) || Infinity);
+    let moved = 0;
+    let step = { stuck: [] };
+    try {
+      while (moved < total && step.moved !== 0) {
+        step = await change("POST", ["groups", group, "redrive"], { count: Math.min(STEP_COUNT, total - moved), dry_run: false });
+        moved += step.moved;
+      }
+    } finally {
+      await done();
+    }
+    return [notice(moved > 0 ? "good" : "", `Moved ${counted(moved, "dead letter")} back to the queue.`),
+      step.stuck.map((letter) => stuckNotice(step.dead_letter_topic, letter))];
+  };
+  return panel("redrive", "Redrive dead letters", form(send,
+    el("p", {}, "Each job goes back to the end of its partition with a fresh set of attempts, and its dead letter is deleted."),
+    field("Number of letters", limit, "oldest first; leave empty to move all of them"), el("button", { class: "main" }, "Redrive")));
+}
+
+function stuckNotice(topic, { partition, offset, reason }) {
+  return notice("bad", `The letter at offset ${offset} of partition ${partition} cannot be moved: ${reason}.`,
+    `To discard it, run \`ouzel topic delete-records ${topic} --partition ${partition} --before ${offset + 1}\`.`);
+}

@@ -1,0 +1,65 @@
+//! Moves a queue's dead letters back to its topics, as `ouzel queue redrive` does.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use ouzel_admin_api as api;
+use ouzel_broker_core::access::Resource;
+use ouzel_client::Redrive;
+use ouzel_protocol::access::Operation;
+
+use super::Admin;
+use super::changes::{audit, failed};
+use super::gate::HttpClient;
+use super::remote::RemoteClient;
+use super::responses::{HandlerResult, HttpError, Json, JsonBody, PathParams};
+use crate::limits::ADMIN_TASK_MS_MAX;
+
+/// The most letters that one request moves, so that it finishes within its time limit.
+const LETTER_COUNT_MAX: u64 = 1_000;
+
+pub(super) async fn run(
+    State(admin): State<Arc<Admin>>,
+    client: HttpClient,
+    PathParams(group): PathParams<String>,
+    body: JsonBody<api::Redrive>,
+) -> HandlerResult<api::Redriven> {
+    let authorizer = &client.authorizer;
+    authorizer.check(Operation::Describe, Resource::group(&group))?;
+    let api::Redrive { count, dry_run } = body.parse("redrive dead letters")?;
+    let count_max = count.unwrap_or(LETTER_COUNT_MAX).min(LETTER_COUNT_MAX);
+
+    let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
+    let subject = format!("the dead letters of group {group}");
+    let Some(mut letters) = remote.look(&subject, |remote| remote.dead_letters(&group)).await? else {
+        let why = "set errors.deadletterqueue.topic.name in its settings";
+        return Err(HttpError::of(StatusCode::BAD_REQUEST, format!("group {group} has no dead-letter topic"), why));
+    };
+
+    let topic = letters.topic.clone();
+    authorizer.check(Operation::Read, Resource::topic(&topic))?;
+    authorizer.check(Operation::Delete, Resource::topic(&topic))?;
+    letters.queue_topics.retain(|name| authorizer.sees_topic(name));
+    for name in &letters.queue_topics {
+        authorizer.check(Operation::Write, Resource::topic(name))?;
+    }
+
+    authorizer.audit_read(&topic);
+    let result = if dry_run {
+        remote.ask(|_| letters.dry_run(count_max)).await
+    } else {
+        // This is logged in advance, because a redrive that fails or is cancelled may still have moved some letters.
+        audit(&client, format_args!("redrive dead letters of group {group} from topic {topic}"));
+        remote.ask(|_| letters.redrive(count_max)).await
+    };
+    let Redrive { moved, left, stuck, .. } =
+        result.map_err(|failure| failed(&format!("the redrive of group {group}"), "completed", failure))?;
+
+    let stuck = stuck.into_iter().map(|letter| api::StuckLetter {
+        partition: letter.partition.0,
+        offset: letter.offset.0,
+        reason: letter.reason,
+    });
+    Ok(Json(api::Redriven { group, dead_letter_topic: topic, dry_run, moved, left, stuck: stuck.collect() }))
+}

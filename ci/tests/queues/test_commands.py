@@ -1,0 +1,342 @@
+"""`ouzel queue`, and the redrive of the admin API."""
+import json
+import pathlib
+import signal
+import subprocess
+
+import pytest
+
+from harness.brokers import CHANGE_HEADERS
+from harness.connections import acl, log_in
+from harness.nodes import nodes_of
+from harness.queues import ATTEMPTS, BACKOFF_MS, COPIES_RECORDS, DEAD_LETTERS, ISOLATION, LOCK_MS, ORDER, START, TAKES_DEAD_LETTERS
+from harness.security.deployment import Deployment, basic, password_of
+from harness.transactions.client import WITHIN_S, eventually, fresh
+
+from .marks import shares_the_broker
+
+pytestmark = shares_the_broker
+
+
+class Commands:
+    """The commands for one queue, which does not exist at first."""
+
+    def __init__(self, testbed, node):
+        self.testbed, self.node, self.name = testbed, node, fresh("jobs")
+        self.letters = f"dlq.{self.name}"
+        self.directory = pathlib.Path(testbed.mkdir("worker"))
+
+    def words(self, action, *words):
+        return [self.node.binary, "queue", action, self.name, "--bootstrap", self.node.native, *map(str, words)]
+
+    def run(self, action, *words, status=0):
+        done = subprocess.run(self.words(action, *words), capture_output=True, text=True, cwd=self.directory, timeout=2 * WITHIN_S)
+        assert done.returncode == status, done.stderr
+        return done
+
+    def json(self, action, *words, status=0):
+        return json.loads(self.run(action, "--json", *words, status=status).stdout)
+
+    def work(self, script, *flags):
+        """Runs a worker to its end. Returns the outcome of each job."""
+        return [json.loads(line) for line in self.run("work", "--json", *flags, "--", "sh", "-c", script).stdout.splitlines()]
+
+    def start(self, script, *flags):
+        worker = subprocess.Popen(self.words("work", *flags, "--", "sh", "-c", script), cwd=self.directory, stderr=subprocess.PIPE, text=True)
+        self.testbed.enter_context(worker)
+        self.testbed.callback(worker.kill)
+        return worker
+
+    def add(self, *values, flags=()):
+        self.node.run("produce", self.name, *flags, lines="".join(f"{value}\n" for value in values))
+
+    def kill(self, *values, flags=()):
+        """Adds jobs and turns them into dead letters."""
+        expected = self.json("describe")["dead_letters"] + len(values)
+        self.add(*values, flags=flags)
+        self.work("exit 65", "--count", len(values))
+        assert eventually(expected, lambda: self.json("describe")["dead_letters"]) == expected
+
+    def take(self, count):
+        return self.run("work", "--count", count).stdout.split()
+
+    def records(self, topic):
+        return [json.loads(line) for line in self.node.run("consume", topic, "-e", "--format", "json").splitlines()]
+
+    def topics(self):
+        return {row["topic"] for row in json.loads(self.node.run("topic", "list", "--json"))["topics"]} & {self.name, self.letters}
+
+    def own_settings(self):
+        settings = json.loads(self.node.run("group", "settings", self.name, "--json"))["settings"]
+        return {key: setting["value"] for key, setting in settings.items() if not setting["default"]}
+
+    def expect_files(self, pattern, count):
+        assert eventually(count, lambda: len(list(self.directory.glob(pattern)))) == count
+
+    def expect_jobs(self, **expected):
+        def counts():
+            rows = [row for row in json.loads(self.node.run("queue", "list", "--json"))["groups"] if row["group"] == self.name]
+            return {name: row["jobs"][name] for row in rows for name in expected}
+        assert eventually(expected, counts) == expected
+
+
+@pytest.fixture
+def jobs(testbed, broker):
+    return Commands(testbed, nodes_of(broker)[0])
+
+
+def test_a_new_queue_has_safe_defaults_and_reports_jobs_before_its_first_worker(jobs):
+    assert jobs.json("create") == {"queue": jobs.name, "created": True, "partitions": 6, "dead_letter_topic": jobs.letters}
+    assert jobs.own_settings() == {START: "earliest", ISOLATION: "read_committed", BACKOFF_MS: "10000", DEAD_LETTERS: jobs.letters,
+                                   COPIES_RECORDS: "true"}
+    for topic, retention_ms in (jobs.name, 30 * 24 * 3_600_000), (jobs.letters, -1):
+        assert json.loads(jobs.node.run("topic", "describe", topic, "--json"))["configs"]["retention.ms"] == str(retention_ms)
+
+    jobs.add(*"abc")
+    jobs.expect_jobs(waiting=3)
+    assert jobs.json("describe")["unfinished"] == 3
+
+
+def test_creating_a_queue_again_applies_the_flags_and_keeps_everything_else(jobs):
+    jobs.run("create", "--partitions", 2, "--backoff", "1s", "--lock-duration", "1m")
+    jobs.add(*"abc")
+    assert jobs.take(2) == ["a", "b"]
+
+    again = jobs.run("create", "--partitions", 3, "--attempts", 7, "--order-by-key")
+    assert "already exists with 2 partitions" in again.stdout and "ouzel topic alter" in again.stderr
+    assert jobs.own_settings().items() >= {BACKOFF_MS: "1000", LOCK_MS: "60000", ATTEMPTS: "7", ORDER: "key"}.items()
+    assert jobs.take(1) == ["c"]
+
+
+def test_create_adopts_existing_topics_and_warns_about_their_retention(jobs):
+    jobs.node.run("topic", "create", jobs.name, jobs.letters)
+    jobs.add("early")
+    assert "retention.ms=604800000" in jobs.run("create").stderr
+
+    jobs.work("exit 65", "--count", 1)
+    assert eventually(["early"], lambda: [letter["value"] for letter in jobs.records(jobs.letters)]) == ["early"]
+
+
+def test_mistakes_are_refused_and_leave_nothing_behind(jobs):
+    assert ATTEMPTS in jobs.run("create", "--attempts", 1, status=1).stderr
+    for action in "describe", "work", "redrive", "delete":
+        assert "ouzel queue create" in jobs.run(action, status=1).stderr
+    assert (jobs.topics(), jobs.own_settings()) == (set(), {})
+
+    jobs.node.run("topic", "create", jobs.name)
+    jobs.node.run("group", "reset-offsets", jobs.name, "--topic", jobs.name, "--to-earliest", "--execute")
+    for action in "create", "delete":
+        assert "is a consumer group" in jobs.run(action, status=1).stderr
+
+
+def test_the_exit_code_accepts_rejects_or_retries_a_job(jobs):
+    jobs.run("create", "--backoff", 0, "--attempts", 2)
+    jobs.add(0, 65, 1)
+    outcomes = sorted((job["offset"], job["attempt"], job["outcome"]) for job in jobs.work('echo noise; exit "$(cat)"', "--count", 4))
+
+    assert outcomes == [(0, 1, "accepted"), (1, 1, "rejected"), (2, 1, "failed"), (2, 2, "failed")]
+    jobs.expect_jobs(waiting=0, locked=0, dead=2)
+
+
+def test_a_command_gets_the_metadata_of_its_job(jobs):
+    jobs.run("create")
+    jobs.add("body", flags=["-p", 4, "-k", "ada", "-H", "trace=7"])
+    script = 'echo "$(cat) $JOB_QUEUE $JOB_TOPIC $JOB_PARTITION $JOB_OFFSET $JOB_ATTEMPT $JOB_KEY $JOB_HEADERS"'
+    printed = jobs.run("work", "--count", 1, "--", "sh", "-c", script).stdout
+    assert printed == f'body {jobs.name} {jobs.name} 4 0 1 ada [{{"name":"trace","value":"7"}}]\n'
+
+
+def test_a_key_that_fits_no_variable_and_an_unread_value_do_not_stop_the_worker(jobs):
+    jobs.run("create")
+    jobs.add(*(json.dumps({"key": key, "value": "v" * 200_000}) for key in ("a\0b", "k" * 200_000)), flags=["--format", "json"])
+    assert [job["outcome"] for job in jobs.work('test -z "${JOB_KEY+set}"', "--count", 2)] == ["accepted"] * 2
+
+
+def test_a_job_that_outlasts_its_lock_duration_stays_locked(jobs):
+    jobs.run("create", "--lock-duration", "2s", "--backoff", 0)
+    jobs.add("slow")
+    [job] = jobs.work("sleep 5", "--concurrency", 2, "--idle-timeout", "2s")
+    assert (job["attempt"], job["confirmed"]) == (1, True)
+
+
+def test_a_command_that_hangs_is_killed_with_its_children(jobs):
+    jobs.run("create")
+    jobs.add("hangs")
+    # A surviving `sleep` would keep the worker's stderr open, and the run would time out.
+    [job] = jobs.work("sleep 600; true", "--job-timeout", 200, "--count", 1)
+    assert (job["outcome"], job["exit_code"]) == ("failed", None)
+
+
+def test_a_missing_program_stops_the_worker_without_using_up_an_attempt(jobs):
+    jobs.run("create", "--backoff", "1h")
+    jobs.add("a")
+    assert "cannot run `./missing`" in jobs.run("work", "--", "./missing", status=1).stderr
+    assert jobs.take(1) == ["a"]
+
+
+def test_on_sigterm_the_running_jobs_finish_and_no_others_start(jobs):
+    jobs.run("create", "--backoff", "1h")
+    jobs.add(*"abcde")
+    worker = jobs.start('touch "started-$(cat)"; until [ -e go ]; do sleep 0.05; done', "--concurrency", 3)
+    jobs.expect_files("started-*", 3)
+    assert "still has workers" in jobs.run("delete", status=1).stderr
+
+    worker.terminate()
+    assert worker.stderr.readline() == "waiting for 3 running jobs\n"
+    (jobs.directory / "go").touch()
+    assert worker.wait(WITHIN_S) == 0
+    jobs.expect_jobs(waiting=2, locked=0)
+    assert jobs.json("describe")["workers"] == [] and jobs.take(2) == ["d", "e"]
+
+
+def test_a_second_interrupt_kills_the_running_job(jobs):
+    jobs.run("create")
+    jobs.add("a")
+    worker = jobs.start("touch started; sleep 600; true")
+    jobs.expect_files("started", 1)
+
+    worker.send_signal(signal.SIGINT)
+    assert "waiting" in worker.stderr.readline()
+    worker.send_signal(signal.SIGINT)
+    assert "killed 1 running job" in worker.communicate(timeout=WITHIN_S)[1]
+    jobs.expect_jobs(waiting=1, retried=1)
+
+
+def test_a_redrive_moves_each_letter_once(jobs):
+    def redrive(*flags):
+        result = jobs.json("redrive", *flags)
+        return result["moved"], result["left"]
+
+    jobs.run("create")
+    jobs.kill(*"abc", flags=["-p", 0])
+    assert [redrive("--dry-run"), redrive("--count", 1), redrive(), redrive()] == [(3, 0), (1, 2), (2, 0), (0, 0)]
+    assert jobs.take(3) == list("abc")
+
+    jobs.kill("d")
+    assert redrive() == (1, 0)
+    assert jobs.take(1) == ["d"]
+    jobs.expect_jobs(waiting=0, locked=0)
+
+
+def test_a_large_redrive_keeps_the_order_of_its_letters(jobs):
+    jobs.run("create")
+    values = [str(number) for number in range(1200)] + ["x" * 300_000, "last"]
+    headers = [{"name": f"__dlq.errors.{name}", "value": value} for name, value in (("topic", jobs.name), ("group", jobs.name), ("partition", "1"))]
+    jobs.node.run("produce", jobs.letters, "--format", "json", lines="".join(json.dumps({"value": value, "headers": headers}) + "\n" for value in values))
+
+    assert jobs.json("redrive")["moved"] == len(values)
+    assert [job["value"] for job in jobs.records(jobs.name)] == values and jobs.records(jobs.letters) == []
+
+
+@pytest.mark.parametrize("way", ["redrive", "produce"])
+def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(jobs, way):
+    jobs.run("create")
+    jobs.kill("job", flags=["-p", 3, "-k", "ada", "-H", "trace=7", "-H", "bare", "-H", "__dlq.errors.partition=9"])
+    [job], [letter] = jobs.records(jobs.name), jobs.records(jobs.letters)
+    if way == "redrive":
+        jobs.run("redrive")
+    else:
+        jobs.add(json.dumps(letter), flags=["--format", "dead-letters"])
+        with pytest.raises(RuntimeError, match="not a dead letter"):
+            jobs.add(json.dumps(job), flags=["--format", "dead-letters"])
+        with pytest.raises(RuntimeError, match=f"from topic {jobs.name}"):
+            jobs.node.run("produce", jobs.letters, "--format", "dead-letters", lines=json.dumps(letter))
+
+    again = jobs.records(jobs.name)[1]
+    assert again == job | {"offset": 1, "timestamp": again["timestamp"], "headers": job["headers"][:2]}
+    assert again["timestamp"] > letter["timestamp"]
+
+
+@pytest.mark.parametrize(("changed", "reason"), [({"group": "other"}, "belongs to group other"), ({"topic": "other"}, "does not read"),
+                                                 ({"partition": "77"}, "no partition 77"), ({"partition": "x"}, "not a dead letter")])
+def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, changed, reason):
+    jobs.run("create")
+    jobs.kill("before")
+    headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"} | changed
+    jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
+    jobs.kill("after")
+
+    error = jobs.run("redrive", status=1).stderr
+    assert reason in error
+    assert [letter["value"] for letter in jobs.records(jobs.letters)] == ["odd", "after"]
+
+    jobs.node.run(*error.split("`")[-2].split()[1:])
+    jobs.run("redrive")
+    assert sorted(jobs.take(2)) == ["after", "before"]
+
+
+@pytest.mark.parametrize(("header_count", "batch_bytes"), [(500, 1500), (4097, 1 << 20)])
+def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(jobs, header_count, batch_bytes):
+    jobs.node.run("topic", "create", jobs.letters, "-c", f"{TAKES_DEAD_LETTERS}=true", "-c", f"max.message.bytes={batch_bytes}")
+    jobs.run("create")
+    jobs.kill("job", flags=["-p", 0, *["-Hh"] * header_count])
+
+    assert f"no copy of its job, which was at offset 0 of {jobs.name}/0" in jobs.run("redrive", status=1).stderr
+    with pytest.raises(RuntimeError, match="does not contain the original job"):
+        jobs.add(*map(json.dumps, jobs.records(jobs.letters)), flags=["--format", "dead-letters"])
+
+
+def test_no_job_is_sent_if_its_letter_cannot_be_deleted(jobs):
+    jobs.run("create")
+    jobs.kill("a", flags=["-k", "key"])
+    jobs.node.run("topic", "alter", jobs.letters, "-c", "cleanup.policy=compact")
+
+    jobs.run("redrive", status=1)
+    assert len(jobs.records(jobs.name)) == 1
+
+
+def test_a_redrive_over_http_needs_every_permission_and_the_page_of_the_console(testbed):
+    def post(user, body, group="mail", **headers):
+        headers = {**CHANGE_HEADERS, **basic(user, password_of(user)), **headers}
+        status, text, _ = node.http("POST", f"/api/v1/groups/{group}/redrive", headers, json.dumps(body))
+        return (json.loads(text)["moved"], json.loads(text)["left"]) if status == 200 else status
+
+    node = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1)
+    node.run("queue", "create", "mail")
+    node.run("produce", "mail", "--partition", 0, lines="a\nb\nc\n")
+    node.run("queue", "work", "mail", "--count", 3, "--", "sh", "-c", "exit 65")
+    assert eventually(3, lambda: json.loads(node.run("queue", "describe", "mail", "--json"))["dead_letters"]) == 3
+
+    needs = [("Describe", "Group", "*"), ("DescribeConfigs", "Group", "*"), ("Read", "Topic", "dlq.mail"), ("Delete", "Topic", "dlq.mail"),
+             ("Write", "Topic", "mail")]
+    users = {f"without-{need[0]}": [other for other in needs if other != need] for need in needs}
+    admin = log_in(node)
+    admin.add_users("exact", *users)
+    admin.grant(*(acl(user, *need) for user, granted in {"exact": needs, **users}.items() for need in [*granted, ("Describe", "Topic", "*")]))
+
+    real = {"dry_run": False}
+    assert {user: post(user, real) for user in users} == dict.fromkeys(users, 403)
+    assert [post("exact", real, Origin="https://evil.example"), post("exact", {}), post("exact", real, "absent")] == [403, 400, 400]
+    assert [post("exact", {"dry_run": True}), post("exact", real | {"count": 2}), post("exact", real)] == [(3, 0), (2, 1), (1, 0)]
+    assert node.run("queue", "work", "mail", "--count", 3).split() == list("abc")
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_delete_removes_the_topics_the_group_and_its_settings(jobs, is_interrupted):
+    jobs.run("create")
+    if is_interrupted:
+        jobs.node.run("group", "delete", jobs.name)
+        jobs.node.run("topic", "delete", jobs.name)
+
+    assert jobs.json("delete")["deleted_topics"] == [jobs.name, jobs.letters]
+    assert (jobs.topics(), jobs.own_settings()) == (set(), {})
+    assert "does not exist" in jobs.run("describe", status=1).stderr
+
+
+def test_delete_can_keep_the_topics(jobs):
+    jobs.run("create")
+    jobs.run("delete", "--keep-topics")
+    assert (jobs.topics(), jobs.own_settings()) == ({jobs.name, jobs.letters}, {})
+
+
+def test_a_share_group_that_was_set_up_by_hand_works_too_and_keeps_its_topic(jobs, client, queue):
+    jobs.name = queue.group
+    queue.add(*"ab")
+    jobs.expect_jobs(waiting=2)
+    assert "there is no dead-letter topic" in jobs.run("describe").stdout
+    assert "no dead-letter topic" in jobs.run("redrive", status=1).stderr
+    assert "reads other topics" in jobs.run("create", status=1).stderr
+    assert jobs.take(2) == ["a", "b"]
+
+    assert jobs.json("delete")["deleted_topics"] == []
+    assert jobs.own_settings() == {} and client.end_offset(queue.topic) == 2

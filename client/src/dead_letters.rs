@@ -1,0 +1,258 @@
+//! Moves the dead letters of a share group back to the topics that their jobs came from.
+//!
+//! A letter is deleted once its job has been acknowledged, so the start of the dead-letter topic is the position of the
+//! redrive. A committed offset would not do, because it expires after a week, and the next redrive would then repeat
+//! every old job.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use ouzel_protocol::{Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex};
+use tokio::time::timeout;
+
+use crate::client::Client;
+use crate::config::{ConsumerConfig, ProducerConfig};
+use crate::consumed::ConsumedRecord;
+use crate::consumer::Consumer;
+use crate::delivery::Delivery;
+use crate::error::ClientError;
+use crate::producer::Producer;
+use crate::record::Record;
+use crate::topic_partition::TopicPartition;
+
+/// The prefix of the headers that the broker adds to a dead letter.
+pub const DEAD_LETTER_HEADER_PREFIX: &str = "__dlq.errors.";
+
+const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
+/// The most jobs that are sent before their letters are deleted, and so the most that an interruption can duplicate.
+const STEP_COUNT_MAX: usize = 500;
+/// A job of this size ends its step. Its topic may reject it, and every retry would then repeat the jobs sent after it.
+const LARGE_JOB_BYTES: usize = 256 * 1024;
+
+/// The letters that were in a share group's dead-letter topic when [`Client::dead_letters`] was called.
+#[derive(Debug)]
+pub struct DeadLetters {
+    /// The dead-letter topic.
+    pub topic: String,
+    /// The topics that the group reads. A redrive writes to no others, whatever the headers of a letter say.
+    pub queue_topics: BTreeSet<String>,
+    group: String,
+    /// The offsets of the letters in each partition that has any.
+    ranges: Vec<(PartitionIndex, Range<Offset>)>,
+    client: Client,
+}
+
+/// The result of a redrive.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Redrive {
+    /// The number of letters that were moved, or that a dry run would move.
+    pub moved: u64,
+    /// The number of letters that remain, not counting any that have arrived in the meantime.
+    pub left: u64,
+    /// The letters at which the redrive had to stop, at most one per partition.
+    pub stuck: Vec<StuckLetter>,
+}
+
+/// A letter that cannot be moved. It holds up the later letters in its partition until somebody deletes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StuckLetter {
+    /// The partition of the dead-letter topic.
+    pub partition: PartitionIndex,
+    /// The offset of the letter.
+    pub offset: Offset,
+    /// The reason, as a sentence without a full stop.
+    pub reason: String,
+}
+
+impl DeadLetters {
+    pub(crate) async fn find(client: &Client, group: &str) -> Result<Option<DeadLetters>, ClientError> {
+        let admin = client.admin();
+        let settings = admin.group_settings(group).await?;
+        let setting = settings.into_iter().find(|setting| setting.key == TOPIC_SETTING && !setting.value.is_empty());
+        let Some(topic) = setting.map(|setting| setting.value) else { return Ok(None) };
+
+        let partitions = Vec::from_iter((0..admin.partition_count(&topic).await?).map(PartitionIndex));
+        let each = |spec| Vec::from_iter(partitions.iter().map(|partition| (*partition, spec)));
+        let starts = admin.list_offsets(&topic, &each(OffsetSpec::Earliest)).await?;
+        let ends = admin.stable_offsets(&topic, &each(OffsetSpec::Latest)).await?;
+        let queue_topics = admin.queue_topics(group).await?;
+
+        let ranges = starts.into_iter().zip(ends).map(|(start, end)| start..end);
+        let ranges = partitions.into_iter().zip(ranges).filter(|(_, range)| !range.is_empty()).collect();
+        Ok(Some(DeadLetters { topic, queue_topics, group: group.to_owned(), ranges, client: client.clone() }))
+    }
+
+    /// Returns the number of letters.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.ranges.iter().map(|(_, range)| range.end.0 - range.start.0).sum()
+    }
+
+    /// Moves up to `count_max` letters back to the queue, oldest first within each partition. Each job returns to its
+    /// original partition as a new record, and its letter is then deleted. If the future is dropped or fails, or if two
+    /// redrives run concurrently, a job may be sent twice, but it is never lost.
+    ///
+    /// # Errors
+    /// If an ACL is missing, the dead-letter topic is compacted, or a leader did not respond in time.
+    pub async fn redrive(self, count_max: u64) -> Result<Redrive, ClientError> {
+        if !self.ranges.is_empty() {
+            // This deletes nothing, but if deleting is not allowed, it fails before any job has been duplicated.
+            let starts = Vec::from_iter(self.ranges.iter().map(|(partition, range)| (*partition, range.start)));
+            self.client.admin().delete_records(&self.topic, &starts).await?;
+        }
+
+        let patience = self.client.admin().cluster().config.operation_timeout;
+        let config = ProducerConfig::default().dialect(Dialect::Kafka2).delivery_timeout(patience);
+        let producer = self.client.producer(config)?;
+        self.run(Some(&producer), count_max).await
+    }
+
+    /// Reads the letters and returns what [`redrive`](Self::redrive) would do, without changing anything.
+    ///
+    /// # Errors
+    /// If an ACL is missing, or a leader did not respond in time.
+    pub async fn dry_run(self, count_max: u64) -> Result<Redrive, ClientError> {
+        self.run(None, count_max).await
+    }
+
+    async fn run(&self, producer: Option<&Producer>, count_max: u64) -> Result<Redrive, ClientError> {
+        let mut redrive = Redrive::default();
+        for (partition, range) in &self.ranges {
+            let at = TopicPartition::new(&*self.topic, *partition);
+            let mut consumer = self.client.consumer(ConsumerConfig::default())?;
+            consumer.assign_offsets(&self.topic, &[(*partition, range.start)]).await?;
+            consumer.stop_at(&at, range.end)?;
+
+            let mut run =
+                PartitionRun { letters: self, at, consumer, producer, sent: Vec::new(), stuck: None, moved: 0 };
+            let ended = run.send_jobs(count_max - redrive.moved).await;
+            run.delete_sent().await?;
+            ended?;
+            redrive.moved += run.moved;
+            redrive.stuck.extend(run.stuck);
+        }
+
+        redrive.left = self.count() - redrive.moved;
+        Ok(redrive)
+    }
+
+    /// Returns the job in a letter, or the reason why it cannot go back to the queue.
+    ///
+    /// The job keeps its partition, because clients hash keys differently. It gets a new timestamp, because retention
+    /// could delete an old job immediately.
+    fn job_of<'a>(&self, letter: &'a ConsumedRecord) -> Result<Record<'a>, String> {
+        let header = |suffix: &str| {
+            let value = letter.header(&format!("{DEAD_LETTER_HEADER_PREFIX}{suffix}"));
+            value.and_then(|value| str::from_utf8(value).ok()).ok_or("it is not a dead letter")
+        };
+        let group = header("group")?;
+        let topic = header("topic")?;
+        let partition: u32 = header("partition")?.parse().map_err(|_| "it is not a dead letter")?;
+        if group != self.group {
+            return Err(format!("it belongs to group {group}, which shares the dead-letter topic"));
+        }
+        if !self.queue_topics.contains(topic) {
+            return Err(format!("it comes from topic {topic}, which the queue does not read"));
+        }
+
+        let mut job = Record::to(topic).partition(partition).key(letter.key.clone()).value(letter.value.clone());
+        for header in &letter.headers {
+            if !header.key.starts_with(DEAD_LETTER_HEADER_PREFIX.as_bytes()) {
+                job = job.header(header.key.clone(), header.value.clone());
+            }
+        }
+        if letter.key.is_none() && letter.value.is_none() && job.headers.is_empty() {
+            let offset = header("offset")?;
+            return Err(format!("it has no copy of its job, which was at offset {offset} of {topic}/{partition}"));
+        }
+        Ok(job)
+    }
+}
+
+/// The redrive of one partition of the dead-letter topic.
+struct PartitionRun<'a> {
+    letters: &'a DeadLetters,
+    at: TopicPartition,
+    consumer: Consumer,
+    /// `None` in a dry run.
+    producer: Option<&'a Producer>,
+    /// The offsets of the letters that have not been deleted yet, with the deliveries of their jobs.
+    sent: Vec<(Offset, Delivery)>,
+    stuck: Option<StuckLetter>,
+    moved: u64,
+}
+
+impl PartitionRun<'_> {
+    /// Sends the jobs of up to `count_max` letters. The last ones remain in `sent`.
+    async fn send_jobs(&mut self, count_max: u64) -> Result<(), ClientError> {
+        while self.stuck.is_none() && self.moved + (self.sent.len() as u64) < count_max {
+            let Some(letter) = self.next_letter().await? else { break };
+            let job = match self.letters.job_of(&letter) {
+                Ok(job) => job,
+                Err(reason) => {
+                    self.stop_at(letter.offset, reason);
+                    break;
+                }
+            };
+            let Some(producer) = self.producer else {
+                self.moved += 1;
+                continue;
+            };
+
+            let is_large = job.bytes() >= LARGE_JOB_BYTES;
+            match producer.enqueue(job).await {
+                Ok(delivery) => self.sent.push((letter.offset, delivery)),
+                Err(error) => return self.fail_at(letter.offset, error),
+            }
+            if is_large || self.sent.len() == STEP_COUNT_MAX {
+                self.delete_sent().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn next_letter(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        let patience = self.letters.client.admin().cluster().config.operation_timeout;
+        let received = timeout(patience, self.consumer.recv_before_stop()).await;
+        received.map_err(|_| ClientError::Partition {
+            topic: self.letters.topic.clone(),
+            partition: self.at.partition,
+            code: ErrorCode::RequestTimedOut,
+        })?
+    }
+
+    /// Waits for the jobs that were sent, and deletes their letters up to the first job that failed.
+    async fn delete_sent(&mut self) -> Result<(), ClientError> {
+        let mut end = None;
+        let mut result = Ok(());
+        for (offset, delivery) in std::mem::take(&mut self.sent) {
+            if let Err(error) = delivery.await {
+                result = self.fail_at(offset, error);
+                break;
+            }
+            end = Some(offset.next());
+            self.moved += 1;
+        }
+
+        if let Some(end) = end {
+            self.letters.client.admin().delete_records(&self.at.topic, &[(self.at.partition, end)]).await?;
+        }
+        result
+    }
+
+    /// Marks a letter as stuck if its job caused the error, and otherwise returns the error.
+    fn fail_at(&mut self, offset: Offset, error: ClientError) -> Result<(), ClientError> {
+        use ClientError::{BatchTooLarge, RecordTooLarge, UnknownPartition};
+        if !matches!(error, BatchTooLarge { .. } | RecordTooLarge { .. } | UnknownPartition { .. }) {
+            return Err(error);
+        }
+        self.stop_at(offset, error.to_string());
+        Ok(())
+    }
+
+    fn stop_at(&mut self, offset: Offset, reason: String) {
+        self.stuck = Some(StuckLetter { partition: self.at.partition, offset, reason });
+    }
+}

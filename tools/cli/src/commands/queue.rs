@@ -1,0 +1,63 @@
+//! `ouzel queue`: manages job queues. A queue NAME consists of the topic NAME, the share group NAME, and the
+//! dead-letter topic `dlq.NAME`. Apart from `create`, the commands also work on share groups that were set up by hand.
+
+pub(crate) mod args;
+mod create;
+mod delete;
+mod describe;
+mod job_command;
+mod redrive;
+mod work;
+
+use anyhow::{Result, anyhow, ensure};
+use ouzel_client::{Admin, ErrorCode, GroupDescription, SHARE_GROUP_KIND};
+use serde_json::json;
+
+use self::args::QueueCommand;
+use super::cluster::lag;
+use crate::connect::{AdminArgs, BrokerArgs, block_on, connect};
+use crate::output::print_note;
+
+pub(crate) fn run(command: QueueCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
+    match command {
+        QueueCommand::Create(args) => block_on(create::run(&args, broker, json)),
+        QueueCommand::List { admin } => lag::queues(&AdminArgs { broker: broker.clone(), admin }, json),
+        QueueCommand::Describe { queue } => {
+            block_on(async { describe::run(&connect(broker).await?, &queue, json).await })
+        }
+        QueueCommand::Work(args) => work::run(&args, broker, json),
+        QueueCommand::Redrive(args) => block_on(async { redrive::run(&connect(broker).await?, &args, json).await }),
+        QueueCommand::Delete(args) => block_on(delete::run(&args, broker, json)),
+    }
+}
+
+/// Returns the name that `create` gives to a queue's dead-letter topic.
+fn dead_letter_topic(queue: &str) -> String {
+    format!("dlq.{queue}")
+}
+
+/// Describes the share group of a queue, and fails if there is none.
+async fn existing_group(admin: &Admin, queue: &str) -> Result<GroupDescription> {
+    find_group(admin, queue).await?.ok_or_else(|| no_queue(queue))
+}
+
+/// Describes the share group of a queue, if it exists. Fails if another kind of group has its name.
+async fn find_group(admin: &Admin, queue: &str) -> Result<Option<GroupDescription>> {
+    let group = match admin.describe_group(queue).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => return Ok(None),
+        described => described?,
+    };
+    ensure!(
+        group.kind == SHARE_GROUP_KIND,
+        "{queue} is a consumer group, so a queue cannot have that name; see `ouzel group describe {queue}`"
+    );
+    Ok(Some(group))
+}
+
+fn no_queue(queue: &str) -> anyhow::Error {
+    anyhow!("queue {queue} does not exist; see `ouzel queue list`, or create it with `ouzel queue create {queue}`")
+}
+
+fn warn(warning: &str, json: bool) {
+    print_note(&if json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") });
+}

@@ -1,0 +1,62 @@
+//! `ouzel queue delete`. The group goes first, because the broker refuses to delete it while it has workers. The
+//! settings go last, because they tell a repeated command which topics an interrupted one has left behind.
+
+use anyhow::{Result, ensure};
+use ouzel_broker_core::GroupSetting;
+use ouzel_client::ClientError;
+use serde_json::json;
+
+use super::args::QueueDeleteArgs;
+use super::{dead_letter_topic, find_group, no_queue};
+use crate::connect::{BrokerArgs, connect};
+use crate::output::{print_json, print_line};
+
+pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
+    let queue = &args.queue;
+    let admin = connect(broker).await?.admin();
+    let group = find_group(&admin, queue).await?;
+    let mut settings = admin.group_settings(queue).await?;
+    settings.retain(|setting| !setting.is_default);
+    if group.is_none() && settings.is_empty() {
+        return Err(no_queue(queue));
+    }
+    ensure!(
+        group.as_ref().is_none_or(|group| group.members.is_empty()),
+        "queue {queue} still has workers; stop them first (`ouzel queue describe {queue}` lists them)"
+    );
+
+    // Topics only belong to the queue if they have the names that `create` gives them.
+    let letters = dead_letter_topic(queue);
+    let owns_topics = admin.queue_topics(queue).await?.iter().all(|topic| topic == queue)
+        && settings
+            .iter()
+            .any(|setting| setting.key == GroupSetting::DEAD_LETTER_TOPIC.name && setting.value == letters);
+    let topics = if owns_topics && !args.keep_topics { vec![queue.clone(), letters] } else { Vec::new() };
+
+    let what = match topics.as_slice() {
+        [] => format!("queue {queue}, but keep its topics"),
+        _ => format!("queue {queue}, including all records in the topics {}", topics.join(" and ")),
+    };
+    args.confirm.prompt(&admin, broker, json).await?.confirm_deletion(&what, false)?;
+
+    if group.is_some() {
+        admin.delete_group(queue).await?;
+    }
+    for topic in &topics {
+        match admin.delete_topic(topic).await {
+            Ok(()) | Err(ClientError::UnknownTopic { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if !settings.is_empty() {
+        admin.alter_group(queue, &Vec::from_iter(settings.into_iter().map(|setting| (setting.key, None)))).await?;
+    }
+
+    if json {
+        return print_json(&json!({ "queue": queue, "deleted": true, "deleted_topics": topics }));
+    }
+    print_line(&match topics.as_slice() {
+        [] => format!("deleted queue {queue}, and kept its topics"),
+        _ => format!("deleted queue {queue} and the topics {}", topics.join(" and ")),
+    })
+}

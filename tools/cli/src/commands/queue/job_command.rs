@@ -1,0 +1,115 @@
+//! The child process that `ouzel queue work` runs for one job.
+
+use std::ffi::OsStr;
+use std::fmt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use ouzel_client::Job;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
+
+use super::args::QueueWorkArgs;
+use crate::record_json::as_json;
+
+/// The largest key or list of headers that goes into the environment. Linux refuses to start a program with a much
+/// larger variable, which would let a single job stop every worker.
+const VARIABLE_BYTES_MAX: usize = 32 * 1024;
+
+/// A running command. Dropping it kills the command and its children.
+pub(super) struct JobCommand {
+    child: Child,
+    input: Bytes,
+}
+
+/// The way in which a command ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Exited(i32),
+    Signalled(i32),
+    TimedOut,
+}
+
+impl JobCommand {
+    pub(super) fn start(args: &QueueWorkArgs, job: &Job, json: bool) -> Result<JobCommand> {
+        let (program, arguments) = args.command.split_first().expect("without a command, jobs are only printed");
+        let mut command = Command::new(program);
+        // In a process group of its own, the command does not receive the terminal's Ctrl-C, so it can finish its job.
+        command.args(arguments).stdin(Stdio::piped()).process_group(0);
+        if json {
+            command.stdout(std::io::stderr());
+        }
+
+        // The names cannot start with `OUZEL_`, because `ouzel` would take them for misspelt settings.
+        command
+            .env("JOB_QUEUE", &args.queue)
+            .env("JOB_TOPIC", &*job.topic)
+            .env("JOB_PARTITION", job.partition.to_string())
+            .env("JOB_OFFSET", job.offset.to_string())
+            .env("JOB_ATTEMPT", job.delivery_count().to_string())
+            .env("JOB_TIMESTAMP", job.timestamp.to_string());
+        let headers = as_json(job)["headers"].to_string();
+        for (name, value) in [("JOB_KEY", job.key.as_deref()), ("JOB_HEADERS", Some(headers.as_bytes()))] {
+            match value.filter(|value| value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0)) {
+                Some(value) => command.env(name, OsStr::from_bytes(value)),
+                None => command.env_remove(name),
+            };
+        }
+
+        let child = command.spawn().with_context(|| format!("cannot run `{}`", program.display()))?;
+        Ok(JobCommand { child, input: job.value.clone().unwrap_or_default() })
+    }
+
+    /// Writes the job to the command's stdin, and waits until the command has ended or its time is up.
+    pub(super) async fn wait(mut self, time_limit: Option<Duration>) -> Result<Ending> {
+        let mut stdin = self.child.stdin.take().expect("stdin is a pipe");
+        let input = std::mem::take(&mut self.input);
+        let feed = async move {
+            // A command does not have to read its input.
+            let _ = stdin.write_all(&input).await;
+            drop(stdin);
+            std::future::pending().await
+        };
+
+        let status = tokio::select! {
+            status = self.child.wait() => status.context("cannot wait for the command")?,
+            () = sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => return Ok(Ending::TimedOut),
+            () = feed => unreachable!("it never ends"),
+        };
+        Ok(status.code().map_or_else(|| Ending::Signalled(status.signal().unwrap_or_default()), Ending::Exited))
+    }
+}
+
+impl Drop for JobCommand {
+    fn drop(&mut self) {
+        // A child that has been waited for has no id, so this cannot hit a process that has reused the number.
+        if let Some(group) = self.child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+impl Ending {
+    pub(super) fn exit_code(self) -> Option<i32> {
+        match self {
+            Self::Exited(code) => Some(code),
+            Self::Signalled(_) | Self::TimedOut => None,
+        }
+    }
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exit code {code}"),
+            Self::Signalled(signal) => write!(f, "killed by signal {signal}"),
+            Self::TimedOut => f.write_str("killed after --job-timeout"),
+        }
+    }
+}

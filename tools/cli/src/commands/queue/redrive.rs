@@ -1,0 +1,47 @@
+//! `ouzel queue redrive`. The client library moves the letters, as it does for the console, and this module reports.
+
+use anyhow::{Context, Result, bail};
+use ouzel_client::{Client, Redrive, StuckLetter};
+use ouzel_protocol::units::counted;
+use serde_json::json;
+
+use super::args::QueueRedriveArgs;
+use super::existing_group;
+use crate::output::{print_json, print_line};
+
+pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) -> Result<()> {
+    let queue = &args.queue;
+    existing_group(&client.admin(), queue).await?;
+    let letters = client.dead_letters(queue).await?.with_context(|| {
+        format!("queue {queue} has no dead-letter topic, so it drops its dead jobs; see docs/guides/queues.md")
+    })?;
+
+    let topic = letters.topic.clone();
+    let count_max = args.count.unwrap_or(u64::MAX);
+    let result = if args.dry_run { letters.dry_run(count_max).await } else { letters.redrive(count_max).await };
+    let Redrive { moved, left, stuck, .. } = result.with_context(|| format!("cannot move the letters in {topic}"))?;
+
+    if json {
+        let stuck = stuck.iter().map(
+            |letter| json!({ "partition": letter.partition.0, "offset": letter.offset.0, "reason": letter.reason }),
+        );
+        print_json(&json!({
+            "queue": queue,
+            "dead_letter_topic": topic,
+            "dry_run": args.dry_run,
+            "moved": moved,
+            "left": left,
+            "stuck": Vec::from_iter(stuck),
+        }))?;
+    } else {
+        let verb = if args.dry_run { "would move" } else { "moved" };
+        print_line(&format!("{verb} {} from {topic} to queue {queue}, leaving {left}", counted(moved, "dead letter")))?;
+    }
+
+    let Some(StuckLetter { partition, offset, reason, .. }) = stuck.first() else { return Ok(()) };
+    let end = offset.next();
+    bail!(
+        "cannot move the letter at offset {offset} of {topic}/{partition}: {reason}; to discard it, run `ouzel topic \
+         delete-records {topic} --partition {partition} --before {end}`"
+    )
+}
