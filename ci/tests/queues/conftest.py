@@ -3,9 +3,9 @@ import pytest
 
 from harness import nodes
 from harness.fixtures import testbed_of
-from harness.queues import Queue
+from harness.queues import TAKES_DEAD_LETTERS, Queue
 from harness.transactions import launch
-from harness.transactions.client import Client
+from harness.transactions.client import Client, fresh
 
 
 @pytest.fixture(scope="package")
@@ -44,6 +44,12 @@ def new_queue(testbed, client):
         testbed.callback(queue.close)
         return queue.start(settings)
     return start
+
+
+@pytest.fixture
+def dead_letters(client):
+    """A topic that accepts dead letters."""
+    return client.create(name=fresh("dlq.jobs"), config={TAKES_DEAD_LETTERS: "true"})
 
 
 @pytest.fixture

@@ -5,18 +5,18 @@ import time
 
 import pytest
 
-from harness import queues
+from harness import nodes, queues
 from harness.program import execute
 from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, ORDER, REJECT, RELEASE, Session, jobs_of, values
 from harness.transactions import errors, launch
 from harness.transactions.client import error_of, eventually, fresh, only
 
 from . import placement
-from .marks import own_broker
+from .marks import on_one_node_and_on_three, own_broker
 
 
-def across(client, new_queue, disrupt, prepare=lambda _: None):
-    """Checks that a disruption of the leader ends the locks, and keeps each other state of a job."""
+def across(client, new_queue, disrupt, prepare=lambda _: None, keeps_locks=False):
+    """Checks that a disruption of the leader keeps the state of each job. The locks end, unless it `keeps_locks`."""
     dead_letters = client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
     queue = new_queue({ORDER: "key", BACKOFF_MS: 900_000, BACKOFF_MS_MAX: 900_000, queues.DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"})
     client.delete(dead_letters)
@@ -29,11 +29,14 @@ def across(client, new_queue, disrupt, prepare=lambda _: None):
 
     disrupt(queue)
     after = queue.session()
-    for expected in ("locked", "behind the locked one"):
+    if keeps_locks:
+        assert after.poll(MaxWaitMs=3000) == []
+    for expected in () if keeps_locks else ("locked", "behind the locked one"):
         assert values(after.settle(after.take() + after.poll())) == [expected]
 
     client.create(name=dead_letters, config={queues.TAKES_DEAD_LETTERS: "true"})
-    assert eventually((0, 2), queue.progress) == (0, 2)
+    progress = (0, 4 if keeps_locks else 2)
+    assert eventually(progress, queue.progress) == progress
     assert client.values(dead_letters) == ["rejected"]
 
 
@@ -52,8 +55,28 @@ def test_jobs_keep_their_states_across_a_move_and_the_loss_of_the_leader(broker,
         leader = placement.leader_of(broker, queue)
         placement.kill(broker, leader)
         client.addresses.remove(leader.bootstrap)
-    across(client, new_queue, lambda queue: placement.rotate(broker, queue.topic))
+    across(client, new_queue, lambda queue: placement.rotate(broker, queue.topic), keeps_locks=True)
     across(client, new_queue, kill_leader, lambda queue: placement.separate(broker, queue))
+
+
+@on_one_node_and_on_three
+def test_a_new_leader_writes_dead_letters_without_a_worker(broker, client, new_queue, dead_letters):
+    queue = new_queue({queues.DEAD_LETTERS: dead_letters, queues.COPIES_RECORDS: "true"})
+    leader = placement.separate(broker, queue)[0] if isinstance(broker, nodes.Cluster) else broker
+    client.delete(dead_letters)
+    queue.add("rejected")
+    session = queue.session()
+    session.settle(session.take(), REJECT)
+
+    if leader is broker:
+        broker.restart()
+    else:
+        placement.kill(broker, leader)
+        launch.start(broker)
+    client.close()
+    client.create(name=dead_letters, config={queues.TAKES_DEAD_LETTERS: "true"})
+    queue.expect_finished()
+    assert client.values(dead_letters) == ["rejected"]
 
 
 @pytest.mark.slow

@@ -1,9 +1,11 @@
 """The members, start offsets and settings of share groups."""
 import collections
+import json
 
 import pytest
 
 from harness import schemas
+from harness.nodes import nodes_of
 from harness.queues import ACCEPT, ATTEMPTS, BACKOFF_MS, DELAY_MS, ISOLATION, LOCK_MS, LOCKS, ORDER, START, Member, Queue, values
 from harness.transactions import errors, records
 from harness.transactions.client import error_of, eventually, fresh
@@ -59,14 +61,22 @@ def test_a_group_is_listed_with_its_type_and_its_state(queue):
 
 
 @pytest.mark.parametrize(("partition_count", "member_count"), [(6, 3), (2, 6)])
-def test_members_and_partitions_are_paired_evenly(client, new_queue, partition_count, member_count):
-    def loads():
-        assignments = [member.partitions() for member in members]
-        return [len(one) for one in assignments], list(collections.Counter(sum(assignments, [])).values())
+def test_every_member_gets_every_partition(client, new_queue, partition_count, member_count):
     queue = new_queue(topic=client.create(partition_count))
     members = [queue.join() for _ in range(member_count)]
 
-    expected = ([6 // member_count] * member_count, [6 // partition_count] * partition_count)
+    expected = [[*range(partition_count)]] * member_count
+    assert eventually(expected, lambda: [member.partitions() for member in members]) == expected
+
+
+def test_the_members_of_a_wide_topic_get_windows_that_cover_it_evenly(client, new_queue):
+    def loads():
+        assignments = [member.partitions() for member in members]
+        return [len(one) for one in assignments], list(collections.Counter(sum(assignments, [])).values())
+    queue = new_queue(topic=client.create(96))
+    members = [queue.join() for _ in range(3)]
+
+    expected = ([64] * 3, [2] * 96)
     assert eventually(expected, loads) == expected
 
 
@@ -89,6 +99,24 @@ def test_an_added_partition_starts_at_its_beginning(client, new_queue):
 
     assert eventually([0, 1], queue.join().partitions) == [0, 1]
     assert queue.session(partition=1).take() == [(0, 1, "a")]
+
+
+def test_the_jobs_of_an_added_partition_are_reported_without_a_worker(broker, client, new_queue):
+    def reported(node):
+        return [(row["partition"], row["lag"]) for row in json.loads(node.run("group", "describe", queue.group, "--json"))["offsets"]]
+    queue = new_queue({START: "latest"})
+    client.must(client.any_node, "CreatePartitions", 3, Topics=[{"Name": queue.topic, "Count": 3, "Assignments": None}], TimeoutMs=30_000)
+    client.wait_for_partitions(queue.topic, 3)
+    client.produce(queue.topic, records.build("abc"), 1)
+
+    assert [queue.progress(index) for index in range(3)] == [(0, 0), (0, 3), (0, 0)]
+    everything = queue.ask("DescribeShareGroupOffsets", 1, Groups=[{"GroupId": queue.group, "Topics": None}])
+    assert schemas.values(everything, "Lag") == [0, 3, 0]
+    for node in nodes_of(broker):
+        assert reported(node) == [(0, 0), (1, 3), (2, 0)]
+
+    lag = f'ouzel_consumergroup_lag_sum{{consumergroup="{queue.group}"}} 3\n'
+    assert eventually(True, lambda: any(lag in node.get("/metrics")[1] for node in nodes_of(broker)))
 
 
 def test_a_topic_that_is_created_under_a_member_starts_at_its_beginning(client):

@@ -8,7 +8,7 @@ import pytest
 
 from harness import brokers, full_disk, wire
 from harness.connections import acl, log_in
-from harness.queues import ACCEPT, LOCK_MS, LOCKS, RENEW, Queue, Session, topic_rows
+from harness.queues import ACCEPT, BACKOFF_MS, BACKOFF_MS_MAX, LOCK_MS, LOCKS, RELEASE, RENEW, Queue, Session, topic_rows
 from harness.security.deployment import Deployment
 from harness.transactions import errors
 from harness.transactions.client import Client, error_of, eventually
@@ -18,6 +18,9 @@ from .marks import own_broker
 GROUP_COUNT = 1000
 # The resident memory of a group with one partition and one connection.
 GROUP_BYTES_MAX = 128 << 10
+RETRY_COUNT, BURST_COUNT = 100_000, 1000
+# What one acknowledgement may write, however many jobs are waiting.
+STORE_BYTES_MAX = 4096
 SMALL = {"memory.bytes.max": "16MiB"}
 
 
@@ -46,6 +49,46 @@ def test_a_thousand_groups_take_little_memory_and_give_it_back(broker, client, q
     assert eventually(True, lambda: state_bytes(broker, "members") <= before["members"])
     assert {one.try_delete() for one in queues} == {errors.NONE}
     assert eventually(True, lambda: state_bytes(broker, "groups") <= before["groups"])
+
+
+@pytest.mark.slow
+@own_broker()
+def test_healthy_jobs_pass_a_hundred_thousand_retries_cheaply_and_after_a_restart(broker, new_queue):
+    def stored_bytes():
+        return sum(map(float, re.findall(r"(?m)^ouzel_payload_bytes_total\S* (.+)$", broker.get("/metrics")[1])))
+
+    def bytes_per_acknowledgement(jobs):
+        before = stored_bytes()
+        for job in jobs:
+            session.settle([job])
+        return (stored_bytes() - before) / len(jobs)
+
+    queue = new_queue({BACKOFF_MS: 3_600_000, BACKOFF_MS_MAX: 3_600_000})
+    session = queue.session()
+    queue.add(*["slow"] * 50)
+    slow = session.take(50)
+
+    # No two retries are adjacent, which is the most expensive case.
+    for _ in range(2 * RETRY_COUNT // BURST_COUNT):
+        first = queue.add(*["down", "fine"] * (BURST_COUNT // 2))
+        session.take(BURST_COUNT)
+        assert session.acknowledge((first, first + BURST_COUNT - 1, *[RELEASE, ACCEPT] * (BURST_COUNT // 2))) == errors.NONE
+
+    queue.add(*["fine"] * 50)
+    assert 0 < bytes_per_acknowledgement(session.take(50)) < STORE_BYTES_MAX
+    assert 0 < bytes_per_acknowledgement(slow) < 4 * STORE_BYTES_MAX, "an old job also rewrites its page"
+    assert queue.progress() == (50, RETRY_COUNT)
+    assert broker.memory_bytes("VmHWM") < 512 << 20
+
+    broker.restart()
+    assert queue.progress() == (50, RETRY_COUNT)
+    offset, session = queue.add("after the restart"), queue.session()
+    assert session.settle(session.take() + session.poll()) == [(offset, 1, "after the restart")]
+
+    queue.configure({BACKOFF_MS: 0})
+    retries = [job for _ in range(RETRY_COUNT // BURST_COUNT) for job in session.settle(session.take(BURST_COUNT))]
+    assert retries == [(offset, 2, "down") for offset in range(50, 50 + 2 * RETRY_COUNT, 2)]
+    queue.expect_finished()
 
 
 @own_broker(shards=1, settings=SMALL)

@@ -1,37 +1,33 @@
 """The lock limit, back-off, delay, order by key, and dead letters."""
+import pathlib
 import time
 
 import pytest
 
 from harness import kafka, queues, schemas
-from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, CLOSING, DEAD_LETTERS, DELAY_MS, LOCKS, ORDER, REJECT, RELEASE, values
+from harness.queues import ATTEMPTS, BACKOFF_MS, BACKOFF_MS_MAX, CLOSING, DEAD_LETTERS, DELAY_MS, LOCKS, ORDER, REJECT, RELEASE, jobs_of, values
 from harness.transactions import errors
-from harness.transactions.client import fresh
+from harness.transactions.client import eventually
 
-from .marks import shares_the_broker
+from .marks import own_broker, shares_the_broker
 
 pytestmark = shares_the_broker
 
 LONG_BACKOFF = {BACKOFF_MS: 600_000, BACKOFF_MS_MAX: 600_000}
 
 
-@pytest.fixture
-def dead_letters(client):
-    return client.create(name=fresh("dlq.jobs"), config={queues.TAKES_DEAD_LETTERS: "true"})
-
-
-def test_the_lock_limit_counts_unfinished_jobs_and_not_their_span(new_queue):
+def test_the_lock_limit_counts_held_jobs_and_neither_their_span_nor_retries(new_queue):
     queue = new_queue({LOCKS: 100, **LONG_BACKOFF})
-    queue.add(*["job"] * 500)
+    queue.add(*["job"] * 700)
     slow, session = queue.session(), queue.session()
     held = slow.take()
-    for _ in range(3):
-        session.settle(session.take(99))
+    for kind in (queues.ACCEPT, queues.ACCEPT, RELEASE, RELEASE, RELEASE):
+        session.settle(session.take(99), kind)
 
-    session.settle(session.take(99), RELEASE)
-    assert session.poll() == [], "jobs in their back-off count"
+    assert [job.offset for job in session.take(99)] == [*range(496, 595)]
+    assert session.poll() == [], "the workers hold 100 jobs"
     slow.settle(held)
-    assert session.take() + session.poll() == [(397, 1, "job")]
+    assert session.take() + session.poll() == [(595, 1, "job")]
 
 
 def test_the_wait_after_a_release_doubles(new_queue):
@@ -58,13 +54,16 @@ def test_the_orderly_close_of_a_session_causes_no_wait(new_queue):
     assert values(queue.session().take()) == ["held"]
 
 
-def test_workers_that_close_after_one_job_lose_no_other_one(queue):
-    queue.add(*["job"] * 10)
-    for offset in range(10):
+def test_workers_that_close_after_one_job_lose_no_other_one(new_queue):
+    queue = new_queue(LONG_BACKOFF)
+    queue.add(*["job"] * 30)
+    for offset in range(30):
         session = queue.session()
-        session.take(10 - offset)
+        jobs = jobs_of(session.delivery())
+        # After three returns, each job is delivered alone (rule S15).
+        assert [job.offset for job in jobs] == [*range(offset, 30 if offset < 3 else offset + 1)]
         assert session.acknowledge((offset, offset, queues.ACCEPT), ShareSessionEpoch=CLOSING) == errors.NONE
-        assert queue.progress() == (offset + 1, 9 - offset)
+        assert queue.progress() == (offset + 1, 29 - offset)
 
 
 def test_a_delayed_job_arrives_once_it_is_old_enough(new_queue):
@@ -89,6 +88,34 @@ def test_a_job_waits_only_for_the_earlier_jobs_of_its_key(new_queue):
     slow.settle(first, RELEASE)
     for expected in ("a1", "a2", "a3"):
         assert values(session.settle(session.take() + session.poll(), REJECT)) == [expected]
+
+
+def test_a_hot_key_does_not_stop_the_other_keys(new_queue):
+    queue = new_queue({ORDER: "key", LOCKS: 100})
+    for first in range(0, 5000, 500):
+        queue.add(*(("hot", str(number)) for number in range(first, first + 500)))
+    queue.add(("cold", "cold"))
+    slow, session = queue.session(), queue.session()
+    held = slow.take()
+
+    assert values(session.settle(session.take() + session.poll())) == ["cold"]
+    slow.settle(held)
+    assert values(session.take() + session.poll()) == ["1"]
+
+
+@own_broker()
+def test_the_log_warns_of_dropped_jobs_only_without_a_topic_for_dead_letters(broker, new_queue, dead_letters):
+    kept, dropped = new_queue({DEAD_LETTERS: dead_letters}), new_queue()
+    for queue in (kept, dropped):
+        queue.add(*"abc")
+        session = queue.session()
+        assert session.take(3) and session.acknowledge((0, 2, REJECT, queues.ACCEPT, REJECT)) == errors.NONE
+        queue.expect_finished()
+
+    def warnings():
+        return [line for line in pathlib.Path(broker.log).read_text().splitlines() if "dropped jobs" in line]
+    assert eventually(1, lambda: len(warnings())) == 1
+    assert all(word in warnings()[0] for word in ("WARN", dropped.group, dropped.topic, "count=2", DEAD_LETTERS)), warnings()
 
 
 @pytest.mark.parametrize("copies", [False, True])

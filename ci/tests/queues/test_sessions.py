@@ -40,6 +40,17 @@ def test_an_unknown_partition_gets_its_own_error(queue):
         assert session.acknowledge(Topics=topic_rows(topic_id, {index: [(0, 0, ACCEPT)]})) == error
 
 
+def test_the_error_of_another_partition_does_not_hold_back_an_isolated_job(queue):
+    queue.add("a")
+    for _ in range(3):
+        session = queue.session()
+        session.take()
+        session.disconnect()
+
+    response = queue.session().delivery(Topics=topic_rows(queue.topic_id, {0: [], 1: []}))
+    assert (jobs_of(response), error_of(response)) == ([(0, 4, "a")], errors.UNKNOWN_TOPIC_OR_PARTITION)
+
+
 @pytest.mark.parametrize("api", ["ShareFetch", "ShareAcknowledge"])
 def test_the_last_request_of_a_session_acknowledges_and_frees_the_rest(queue, api):
     queue.add(*"abc")
@@ -114,13 +125,13 @@ def test_waiting_fetches_wake_for_new_and_for_released_records(queue):
     assert values(jobs_after(lambda: holder.settle(held, RELEASE), waiters)) == [*"abc"]
 
 
-def test_the_mode_decides_whether_a_fetch_gets_whole_batches(queue):
-    for _ in range(4):
+def test_a_fetch_gets_no_more_records_than_it_asks_for_in_any_mode(queue):
+    for _ in range(3):
         queue.add(*"abcdefgh")
     session = queue.session()
-    assert len(jobs_of(session.delivery(MaxRecords=3, ShareAcquireMode=WHOLE_BATCHES))) == 8
-    assert len(jobs_of(queue.session(version=1).delivery(MaxRecords=3))) == 8
-    assert len(jobs_of(session.delivery(MaxBytes=1))) == 8, "the first batch may exceed the limit"
+    assert values(jobs_of(session.delivery(MaxRecords=3, ShareAcquireMode=WHOLE_BATCHES))) == [*"abc"]
+    assert values(jobs_of(queue.session(version=1).delivery(MaxRecords=5))) == [*"defgh"]
+    assert len(jobs_of(session.delivery(MaxBytes=1))) == 8, "the first batch may exceed the limit of bytes"
 
     response = session.delivery(MaxRecords=3)
     assert values(jobs_of(response)) == [*"abc"]

@@ -30,16 +30,24 @@ class Workers:
     def start(self, library, count):
         """Starts a program, and waits until its workers are members. Returns it."""
         words = [self.bootstrap, self.queue.group, self.queue.topic, str(self.ledger), str(count)]
+        earlier = self.member_ids()
+        program = self.launch(library, "JavaWorker", "confluent_worker", words)
+        self.wait_for(count, lambda: len(self.member_ids() - earlier))
+        return program
+
+    def start_serial(self, library, poll_count):
+        """Starts a program with one worker that runs one job at a time, as serial_worker.py describes. Returns it."""
+        words = [self.bootstrap, self.queue.group, self.queue.topic, str(self.ledger), str(poll_count)]
+        return self.launch(library, "SerialWorker", "serial_worker", words)
+
+    def launch(self, library, java_class, python_module, words):
         log = self.ledger.with_name(f"{library}-{len(self.programs)}.log")
         if library == JAVA:
-            class_path = self.testbed.installed.compiled("queues-java-worker", str(pathlib.Path(__file__).with_name("JavaWorker.java")))
-            program = Jvm("JavaWorker", class_path, log, words)
+            source = pathlib.Path(__file__).with_name(f"{java_class}.java")
+            program = Jvm(java_class, self.testbed.installed.compiled(f"queues-{java_class}", str(source)), log, words)
         else:
-            program = Program([sys.executable, "-m", "programs", "tests.queues.confluent_worker", *words], log)
-
-        earlier = self.member_ids()
+            program = Program([sys.executable, "-m", "programs", f"tests.queues.{python_module}", *words], log)
         self.programs.append(self.testbed.start(program))
-        self.wait_for(count, lambda: len(self.member_ids() - earlier))
         return program
 
     def member_ids(self):
