@@ -117,6 +117,9 @@ def work(settings, group, topic):
             if verb == "poll":
                 held = list(consumer.poll(POLL_S))
                 result = [(one.partition(), one.offset(), one.key().decode(), one.value().decode()) for one in held]
+            elif verb == "close":
+                consumer.close()
+                result = []
             else:
                 for message, number in zip(held, types):
                     consumer.acknowledge(message, int(number))

@@ -1,4 +1,5 @@
-"""The queues of a run: two share groups on one topic, of which one keeps the order of each key.
+"""The queues of a run: three share groups on one topic. One keeps the order of each key, and one has few attempts
+and jobs that hang or crash their workers.
 
   load      the threads that add jobs and work on them
   workers   a worker on the raw wire, and one of librdkafka

@@ -10,7 +10,8 @@ from harness.queues import ACCEPT, REJECT
 from programs.nemesis.history import Violation
 
 CHECKS = {
-    "lost jobs": "each job of a queue is accepted or has a dead letter, and each dead letter is of a rejected job",
+    "lost jobs": "each job of a queue is accepted or has a dead letter, and each dead letter is of a rejected or exhausted job",
+    "unstarted jobs": "no job dies before a worker has started it",
     "finished jobs": "no job is delivered after its confirmed acceptance or rejection",
     "key order": "no key goes backwards, and no job overtakes an unfinished one of its key",
     "queues": "each queue goes on after each fault, and is empty in the end",
@@ -30,6 +31,8 @@ class Delivery:
     verdict: int | None = None
     sent: float = math.inf
     confirmed: float = math.inf
+    # False while the job waits behind the other jobs of its worker.
+    is_started: bool = True
 
 
 @dataclass
@@ -42,9 +45,11 @@ class Ledger:
     dead: set = field(default_factory=set)
     # The periods in which a deposed leader may still have its lease (rule G22).
     deceptions: list = field(default_factory=list)
+    # Those of `dead` that have had all their deliveries.
+    exhausted: set = field(default_factory=set)
 
     def violations(self):
-        found = [*self.lost_jobs(), *self.repeated_jobs(), *(self.wrong_order() if self.is_ordered else ())]
+        found = [*self.lost_jobs(), *self.unstarted_jobs(), *self.repeated_jobs(), *(self.wrong_order() if self.is_ordered else ())]
         return [one._replace(text=f"queue {self.group}: {one.text}") for one in found]
 
     def lost_jobs(self):
@@ -53,10 +58,16 @@ class Ledger:
             is_dead = (job.partition, job.offset) in self.dead
             if not is_dead and job not in accepted:
                 yield Violation("lost jobs", f"{job} has neither an acceptance nor a dead letter")
-            if is_dead and job not in rejected:
+            if is_dead and job not in rejected and (job.partition, job.offset) not in self.exhausted:
                 yield Violation("lost jobs", f"{job} has a dead letter, and nobody has rejected it")
         for job in {one.job for one in self.deliveries} - {*self.log}:
             yield Violation("lost jobs", f"{job} was delivered, and the log lacks it")
+
+    def unstarted_jobs(self):
+        started = {one.job for one in self.deliveries if one.is_started}
+        for job in self.log:
+            if (job.partition, job.offset) in self.dead and job not in started:
+                yield Violation("unstarted jobs", f"{job} has a dead letter, and no worker has started it")
 
     def repeated_jobs(self):
         finished = self.first("confirmed", ACCEPT, REJECT)

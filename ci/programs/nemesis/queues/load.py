@@ -10,7 +10,7 @@ import time
 
 from harness import kafka, schemas, wire
 from harness.hosts import transactors
-from harness.queues import ACCEPT, REJECT, RELEASE, settings_fields
+from harness.queues import ACCEPT, ATTEMPTS, REJECT, RELEASE, settings_fields
 from harness.results import until
 from harness.transactions import records
 from harness.transactions.errors import INVALID_RECORD_STATE
@@ -20,15 +20,20 @@ from programs.nemesis.queues.workers import LibrdkafkaWorker, WireWorker
 
 TOPIC, DEAD_LETTERS = "queue", "dlq.queue"
 TOPICS = {TOPIC: load.COMMON, DEAD_LETTERS: {**load.COMMON, "errors.deadletterqueue.group.enable": "true"}}
-# No job uses up its attempts, so only a rejection explains a dead letter.
+# With these settings no job uses up its attempts, so only a rejection explains a dead letter.
 SETTINGS = {"share.record.lock.duration.ms": "3000", "share.delivery.count.limit": "100", "errors.deadletterqueue.topic.name": DEAD_LETTERS}
-ORDERED = "by-key"
-GROUPS = {"any-order": SETTINGS,
+ORDERED, POISONED = "by-key", "poisoned"
+POISONED_ATTEMPTS = 4
+GROUPS = {"any-order": SETTINGS, POISONED: {**SETTINGS, ATTEMPTS: str(POISONED_ATTEMPTS)},
           ORDERED: {**SETTINGS, "ouzel.share.order": "key", "ouzel.share.retry.backoff.ms": "100", "ouzel.share.retry.backoff.max.ms": "800"}}
 KEYS, BATCH_JOBS = 16, 3
 VERDICTS = [ACCEPT] * 17 + [RELEASE] * 2 + [REJECT]
 # The share of the deliveries after which the worker dies, and the longest time for which it works.
 DEATH_SHARE, WORK_S_MAX = 0.02, 0.2
+# The share of the deliveries after which the worker restarts in an orderly way, having run only the first job.
+RESTART_SHARE = 0.03
+# In the poisoned group, one job in so many always crashes its worker, and one always outlasts its lock.
+CRASH_EVERY, HANG_EVERY, HANG_S = 70, 250, 3.5
 TURN_S = 0.6
 # Time after the first resets of a firewall in which a deposed leader may have its lease (rule G22).
 DECEIVED_S = 1
@@ -89,14 +94,17 @@ class Queues:
 
         for ledger in self.ledgers:
             ledger.log = log
-            ledger.dead = {(int(one["__dlq.errors.partition"]), int(one["__dlq.errors.offset"])) for one in letters
-                           if one["__dlq.errors.group"].decode() == ledger.group}
+            own = [one for one in letters if one["__dlq.errors.group"].decode() == ledger.group]
+            ledger.dead = set(map(place_of, own))
+            if ledger.group == POISONED:
+                ledger.exhausted = {place_of(one) for one in own if int(one["__dlq.errors.delivery.count"]) >= POISONED_ATTEMPTS}
             ledger.deceptions = [(fault.began, fault.held + DECEIVED_S) for fault in self.history.faults if fault.has_resets]
             self.history.noted += ledger.violations()
 
             by_librdkafka = sum(one.worker == LibrdkafkaWorker.name and one.confirmed < time.monotonic() for one in ledger.deliveries)
-            print(f"queue {ledger.group}: {len(log)} jobs, {len(ledger.deliveries)} deliveries, {len(ledger.dead)} dead letters; "
-                  f"librdkafka has {by_librdkafka} confirmations")
+            unstarted_count = sum(not one.is_started for one in ledger.deliveries)
+            print(f"queue {ledger.group}: {len(log)} jobs, {len(ledger.deliveries)} deliveries ({unstarted_count} not started), "
+                  f"{len(ledger.dead)} dead letters ({len(ledger.exhausted)} exhausted); librdkafka has {by_librdkafka} confirmations")
             if not by_librdkafka or not ledger.dead or len(ledger.deliveries) <= len(log):
                 self.history.note("queues", f"queue {ledger.group} lacks a confirmation to librdkafka, a dead letter or a retry")
 
@@ -109,7 +117,8 @@ class Queues:
                 yield f"{TOPIC} takes no new jobs"
         log = jobs_of(kafka.Client(cluster.bootstrap))
 
-        for ledger in self.ledgers:
+        # The ledger cannot tell when a job of the poisoned group ran out of attempts, and so whether a backup has it.
+        for ledger in (ledger for ledger in self.ledgers if ledger.group != POISONED):
             delivered = set()
             with WireWorker(node, ledger.group, topic_id) as worker:
                 def accept_some():
@@ -161,21 +170,45 @@ class Queues:
         """Takes jobs and acknowledges them, until a fetch has none."""
         while not self.ending.is_set():
             requested, jobs = worker.take()
-            if not (deliveries := [Delivery(job, worker.name, requested, time.monotonic()) for job in jobs]):
+            if not (deliveries := [Delivery(job, worker.name, requested, time.monotonic(), is_started=False) for job in jobs]):
                 return
             ledger.deliveries.extend(deliveries)
-            self.draining.wait(self.chance.uniform(0, WORK_S_MAX))
-            if self.chance.random() < DEATH_SHARE:
+
+            restarts = self.chance.random() < RESTART_SHARE
+            chosen = deliveries[:1] if restarts else deliveries
+            self.run_jobs(ledger, chosen)
+            self.acknowledge(ledger, worker, chosen)
+            if restarts:
+                worker.leave()
                 raise ConnectionAbortedError
 
-            for one in deliveries:
-                one.verdict, one.sent = self.chance.choice(VERDICTS), time.monotonic()
-            errors = worker.acknowledge(deliveries)
-            for one in deliveries:
-                if errors.get(one.job.partition) == 0:
-                    one.confirmed = self.served[ledger.group, one.job.partition] = time.monotonic()
-                elif errors.get(one.job.partition) == INVALID_RECORD_STATE:
-                    one.verdict = None
+    def run_jobs(self, ledger, deliveries):
+        """Starts one job after another. Raises OSError if the worker dies, which leaves the later ones unstarted."""
+        deliveries[0].is_started = True
+        self.draining.wait(self.chance.uniform(0, WORK_S_MAX))
+        if self.chance.random() < DEATH_SHARE:
+            raise ConnectionAbortedError
+
+        for one in deliveries:
+            one.is_started = True
+            if ledger.group != POISONED or self.draining.is_set():
+                continue
+            number = one.job.offset * load.PARTITIONS + one.job.partition + 1
+            if number % HANG_EVERY == 0:
+                # A supervisor kills the worker after its locks have expired.
+                self.draining.wait(HANG_S)
+            if number % HANG_EVERY == 0 or number % CRASH_EVERY == 0:
+                raise ConnectionAbortedError
+
+    def acknowledge(self, ledger, worker, deliveries):
+        for one in deliveries:
+            one.verdict, one.sent = self.chance.choice(VERDICTS), time.monotonic()
+        errors = worker.acknowledge(deliveries)
+        for one in deliveries:
+            if errors.get(one.job.partition) == 0:
+                one.confirmed = self.served[ledger.group, one.job.partition] = time.monotonic()
+            elif errors.get(one.job.partition) == INVALID_RECORD_STATE:
+                one.verdict = None
 
     def unfinished(self):
         if any(thread.is_alive() for thread in list(self.producers.values())):
@@ -207,6 +240,11 @@ def ask_coordinator(cluster, api, version=0, **fields):
 
 def topic_id_at(client, topic=TOPIC):
     return client.request("Metadata", 12, Topics=[{"Name": topic}])["Topics"][0]["TopicId"]
+
+
+def place_of(headers):
+    """Returns the partition and the offset of the job that a dead letter is about."""
+    return int(headers["__dlq.errors.partition"]), int(headers["__dlq.errors.offset"])
 
 
 def jobs_of(reader):

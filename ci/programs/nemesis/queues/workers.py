@@ -2,6 +2,7 @@
 
   take()                    returns a time before the request, and the jobs that the worker has locked
   acknowledge(deliveries)   sends their verdicts, and returns partition -> error code; an unknown outcome has no entry
+  leave()                   closes the session in an orderly way, which returns the jobs that are still locked
 """
 import itertools
 import json
@@ -37,6 +38,10 @@ class WireWorker(wire.Client):
                       for index, own in itertools.groupby(deliveries, lambda one: one.job.partition)}
         return {row["PartitionIndex"]: row["ErrorCode"] for row in self.in_session("ShareAcknowledge", partitions)}
 
+    def leave(self):
+        self.epochs = iter([queues.CLOSING])
+        self.in_session("ShareAcknowledge", {})
+
     def in_session(self, api, partitions):
         """Sends the next request of the session. Returns the rows of the partitions."""
         response = self.request(api, VERSION, **queues.share_fields(self.group, self.member_id, next(self.epochs), self.topic_id, partitions))
@@ -63,6 +68,9 @@ class LibrdkafkaWorker(Transactor):
 
     def acknowledge(self, deliveries):
         return dict.fromkeys(self.command("acknowledge", *(one.verdict for one in deliveries)), 0)
+
+    def leave(self):
+        self.command("close")
 
     def command(self, *words):
         self.tell(*words)
