@@ -42,7 +42,8 @@ def has_test(file, name):
 
 def limit_faults(root):
     """Yields the numbers in docs/reference/limits.md that differ from their constants, and the limits that the page lacks."""
-    sources = [*root.glob("broker/*/src/**/*.rs"), *root.glob("storage/src/**/*.rs"), root / "protocol/src/kafka/limits.rs"]
+    sources = [*root.glob("broker/*/src/**/*.rs"), *root.glob("storage/src/**/*.rs"), root / "protocol/src/kafka/limits.rs",
+               root / "protocol/src/share.rs"]
     constants = {(name, int(value)) for source in sources
                  for name, value in re.findall(r"const (\w+): \w+ = (\d[\d_]*);", source.read_text())}
     page = (root / "docs/reference/limits.md").read_text()
