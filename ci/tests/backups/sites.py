@@ -6,7 +6,7 @@ import subprocess
 from harness import brokers, kafka, nodes
 from harness.results import until
 
-# A chunk has a few records, and a sweep follows its mark at once.
+# A chunk has a few records, and a sweep follows its mark immediately.
 SETTINGS = {"remote.storage.chunk.bytes": 2048, "remote.storage.upload.interval.ms": 50, "remote.storage.delete.interval.ms": 100,
             "log.retention.check.interval.ms": 100}
 TOPIC = "orders"
