@@ -39,6 +39,11 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
     }
 
     let Some(StuckLetter { partition, offset, reason, .. }) = stuck.first() else { return Ok(()) };
+    if args.dry_run {
+        // The earlier letters are still there, so the command below would discard them too.
+        bail!("a redrive would stop at the letter at offset {offset} of {topic}/{partition}: {reason}");
+    }
+
     let end = offset.next();
     bail!(
         "cannot move the letter at offset {offset} of {topic}/{partition}: {reason}; to discard it, run `ouzel topic \
