@@ -43,17 +43,17 @@ impl Groups {
     pub(super) async fn resume_dead_letters(self: Rc<Self>) {
         let state = &self.state;
         while !state.stops_within(REMINDER_INTERVAL).await {
-            for coordinator in self.existing() {
-                let pending = coordinator.direct(|groups, _| groups.awaiting_dead_letters()).unwrap_or_default();
-                let reminders = stream::iter(pending).for_each_concurrent(REMINDER_COUNT_MAX, async |(group, at)| {
-                    let image = state.topics.image();
-                    let Some(partition) = image.partition(at.topic_id, at.partition) else { return };
-                    let call = ResumeDeadLetters { partition: partition.partition_id, group: group.as_str().into() };
-                    // The next round repeats a call that fails.
-                    let _ = state.rpc().call(Target::LeaderOf(call.partition), call).await;
-                });
-                reminders.await;
-            }
+            let pending = self.existing().into_iter().flat_map(|coordinator| {
+                coordinator.direct(|groups, _| groups.awaiting_dead_letters()).unwrap_or_default()
+            });
+            let reminders = stream::iter(pending).for_each_concurrent(REMINDER_COUNT_MAX, async |(group, at)| {
+                let image = state.topics.image();
+                let Some(partition) = image.partition(at.topic_id, at.partition) else { return };
+                let call = ResumeDeadLetters { partition: partition.partition_id, group: group.as_str().into() };
+                // The next round repeats a call that fails.
+                let _ = state.rpc().call(Target::LeaderOf(call.partition), call).await;
+            });
+            reminders.await;
         }
     }
 
