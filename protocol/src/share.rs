@@ -153,12 +153,6 @@ impl ShareState {
         self.unfinished.iter().map(|run| u64::from(run.record_count)).sum()
     }
 
-    /// Returns the number of unfinished offsets in a log that ends at `end`.
-    #[must_use]
-    pub fn lag(&self, end: Offset) -> u64 {
-        self.unfinished_count() + end.0.saturating_sub(self.next_offset.0)
-    }
-
     /// Returns whether the runs have records, ascend without an overlap, and stay within `next_offset` and within their
     /// limit. Check each state that comes from a disk or a peer.
     #[must_use]
@@ -218,9 +212,9 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_leaves_out_finished_records_behind_the_start() {
+    fn finished_records_after_the_start_offset_are_not_counted() {
         let state = state(&[(3, 1), (7, 2)], 10);
-        assert_eq!((state.start_offset(), state.lag(Offset(15)), state.lag(Offset(9))), (Offset(3), 8, 3));
+        assert_eq!((state.start_offset(), state.unfinished_count()), (Offset(3), 3));
     }
 
     #[test]

@@ -168,7 +168,8 @@ fn one_locked_job_stops_no_later_ones() {
         assert!(queue.partition.bytes() < 1_024);
         queue.settle(first..first + 500, Accept);
     }
-    assert_eq!((queue.stored.start_offset(), queue.stored.lag(Offset(100_001))), (Offset(0), 1));
+    assert_eq!((queue.stored.start_offset(), queue.stored.unfinished_count()), (Offset(0), 1));
+    assert_eq!(queue.stored.next_offset, Offset(100_001));
 }
 
 #[test]
