@@ -256,6 +256,10 @@ def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, chan
     jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
     jobs.kill("after")
 
+    # A dry run has not moved the earlier letter, so it must not suggest a command that would delete it.
+    error = jobs.run("redrive", "--dry-run", status=1).stderr
+    assert reason in error and "delete-records" not in error
+
     error = jobs.run("redrive", status=1).stderr
     assert reason in error
     assert [letter["value"] for letter in jobs.records(jobs.letters)] == ["odd", "after"]
