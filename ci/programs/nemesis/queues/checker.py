@@ -47,6 +47,8 @@ class Ledger:
     deceptions: list = field(default_factory=list)
     # Those of `dead` that have had all their deliveries.
     exhausted: set = field(default_factory=set)
+    # If the queue did not drain in time, the offset in each partition from which jobs may still be waiting.
+    stuck_at: dict = field(default_factory=dict)
 
     def violations(self):
         found = [*self.lost_jobs(), *self.unstarted_jobs(), *self.repeated_jobs(), *(self.wrong_order() if self.is_ordered else ())]
@@ -57,7 +59,10 @@ class Ledger:
         for job in self.log:
             is_dead = (job.partition, job.offset) in self.dead
             if not is_dead and job not in accepted:
-                yield Violation("lost jobs", f"{job} has neither an acceptance nor a dead letter")
+                if job.offset < self.stuck_at.get(job.partition, math.inf):
+                    yield Violation("lost jobs", f"{job} has neither an acceptance nor a dead letter")
+                else:
+                    yield Violation("queues", f"{job} is unfinished, and the queue has not moved past it")
             if is_dead and job not in rejected and (job.partition, job.offset) not in self.exhausted:
                 yield Violation("lost jobs", f"{job} has a dead letter, and nobody has rejected it")
         for job in {one.job for one in self.deliveries} - {*self.log}:

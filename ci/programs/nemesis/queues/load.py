@@ -94,6 +94,7 @@ class Queues:
 
         for ledger in self.ledgers:
             ledger.log = log
+            ledger.stuck_at = {index: start for index, (start, lag) in enumerate(progress(self.cluster, ledger.group)) if lag > 0}
             own = [one for one in letters if one["__dlq.errors.group"].decode() == ledger.group]
             ledger.dead = set(map(place_of, own))
             if ledger.group == POISONED:
@@ -221,12 +222,17 @@ def beginning_of(group, topic, partitions):
     return {"GroupId": group, "Topics": [{"TopicName": topic, "Partitions": [{"PartitionIndex": index} for index in range(partitions)]}]}
 
 
-def backlog(cluster, group):
-    """Returns a description of a group's unfinished jobs, or None if it has none."""
+def progress(cluster, group):
+    """Returns the start offset and the lag of a group in each partition."""
     topics = [{"TopicName": TOPIC, "Partitions": range(load.PARTITIONS)}]
     response = ask_coordinator(cluster, "DescribeShareGroupOffsets", 1, Groups=[{"GroupId": group, "Topics": topics}])
-    lags, starts = schemas.values(response, "Lag"), schemas.values(response, "StartOffset")
-    return None if lags == [0] * load.PARTITIONS else f"queue {group} has the lags {lags} at the offsets {starts}"
+    return list(zip(schemas.values(response, "StartOffset"), schemas.values(response, "Lag")))
+
+
+def backlog(cluster, group):
+    """Returns a description of a group's unfinished jobs, or None if it has none."""
+    found = progress(cluster, group)
+    return None if [lag for _, lag in found] == [0] * load.PARTITIONS else f"queue {group} has the start offsets and lags {found}"
 
 
 def ask_coordinator(cluster, api, version=0, **fields):

@@ -30,6 +30,8 @@ FAULTS = [
     ("lost jobs", "an accepted job has a dead letter", "nobody has rejected", lambda one: one.dead.add((0, 2))),
     ("lost jobs", "a job disappears from the log", "lacks", lambda one: one.log.pop()),
     ("lost jobs", "a job dies before its last attempt", "nobody has rejected", lambda one: one.exhausted.clear()),
+    ("lost jobs", "a stuck queue has skipped a job", "neither", lambda one: (one.deliveries.pop(4), one.stuck_at.update({0: 3}))),
+    ("queues", "a queue is stuck at a job", "unfinished", lambda one: (one.deliveries.pop(4), one.stuck_at.update({0: 2}))),
     ("unstarted jobs", "a job dies while it waits behind another", "no worker has started", lambda one: one.deliveries.pop()),
     ("finished jobs", "an accepted job returns", "1.000 s after", deliver(THIRD, 16)),
     ("finished jobs", "a rejected job returns", "5.000 s after", deliver(SECOND, 16)),
