@@ -1,16 +1,21 @@
 """Order by key across planned changes of the leader (rule S16). A leader waits only 1 s for acknowledgements."""
 import concurrent.futures
+import json
 
 import pytest
 
 from harness.queues import LOCK_MS, ORDER, jobs_of
+from harness.results import until
 from harness.transactions import errors, launch
 from harness.transactions.client import error_of
 
 from . import placement
 from .marks import own_broker
+from .prefetching import PrefetchingWorker, spread
 
 pytestmark = pytest.mark.timed
+
+PARTITION_COUNT = 6
 
 
 @pytest.fixture
@@ -84,3 +89,22 @@ def test_a_running_job_keeps_its_key_when_its_partition_moves_off_the_leader(bro
     leader, _ = placement.separate(broker, queue, replica_count)
     targets = [node.id for node in broker.others(leader)][:replica_count]
     across(queue, lambda: placement.move(broker, queue.topic, [targets]))
+
+
+@pytest.mark.slow
+@own_broker(count=3, shards=1, spare_shards=1, settings={"balance.enable": "false"})
+def test_a_running_job_can_be_acknowledged_just_after_its_partition_moves_to_another_shard(broker, client, new_queue):
+    topic = client.create(PARTITION_COUNT)
+    for node in broker.nodes:
+        node.shards = 2
+    broker.restart_in_turn()
+    broker.wait_for_preferred_leaders()
+
+    queue = new_queue({ORDER: "key"}, topic)
+    spread(queue, PARTITION_COUNT, 1)
+    worker, jobs = PrefetchingWorker(queue), []
+    assert until(PARTITION_COUNT, lambda: jobs.extend(worker.fetch()) or len(jobs)) == PARTITION_COUNT
+
+    assert json.loads(broker.order("balance", "--json", "--no-wait"))["moves"]
+    assert until(False, lambda: bool(broker.moving()), every_s=0.02) is False
+    assert [worker.acknowledge(job) for job in jobs] == [errors.NONE] * PARTITION_COUNT

@@ -124,6 +124,29 @@ def test_a_node_that_turns_a_claimed_worker_away_does_not_keep_it_waiting(queue)
     assert worker.receive(second) == []
 
 
+@pytest.mark.slow
+@own_broker(count=3)
+def test_a_long_line_of_isolated_jobs_does_not_hold_up_the_other_nodes(queue):
+    isolated = spread(queue, 1, 200, "isolated")
+    for _ in range(3):
+        worker = PrefetchingWorker(queue)
+        gather(worker, len(isolated))
+        worker.close()
+
+    worker = PrefetchingWorker(queue)
+    _, *others = worker.sessions
+    assert worker.acknowledge(*gather(worker, 1)) == errors.NONE
+    for session in others:
+        queue.client.produce(queue.topic, records.build(["healthy"]), session.partition)
+
+    done = []
+    while done.count("healthy") < len(others):
+        jobs = worker.fetch(MaxWaitMs=50)
+        assert len(jobs) == 1 or not set(values(jobs)) & set(isolated)
+        done += [job.value for job in jobs if worker.acknowledge(job) == errors.NONE]
+        assert len(done) < len(isolated) / 2
+
+
 @on_one_node_and_on_three
 def test_a_response_with_a_suspect_has_no_job_of_another_partition(queue):
     queue.add("suspect")

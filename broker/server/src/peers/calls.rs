@@ -242,6 +242,9 @@ calls! {
     /// Has the leader of a partition load a group's state, so that it writes the pending dead letters (rule S11).
     65: ResumeDeadLetters { partition: PartitionId, group: String } -> (),
         Control, Any, Requests, LEADER_CALL_WAIT;
+    /// Lets a node deliver records again to a worker that a session has isolated (rule S15).
+    66: ReleaseWorker { group: String, claimant: u64 } -> (),
+        Control, Any, Requests, Duration::from_millis(500);
 
     // Reports.
     /// Asks a node about its health.

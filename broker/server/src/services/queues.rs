@@ -14,18 +14,20 @@ mod dead_letters;
 mod excerpting;
 mod excerpts;
 pub(crate) mod fetch;
-mod isolation;
+pub(crate) mod isolation;
 mod keeper;
 pub(crate) mod share_partitions;
 mod waiting;
 pub(crate) mod worker;
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::ShardIndex;
 use ouzel_protocol::native::Finding;
 use ouzel_protocol::peer::Caller;
+use ouzel_protocol::{MetadataVersion, ShardIndex};
+use ouzel_runtime::Instant;
 use ouzel_runtime::sync::Event;
 
 use self::excerpts::Excerpts;
@@ -52,6 +54,8 @@ pub(crate) struct Queues {
     shares: SharePartitions,
     excerpts: Excerpts,
     holds: Holds,
+    /// The metadata version that the last acknowledgement with order by key saw, and when it was first seen.
+    metadata_seen: Cell<(MetadataVersion, Instant)>,
     /// Set when the node begins to stop, while its coordinators still work.
     stopping: Event,
     dropped_job_lines: LogLimit,
@@ -78,6 +82,7 @@ impl Queues {
             shares: SharePartitions::default(),
             excerpts: Excerpts::new(state.memory.budget.part_bytes / 2),
             holds: Holds::default(),
+            metadata_seen: Cell::new((state.topics.version(), state.shard.now())),
             stopping: Event::new(),
             dropped_job_lines: LogLimit::default(),
             loads: FairSemaphore::new(LOAD_COUNT_MAX, LOAD_COUNT_MAX / 2),
@@ -94,6 +99,8 @@ impl Queues {
         state.routes.add(&queues, Self::resume_dead_letters);
         state.routes.add(&queues, Self::isolate_on_node);
         state.routes.add(&queues, Self::isolate_here);
+        state.routes.add(&queues, Self::release_on_node);
+        state.routes.add(&queues, Self::end_hold_here);
         state.routes.add(&queues, Self::stop_here);
         queues
     }

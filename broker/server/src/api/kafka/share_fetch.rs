@@ -200,7 +200,9 @@ async fn acquire(
     let in_turn =
         open.session.next_turn().map(|TopicPartition { topic_id, partition }| PartitionRef { topic_id, partition });
     let mut partitions = in_turn.collect_paced().await;
-    let mut fetched = connection.queues.fetch(connection, &open.worker, &mut partitions, demand, deadline).await?;
+    let OpenSession { worker, isolation_turn, .. } = open;
+    let mut fetched =
+        connection.queues.fetch(connection, worker, isolation_turn, &mut partitions, demand, deadline).await?;
     if let Some(PartitionRef { topic_id, partition }) = fetched.suspect {
         open.session.resume_at(TopicPartition { topic_id, partition });
     }

@@ -12,6 +12,7 @@ use crate::connection::Connection;
 use crate::limits::{SHARE_PARTITION_BYTES, SHARE_ROW_COUNT_MAX};
 use crate::memory::state_memory::EntryCharge;
 use crate::services::queues::Queues;
+use crate::services::queues::isolation::IsolationTurn;
 use crate::services::queues::worker::Worker;
 use crate::shard::state::ShardState;
 
@@ -34,6 +35,7 @@ pub(super) struct SessionTurn<'a> {
 pub(super) struct OpenSession {
     pub(super) session: ShareSession,
     pub(super) worker: Worker,
+    pub(super) isolation_turn: IsolationTurn,
     name_bytes: usize,
     memory: Option<EntryCharge>,
 }
@@ -69,7 +71,8 @@ impl SessionTurn<'_> {
             Some(earlier) => (earlier.worker, earlier.memory),
             None => (Worker::new(connection, session.group(), member), None),
         };
-        self.open.insert(OpenSession { session, worker, name_bytes: group.len() + member.len(), memory })
+        let name_bytes = group.len() + member.len();
+        self.open.insert(OpenSession { session, worker, isolation_turn: IsolationTurn::default(), name_bytes, memory })
     }
 
     /// Ends the session, and releases its locks.

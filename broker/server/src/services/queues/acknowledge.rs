@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ouzel_groups::GroupId;
 use ouzel_groups::queue::{AcknowledgeError, Acknowledgements, AcquiredRange, Receipt, SessionEnd};
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::{Instant, pace, timeout_at};
 
 use super::Queues;
-use super::keeper::Attachment;
+use super::keeper::{ACKNOWLEDGEMENT_WAIT, Attachment};
 use super::share_partitions::LedShare;
 use super::worker::Worker;
 use crate::partitions::owners::{by_shard, routes};
@@ -56,10 +55,10 @@ impl ShardCall for Acknowledge {
     const QUEUE: Queue = Queue::Parked;
 }
 
-/// Asks a shard for the partitions in which it is handing over the locks of a group (rule S16).
+/// Asks a shard for the partitions in which it is handing over the locks of a session (rule S16).
 #[derive(Clone)]
 pub(super) struct ListHandovers {
-    group: GroupId,
+    worker: Worker,
 }
 
 impl ShardCall for ListHandovers {
@@ -124,23 +123,35 @@ impl Queues {
         routes: &mut [Result<Route, ErrorCode>],
     ) {
         let image = self.state.topics.image();
-        if !image.group_rules(worker.group.as_str()).share.is_ordered_by_key || routes.iter().all(Result::is_ok) {
+        let is_ordered = image.group_rules(worker.group.as_str()).share.is_ordered_by_key;
+        // A partition that has only moved to another shard of this node still has a valid route.
+        if !is_ordered || (routes.iter().all(Result::is_ok) && !self.has_metadata_just_changed()) {
             return;
         }
 
         // After a move, the metadata no longer says which shard had the partition.
-        let call = ListHandovers { group: worker.group.clone() };
+        let call = ListHandovers { worker: worker.clone() };
         let Ok(handovers) = self.state.rpc().call_all_shards(call).await else { return };
         let former = |at: PartitionRef| {
             let shard = handovers.iter().position(|partitions| partitions.contains(&at))?;
             Some(Route { shard: ShardIndex(shard as u16), topic: Arc::clone(image.topic(at.topic_id)?) })
         };
         let rerouted = routes.iter_mut().zip(requests).for_each_paced(|(route, (at, _))| {
-            if let Err(error) = *route {
-                *route = former(*at).ok_or(error);
+            if let Some(former) = former(*at) {
+                *route = Ok(former);
             }
         });
         rerouted.await;
+    }
+
+    /// Returns whether the metadata has changed so recently that a former leader may still accept acknowledgements.
+    fn has_metadata_just_changed(&self) -> bool {
+        let version = self.state.topics.version();
+        let now = self.state.shard.now();
+        if self.metadata_seen.get().0 != version {
+            self.metadata_seen.set((version, now));
+        }
+        now < self.metadata_seen.get().1 + ACKNOWLEDGEMENT_WAIT
     }
 
     /// Releases the locks of a session on all shards. No request of the session may be in flight.
@@ -185,7 +196,14 @@ impl Queues {
     }
 
     pub(super) async fn list_handovers(self: Rc<Self>, call: ListHandovers, _: Caller) -> BTreeSet<PartitionRef> {
-        self.shares.leaving().iter().filter(|share| share.group == call.group).map(|share| share.at).collect()
+        let Worker { group, owner, .. } = call.worker;
+        let has_locks = |share: &LedShare| share.view(|machine| machine.has_locks_of(owner)) == Some(true);
+        self.shares
+            .leaving()
+            .iter()
+            .filter(|share| share.group == group && has_locks(share))
+            .map(|share| share.at)
+            .collect()
     }
 
     pub(super) async fn release_here(self: Rc<Self>, call: ReleaseLocks, _: Caller) {

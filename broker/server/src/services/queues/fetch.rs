@@ -13,6 +13,7 @@ use ouzel_runtime::{Instant, remote_oneshot, timeout_at};
 
 use super::Queues;
 use super::acquire::{AcquireRecords, Attempt, Delivery, Demand, Pass};
+use super::isolation::IsolationTurn;
 use super::waiting::{ParkFetch, Wait};
 use super::worker::Worker;
 use crate::connection::Connection;
@@ -49,6 +50,7 @@ impl Queues {
         &self,
         connection: &Connection,
         worker: &Worker,
+        isolation_turn: &mut IsolationTurn,
         partitions: &mut [PartitionRef],
         demand: Demand,
         deadline: Instant,
@@ -87,7 +89,7 @@ impl Queues {
             company = Company::Unknown;
             let waits = if let Some(at) = suspect {
                 partitions.rotate_left(partitions.iter().position(|other| *other == at).unwrap_or(0));
-                if Box::pin(self.isolate(worker)).await {
+                if Box::pin(self.isolate(worker, isolation_turn)).await {
                     company = Company::Alone;
                     continue;
                 }

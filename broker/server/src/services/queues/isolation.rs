@@ -5,11 +5,13 @@
 //! before a node delivers a record that could die this way, it has every shard *hold back* new records from that worker,
 //! and waits until none of them reports any locks.
 //!
-//! Nobody releases a hold. It ends once it has turned the worker away a few times without being renewed, so it outlasts
-//! a worker that is busy for a long time, but not a claimant that has lost interest or crashed.
+//! A hold ends once it has turned the worker away a few times without being renewed, so it outlasts a worker that is
+//! busy for a long time, but not a claimant that has lost interest or crashed. A session with a long line of suspects
+//! would renew its holds forever, so it releases them regularly to let the other nodes deliver their jobs.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,12 +23,27 @@ use ouzel_runtime::{Instant, pace};
 use super::Queues;
 use super::worker::Worker;
 use crate::peers::call::{CallResult, Queue, ShardCall};
-use crate::peers::calls::IsolateWorker;
+use crate::peers::calls::{IsolateWorker, ReleaseWorker};
 
 /// The number of times that a hold turns a worker away. A waiting fetch tries again every 100 ms.
 const REFUSAL_COUNT_MAX: u8 = 8;
 /// The most holds on one shard.
 const HOLD_COUNT_MAX: usize = 1_024;
+/// How long a session keeps delivering isolated records, and how long it then leaves the worker to the other nodes.
+const TURN: Duration = Duration::from_secs(1);
+
+/// The progress of a session that takes turns with the worker's sessions on other nodes.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum IsolationTurn {
+    #[default]
+    NotStarted,
+    Running {
+        until: Instant,
+    },
+    Yielded {
+        until: Instant,
+    },
+}
 
 /// The workers from which a shard holds back records, by group and member.
 #[derive(Default)]
@@ -51,12 +68,49 @@ impl ShardCall for HoldWorker {
     const QUEUE: Queue = Queue::Requests;
 }
 
+/// Asks a shard for its part of [`ReleaseWorker`].
+#[derive(Clone)]
+pub(super) struct EndHold {
+    group: GroupId,
+    claimant: LockOwner,
+}
+
+impl ShardCall for EndHold {
+    type Output = ();
+    const QUEUE: Queue = Queue::Requests;
+}
+
 impl Queues {
-    /// Claims a worker for one of its sessions, or renews that claim. Returns whether the worker holds no other job. A
-    /// node that does not respond counts as having none, because it must not stop the queue.
-    pub(super) async fn isolate(&self, worker: &Worker) -> bool {
-        let call = IsolateWorker { group: worker.group.as_str().into(), claimant: worker.owner.0 };
-        self.state.rpc().call_all_nodes(call).await.into_values().all(|is_alone| is_alone.unwrap_or(true))
+    /// Claims a worker for one of its sessions, or renews that claim. Returns whether the session may deliver an
+    /// isolated record now, because it is its turn and the worker holds no other job. A node that does not respond counts
+    /// as having none, because it must not stop the queue.
+    pub(super) async fn isolate(&self, worker: &Worker, turn: &mut IsolationTurn) -> bool {
+        let shard = &self.state.shard;
+        if matches!(*turn, IsolationTurn::Yielded { until } if shard.now() < until) {
+            return false;
+        }
+
+        let claimant = worker.owner.0;
+        let claim = IsolateWorker { group: worker.group.as_str().into(), claimant };
+        let responses = self.state.rpc().call_all_nodes(claim).await;
+        let has_peers = responses.len() > 1;
+        if !responses.into_values().all(|is_alone| is_alone.unwrap_or(true)) {
+            return false;
+        }
+
+        let IsolationTurn::Running { until } = *turn else {
+            *turn = IsolationTurn::Running { until: shard.now() + TURN };
+            return true;
+        };
+        if shard.now() < until || !has_peers {
+            return true;
+        }
+
+        // Releasing is safe here, because the worker has finished its last isolated job. A hold on a node that does not
+        // respond ends by itself.
+        self.state.rpc().call_all_nodes(ReleaseWorker { group: worker.group.as_str().into(), claimant }).await;
+        *turn = IsolationTurn::Yielded { until: shard.now() + TURN };
+        false
     }
 
     pub(super) async fn isolate_on_node(self: Rc<Self>, call: IsolateWorker, _: Caller) -> CallResult<bool> {
@@ -82,6 +136,16 @@ impl Queues {
             pace().await;
         }
         true
+    }
+
+    pub(super) async fn release_on_node(self: Rc<Self>, call: ReleaseWorker, _: Caller) -> CallResult<()> {
+        let call = EndHold { group: call.group.as_str().into(), claimant: LockOwner(call.claimant) };
+        self.state.rpc().call_all_shards(call).await?;
+        Ok(())
+    }
+
+    pub(super) async fn end_hold_here(self: Rc<Self>, call: EndHold, _: Caller) {
+        self.holds.release(call.group, call.claimant);
     }
 }
 
@@ -121,5 +185,14 @@ impl Holds {
         }
         holds.insert(key, Hold { claimant, refusals_left: REFUSAL_COUNT_MAX, expires_at });
         true
+    }
+
+    /// Ends a hold, unless another session has taken it over.
+    fn release(&self, group: GroupId, claimant: LockOwner) {
+        if let Entry::Occupied(hold) = self.0.borrow_mut().entry((group, claimant.member()))
+            && hold.get().claimant == claimant
+        {
+            hold.remove();
+        }
     }
 }

@@ -40,7 +40,7 @@ use crate::shard::state::ShardState;
 /// The pause between attempts to load a share partition that has no stored state or no coordinator.
 const LOAD_PAUSE: Duration = Duration::from_millis(250);
 /// How long a leader that is leaving waits for the acknowledgements of running jobs, and then for its last store.
-const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_secs(1);
+pub(super) const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_secs(1);
 const LAST_STORE_WAIT: Duration = Duration::from_secs(5);
 /// How long a new leader waits for that store, which never comes after a crash, and how often it looks.
 const CLOSE_WAIT: Duration = Duration::from_secs(3);
