@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use ouzel_protocol::{Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex};
+use ouzel_protocol::batch::BATCH_HEADER_BYTES;
+use ouzel_protocol::{Codec, Dialect, ErrorCode, Offset, OffsetSpec, PartitionIndex};
 use tokio::time::timeout;
 
 use crate::client::Client;
@@ -26,8 +27,8 @@ pub const DEAD_LETTER_HEADER_PREFIX: &str = "__dlq.errors.";
 const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 /// The most jobs that are sent before their letters are deleted, and so the most that an interruption can duplicate.
 const STEP_COUNT_MAX: usize = 500;
-/// A job of this size ends its step. Its topic may reject it, and every retry would then repeat the jobs sent after it.
-const LARGE_JOB_BYTES: usize = 256 * 1024;
+/// The batch size limit that we assume for a topic whose settings we may not see.
+const MESSAGE_BYTES_DEFAULT: usize = 1024 * 1024;
 
 /// The letters that were in a share group's dead-letter topic when [`Client::dead_letters`] was called.
 #[derive(Debug)]
@@ -103,10 +104,7 @@ impl DeadLetters {
             self.client.admin().delete_records(&self.topic, &starts).await?;
         }
 
-        let patience = self.client.admin().cluster().config.operation_timeout;
-        let config = ProducerConfig::default().dialect(Dialect::Kafka2).delivery_timeout(patience);
-        let producer = self.client.producer(config)?;
-        self.run(Some(&producer), count_max).await
+        self.run(Some(&self.producers().await?), count_max).await
     }
 
     /// Reads the letters and returns what [`redrive`](Self::redrive) would do, without changing anything.
@@ -117,7 +115,26 @@ impl DeadLetters {
         self.run(None, count_max).await
     }
 
-    async fn run(&self, producer: Option<&Producer>, count_max: u64) -> Result<Redrive, ClientError> {
+    /// Creates producers whose batches fit into all topics of the queue.
+    async fn producers(&self) -> Result<Producers, ClientError> {
+        let admin = self.client.admin();
+        let mut limits = Vec::new();
+        for topic in &self.queue_topics {
+            let configs = admin.describe_topic(topic).await?.configs;
+            let limit = configs.iter().find(|(key, ..)| key == "max.message.bytes");
+            limits.extend(limit.and_then(|(_, value, _)| value.parse::<usize>().ok()));
+        }
+        let message_bytes_max = limits.into_iter().min().unwrap_or(MESSAGE_BYTES_DEFAULT);
+
+        let patience = admin.cluster().config.operation_timeout;
+        let mut config = ProducerConfig::default().dialect(Dialect::Kafka2).delivery_timeout(patience);
+        config.batch_bytes = message_bytes_max.saturating_sub(BATCH_HEADER_BYTES).clamp(1, config.batch_bytes);
+        let plain = self.client.producer(config.clone())?;
+        let compressing = self.client.producer(ProducerConfig { compression: Codec::Gzip, ..config })?;
+        Ok(Producers { plain, compressing, message_bytes_max })
+    }
+
+    async fn run(&self, producers: Option<&Producers>, count_max: u64) -> Result<Redrive, ClientError> {
         let mut redrive = Redrive::default();
         for (partition, range) in &self.ranges {
             let at = TopicPartition::new(&*self.topic, *partition);
@@ -126,7 +143,7 @@ impl DeadLetters {
             consumer.stop_at(&at, range.end)?;
 
             let mut run =
-                PartitionRun { letters: self, at, consumer, producer, sent: Vec::new(), stuck: None, moved: 0 };
+                PartitionRun { letters: self, at, consumer, producers, sent: Vec::new(), stuck: None, moved: 0 };
             let ended = run.send_jobs(count_max - redrive.moved).await;
             run.delete_sent().await?;
             ended?;
@@ -171,13 +188,22 @@ impl DeadLetters {
     }
 }
 
+/// The producers that send the jobs back.
+struct Producers {
+    plain: Producer,
+    /// For the jobs that only fit into their topic because their first producer had compressed them.
+    compressing: Producer,
+    /// The smallest batch size limit among the queue's topics.
+    message_bytes_max: usize,
+}
+
 /// The redrive of one partition of the dead-letter topic.
 struct PartitionRun<'a> {
     letters: &'a DeadLetters,
     at: TopicPartition,
     consumer: Consumer,
     /// `None` in a dry run.
-    producer: Option<&'a Producer>,
+    producers: Option<&'a Producers>,
     /// The offsets of the letters that have not been deleted yet, with the deliveries of their jobs.
     sent: Vec<(Offset, Delivery)>,
     stuck: Option<StuckLetter>,
@@ -196,12 +222,22 @@ impl PartitionRun<'_> {
                     break;
                 }
             };
-            let Some(producer) = self.producer else {
+            let Some(producers) = self.producers else {
                 self.moved += 1;
                 continue;
             };
 
-            let is_large = job.bytes() >= LARGE_JOB_BYTES;
+            // A large job is a step of its own. Its topic may reject it, and every retry would then repeat the others.
+            let is_large = job.bytes() >= producers.message_bytes_max / 4;
+            if is_large {
+                self.delete_sent().await?;
+                if self.stuck.is_some() {
+                    break;
+                }
+            }
+
+            let fits = job.bytes() + BATCH_HEADER_BYTES <= producers.message_bytes_max;
+            let producer = if fits { &producers.plain } else { &producers.compressing };
             match producer.enqueue(job).await {
                 Ok(delivery) => self.sent.push((letter.offset, delivery)),
                 Err(error) => return self.fail_at(letter.offset, error),
