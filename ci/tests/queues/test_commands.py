@@ -1,6 +1,7 @@
 """`ouzel queue`, and the redrive of the admin API."""
 import json
 import pathlib
+import shlex
 import signal
 import subprocess
 
@@ -108,6 +109,13 @@ def test_creating_a_queue_again_applies_the_flags_and_keeps_everything_else(jobs
     assert jobs.take(1) == ["c"]
 
 
+def test_describe_shows_a_delay_because_it_makes_a_queue_look_stuck(jobs):
+    jobs.run("create")
+    assert " delay " not in jobs.run("describe").stdout
+    jobs.run("create", "-c", "ouzel.share.delay.ms=10m")
+    assert " delay            10m" in jobs.run("describe").stdout
+
+
 def test_create_adopts_existing_topics_and_warns_about_their_retention(jobs):
     jobs.node.run("topic", "create", jobs.name, jobs.letters)
     jobs.add("early")
@@ -168,10 +176,20 @@ def test_a_command_that_hangs_is_killed_with_its_children(jobs):
 
 
 def test_a_missing_program_stops_the_worker_without_using_up_an_attempt(jobs):
-    jobs.run("create", "--backoff", "1h")
+    jobs.run("create", "--backoff", "1h", "--attempts", 2)
     jobs.add("a")
-    assert "cannot run `./missing`" in jobs.run("work", "--", "./missing", status=1).stderr
+    for program in "./missing", "missing", "/", "/etc/passwd":
+        assert f"cannot run `{program}`" in jobs.run("work", "--", program, status=1).stderr
     assert jobs.take(1) == ["a"]
+
+
+def test_a_worker_stops_when_nobody_reads_its_output_any_more(jobs):
+    jobs.run("create", "--backoff", 0, "--attempts", 2)
+    jobs.add(*"abcdef")
+    line = shlex.join(jobs.words("work", "--", "sh", "-c", "sleep 0.3; cat; echo"))
+    done = subprocess.run(f"{line} | head -1", shell=True, capture_output=True, text=True, timeout=WITHIN_S)
+    assert "stdout was closed" in done.stderr
+    jobs.expect_jobs(waiting=5, locked=0, dead=0)
 
 
 def test_on_sigterm_the_running_jobs_finish_and_no_others_start(jobs):
@@ -280,6 +298,31 @@ def test_a_job_with_too_many_headers_is_neither_copied_nor_replayed(jobs, header
         jobs.add(*map(json.dumps, jobs.records(jobs.letters)), flags=["--format", "dead-letters"])
 
 
+def test_a_redrive_respects_the_batch_size_limit_of_the_queue(jobs):
+    jobs.run("create")
+    values = [f"{number:01000}" for number in range(30)]
+    values[20] = "x" * 50_000
+    jobs.kill(*values, flags=["-p", 0])
+    # From now on, the large job only fits if it is compressed.
+    jobs.node.run("topic", "alter", jobs.name, "-c", "max.message.bytes=10000")
+
+    assert jobs.json("redrive")["moved"] == len(values)
+    assert [job["value"] for job in jobs.records(jobs.name)] == 2 * values
+
+
+def test_a_queue_whose_topic_was_recreated_says_how_to_repair_it(jobs):
+    jobs.run("create")
+    jobs.kill("dead")
+    jobs.node.run("topic", "delete", jobs.name)
+    jobs.node.run("topic", "create", jobs.name, "--partitions", 6)
+
+    for action in "work", "redrive":
+        assert f"ouzel queue create {jobs.name}" in jobs.run(action, status=1).stderr
+    jobs.run("create")
+    jobs.run("redrive")
+    assert jobs.take(1) == ["dead"]
+
+
 def test_no_job_is_sent_if_its_letter_cannot_be_deleted(jobs):
     jobs.run("create")
     jobs.kill("a", flags=["-k", "key"])
@@ -325,6 +368,19 @@ def test_delete_removes_the_topics_the_group_and_its_settings(jobs, is_interrupt
     assert jobs.json("delete")["deleted_topics"] == [jobs.name, jobs.letters]
     assert (jobs.topics(), jobs.own_settings()) == (set(), {})
     assert "does not exist" in jobs.run("describe", status=1).stderr
+
+
+def test_a_delete_that_may_not_remove_the_topics_keeps_the_progress_of_the_queue(testbed):
+    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+    node = deployment.node(shards=1)
+    node.run("queue", "create", "mail")
+    admin = log_in(node)
+    admin.add_users("owner")
+    admin.grant(acl("owner", "All", "Group", "*"), acl("owner", "Describe", "Topic", "*"))
+
+    with pytest.raises(RuntimeError, match="topic mail"):
+        node.run("queue", "delete", "mail", "--yes", login=deployment.login("owner"))
+    assert len(json.loads(node.run("queue", "describe", "mail", "--json"))["partitions"]) == 6
 
 
 def test_delete_can_keep_the_topics(jobs):

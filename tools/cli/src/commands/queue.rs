@@ -10,7 +10,7 @@ mod redrive;
 mod work;
 
 use anyhow::{Result, anyhow, ensure};
-use ouzel_client::{Admin, ErrorCode, GroupDescription, SHARE_GROUP_KIND};
+use ouzel_client::{Admin, Client, ErrorCode, GroupDescription, SHARE_GROUP_KIND};
 use serde_json::json;
 
 use self::args::QueueCommand;
@@ -34,6 +34,18 @@ pub(crate) fn run(command: QueueCommand, broker: &BrokerArgs, json: bool) -> Res
 /// Returns the name that `create` gives to a queue's dead-letter topic.
 fn dead_letter_topic(queue: &str) -> String {
     format!("dlq.{queue}")
+}
+
+/// Returns the topics of an existing queue, so that a misspelt name never creates a group.
+async fn topics_of(client: &Client, queue: &str) -> Result<Vec<String>> {
+    let admin = client.admin();
+    existing_group(&admin, queue).await?;
+    let topics = admin.queue_topics(queue).await?;
+    ensure!(
+        !topics.is_empty(),
+        "queue {queue} has no topic, or its topic was deleted and recreated; run `ouzel queue create {queue}` to fix that"
+    );
+    Ok(Vec::from_iter(topics))
 }
 
 /// Describes the share group of a queue, and fails if there is none.

@@ -19,6 +19,7 @@ pub(crate) fn run(args: &AdminArgs, json: bool) -> Result<()> {
 pub(crate) fn queues(args: &AdminArgs, json: bool) -> Result<()> {
     let mut listed = ask(args)?;
     listed.groups.retain(|group| group.jobs.is_some());
+    listed.groups.sort_by(|one, other| one.group.cmp(&other.group));
 
     let columns = ["queue", "workers", "waiting", "locked", "retried", "blocked", "dead", "expired", "oldest"];
     let text = table(&columns, &Vec::from_iter(1..columns.len()), listed.groups.iter().map(queue_row));

@@ -92,7 +92,7 @@ pub(crate) struct QueueCreateArgs {
     /// Number of replicas of both topics [default: the cluster's]
     #[arg(short, long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
-    /// Attempts before a job becomes a dead letter [default: the cluster's, normally 5]
+    /// Attempts before a job becomes a dead letter, from 2 to 100 [default: the cluster's, normally 5]
     #[arg(long, value_name = "N")]
     pub(crate) attempts: Option<u16>,
     /// Time that a worker has to finish a job or renew its lock [default: the cluster's, normally 30s]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_broker_core::GroupSetting;
+use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, ErrorCode, NewTopic, TopicChange, TopicDescription};
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::units::counted;
@@ -33,6 +34,7 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
     for name in [queue, &letters] {
         check_topic_name(name).with_context(|| format!("invalid name `{name}`"))?;
     }
+    ensure!(!is_internal(queue), "{queue} is an internal topic, so a queue cannot have that name");
 
     let admin = connect(broker).await?.admin();
     let is_new = find_group(&admin, queue).await?.is_none();
@@ -61,7 +63,8 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
             json!({ "queue": queue, "created": is_new, "partitions": partitions, "dead_letter_topic": letters });
         return print_json(&created);
     }
-    let done = if is_new { format!("created queue {queue}") } else { format!("queue {queue} already exists") };
+    let done =
+        if is_new { format!("created queue {queue}") } else { format!("updated queue {queue}, which already exists") };
     let letters = letters.map_or_else(|| "no dead-letter topic".to_owned(), |name| format!("dead letters in {name}"));
     print_line(&format!("{done} with {} and {letters}", counted(partitions, "partition")))
 }

@@ -1,9 +1,10 @@
-//! `ouzel queue delete`. The group goes first, because the broker refuses to delete it while it has workers. The
-//! settings go last, because they tell a repeated command which topics an interrupted one has left behind.
+//! `ouzel queue delete`. The topics go first, because if that is not allowed, the group must still know which of their
+//! jobs are finished. The settings go last, because they tell a repeated command which topics an interrupted one has
+//! left behind.
 
 use anyhow::{Result, ensure};
 use ouzel_broker_core::GroupSetting;
-use ouzel_client::ClientError;
+use ouzel_client::{ClientError, ErrorCode, GroupDescription};
 use serde_json::json;
 
 use super::args::QueueDeleteArgs;
@@ -20,10 +21,7 @@ pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool)
     if group.is_none() && settings.is_empty() {
         return Err(no_queue(queue));
     }
-    ensure!(
-        group.as_ref().is_none_or(|group| group.members.is_empty()),
-        "queue {queue} still has workers; stop them first (`ouzel queue describe {queue}` lists them)"
-    );
+    check_idle(queue, group)?;
 
     // Topics only belong to the queue if they have the names that `create` gives them.
     let letters = dead_letter_topic(queue);
@@ -39,14 +37,18 @@ pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool)
     };
     args.confirm.prompt(&admin, broker, json).await?.confirm_deletion(&what, false)?;
 
-    if group.is_some() {
-        admin.delete_group(queue).await?;
-    }
+    // A worker may have started while we waited for the confirmation.
+    check_idle(queue, find_group(&admin, queue).await?)?;
     for topic in &topics {
         match admin.delete_topic(topic).await {
             Ok(()) | Err(ClientError::UnknownTopic { .. }) => {}
             Err(error) => return Err(error.into()),
         }
+    }
+    if let Err(error) = admin.delete_group(queue).await
+        && error.code() != Some(ErrorCode::GroupIdNotFound)
+    {
+        return Err(error.into());
     }
     if !settings.is_empty() {
         admin.alter_group(queue, &Vec::from_iter(settings.into_iter().map(|setting| (setting.key, None)))).await?;
@@ -59,4 +61,12 @@ pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool)
         [] => format!("deleted queue {queue}, and kept its topics"),
         _ => format!("deleted queue {queue} and the topics {}", topics.join(" and ")),
     })
+}
+
+fn check_idle(queue: &str, group: Option<GroupDescription>) -> Result<()> {
+    ensure!(
+        group.is_none_or(|group| group.members.is_empty()),
+        "queue {queue} still has workers; stop them first (`ouzel queue describe {queue}` lists them)"
+    );
+    Ok(())
 }

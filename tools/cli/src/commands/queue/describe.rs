@@ -73,7 +73,7 @@ impl Description<'_> {
             Some(topic) => format!("{} in {topic}", or_unknown(self.dead_letter_count)),
             None => "dropped, because there is no dead-letter topic".to_owned(),
         };
-        let facts = [
+        let mut facts = vec![
             ("unfinished jobs", or_unknown(self.unfinished_count())),
             ("dead letters", letters),
             ("attempts", self.setting(GroupSetting::DELIVERY_COUNT.name).to_owned()),
@@ -81,7 +81,10 @@ impl Description<'_> {
             ("lock duration", self.duration(GroupSetting::LOCK_DURATION.name)),
             ("order", self.setting(GroupSetting::ORDER.name).to_owned()),
         ];
-        let facts = facts.map(|(name, value)| format!(" {name:<17}{value}")).join("\n");
+        if self.setting(GroupSetting::DELAY.name) != "0" {
+            facts.push(("delay", self.duration(GroupSetting::DELAY.name)));
+        }
+        let facts = Vec::from_iter(facts.iter().map(|(name, value)| format!(" {name:<17}{value}"))).join("\n");
         let head = format!("queue {}: {}", printable(self.queue), counted(self.workers.len(), "worker"));
         let mut parts = vec![head, facts];
 

@@ -4,12 +4,14 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_client::Job;
+use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -37,6 +39,20 @@ pub(super) enum Ending {
 }
 
 impl JobCommand {
+    /// Fails unless the command's program exists and is executable.
+    pub(super) fn check_program(args: &QueueWorkArgs) -> Result<()> {
+        let program = Path::new(&args.command[0]);
+        let is_executable = |path: &Path| path.is_file() && access(path, Access::EXEC_OK).is_ok();
+        let is_found = match std::env::var_os("PATH") {
+            _ if program.as_os_str().as_bytes().contains(&b'/') => is_executable(program),
+            Some(path) => std::env::split_paths(&path).any(|directory| is_executable(&directory.join(program))),
+            // The C library has a search path of its own.
+            None => true,
+        };
+        ensure!(is_found, "cannot run `{}`: it does not exist or is not executable", program.display());
+        Ok(())
+    }
+
     pub(super) fn start(args: &QueueWorkArgs, job: &Job, json: bool) -> Result<JobCommand> {
         let (program, arguments) = args.command.split_first().expect("without a command, jobs are only printed");
         let mut command = Command::new(program);

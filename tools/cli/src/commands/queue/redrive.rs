@@ -6,12 +6,12 @@ use ouzel_protocol::units::counted;
 use serde_json::json;
 
 use super::args::QueueRedriveArgs;
-use super::existing_group;
+use super::topics_of;
 use crate::output::{print_json, print_line};
 
 pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) -> Result<()> {
     let queue = &args.queue;
-    existing_group(&client.admin(), queue).await?;
+    topics_of(client, queue).await?;
     let letters = client.dead_letters(queue).await?.with_context(|| {
         format!("queue {queue} has no dead-letter topic, so it drops its dead jobs; see docs/guides/queues.md")
     })?;

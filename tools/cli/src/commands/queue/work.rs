@@ -1,21 +1,24 @@
 //! `ouzel queue work`: takes a job whenever there is room to run one, and acknowledges it according to how its command
 //! ends. The client library renews the locks in the background.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail};
 use clap::{Args, FromArgMatches};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ouzel_client::{Client, Job, Queue};
+use ouzel_client::{Job, Queue};
 use ouzel_protocol::units::counted;
 use serde_json::json;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, interval, sleep_until};
 
 use super::args::QueueWorkArgs;
 use super::job_command::{Ending, JobCommand};
-use super::{existing_group, warn};
+use super::{topics_of, warn};
 use crate::commands::consume::{self, args::ConsumeArgs};
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::interrupt::Signals;
@@ -31,6 +34,8 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
         return print_jobs(args, broker, json);
     }
 
+    // A supervisor restarts a worker that fails, and each start would otherwise take a job and hand it back.
+    JobCommand::check_program(args)?;
     block_on(async {
         let client = connect(broker).await?;
         let topics = topics_of(&client, &args.queue).await?;
@@ -57,15 +62,6 @@ fn print_jobs(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Result<(
     consume::print(&consume, json, args.count.is_none()).map(drop)
 }
 
-/// Returns the topics of an existing queue, so that a misspelt name never creates a group.
-async fn topics_of(client: &Client, queue: &str) -> Result<Vec<String>> {
-    let admin = client.admin();
-    existing_group(&admin, queue).await?;
-    let topics = admin.queue_topics(queue).await?;
-    ensure!(!topics.is_empty(), "queue {queue} has no topic; set it up with `ouzel queue create {queue}`");
-    Ok(Vec::from_iter(topics))
-}
-
 struct Worker<'a> {
     args: &'a QueueWorkArgs,
     json: bool,
@@ -87,6 +83,7 @@ impl Worker<'_> {
         let mut checks = interval(CHECK_EVERY);
         let mut is_stalled = false;
         let mut is_signalled = false;
+        let mut stdout_closed = pin!(until_stdout_is_closed());
         let mut result = Ok(());
 
         loop {
@@ -106,6 +103,9 @@ impl Worker<'_> {
                         print_note(&format!("waiting for {}", counted(running.len(), "running job")));
                     }
                     is_signalled = true;
+                }
+                () = &mut stdout_closed, if result.is_ok() => {
+                    result = Err(anyhow!("stdout was closed, so every command that prints would fail its job"));
                 }
                 Some(finished) = running.next() => {
                     result = result.and(finished);
@@ -142,6 +142,16 @@ impl Worker<'_> {
             }
         }
     }
+}
+
+/// Waits until stdout is a pipe whose reader has gone. Never returns for a file.
+async fn until_stdout_is_closed() {
+    if let Ok(stdout) = AsyncFd::with_interest(std::io::stdout(), Interest::ERROR)
+        && stdout.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
 }
 
 /// Waits for the command of a job, acknowledges the job, and reports the outcome.
