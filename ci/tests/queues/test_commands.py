@@ -274,10 +274,6 @@ def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, chan
     jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
     jobs.kill("after")
 
-    # A dry run has not moved the earlier letter, so it must not suggest a command that would delete it.
-    error = jobs.run("redrive", "--dry-run", status=1).stderr
-    assert reason in error and "delete-records" not in error
-
     error = jobs.run("redrive", status=1).stderr
     assert reason in error
     assert [letter["value"] for letter in jobs.records(jobs.letters)] == ["odd", "after"]
@@ -285,6 +281,14 @@ def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, chan
     jobs.node.run(*error.split("`")[-2].split()[1:])
     jobs.run("redrive")
     assert sorted(jobs.take(2)) == ["after", "before"]
+
+
+def test_a_dry_run_does_not_suggest_deleting_the_letters_that_it_has_not_moved(jobs):
+    jobs.run("create")
+    jobs.kill("before")
+    jobs.node.run("produce", jobs.letters, lines="odd\n")
+    error = jobs.run("redrive", "--dry-run", status=1).stderr
+    assert "not a dead letter" in error and "delete-records" not in error
 
 
 @pytest.mark.parametrize(("header_count", "batch_bytes"), [(500, 1500), (4097, 1 << 20)])

@@ -1,6 +1,7 @@
 //! `ouzel queue work`: takes a job whenever there is room to run one, and acknowledges it according to how its command
 //! ends. The client library renews the locks in the background.
 
+use std::os::fd::AsFd;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use ouzel_client::{Job, Queue};
 use ouzel_protocol::units::counted;
 use serde_json::json;
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe::Sender;
 use tokio::signal::unix::SignalKind;
 use tokio::time::{Instant, interval, sleep_until};
 
@@ -146,7 +147,8 @@ impl Worker<'_> {
 
 /// Waits until stdout is a pipe whose reader has gone. Never returns for a file.
 async fn until_stdout_is_closed() {
-    if let Ok(stdout) = AsyncFd::with_interest(std::io::stdout(), Interest::ERROR)
+    // This constructor leaves the descriptor in blocking mode, which the commands that inherit it expect.
+    if let Ok(stdout) = std::io::stdout().as_fd().try_clone_to_owned().and_then(Sender::from_owned_fd_unchecked)
         && stdout.ready(Interest::ERROR).await.is_ok()
     {
         return;
