@@ -123,7 +123,7 @@ def offered(console, hash_, text):
     """Returns the changes that a page offers, once it shows the text."""
     page(console, hash_)
     console.browser.see(text)
-    return console.texts(".panel:has(form) summary, td button, .heading button:not([hidden])")
+    return console.texts(".panel:has(form):not([hidden], [hidden] *) summary, td button, .heading button:not([hidden])")
 
 
 def log_in(console, user, password):
