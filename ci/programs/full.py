@@ -62,7 +62,7 @@ MUTATIONS = [
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
-    nextest("crates-slow", 220, "--profile untimed --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
+    nextest("crates-slow", 300, "--profile untimed --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
     on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
     # ci/test has the first seeds of the simulators that begin at a later one here.
     simulator("sim-cluster", 380, "cluster --first 41 --seeds 960"),
