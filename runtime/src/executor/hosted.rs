@@ -234,7 +234,9 @@ impl Future for Runner {
 
 impl Drop for Runner {
     fn drop(&mut self) {
-        let runners = &self.host().runners;
-        runners.set(runners.get() - 1);
+        let host = self.host();
+        // A task that was woken during its last poll is still counted, which would keep the pump from ever sleeping.
+        host.begin_poll(&self.waker);
+        host.runners.set(host.runners.get() - 1);
     }
 }

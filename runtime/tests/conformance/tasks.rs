@@ -296,3 +296,25 @@ mod timed {
         });
     }
 }
+
+#[test]
+fn a_shard_sleeps_again_after_a_task_was_woken_during_its_last_poll() {
+    on_shard(|shard| async move {
+        let task = shard.spawn(poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::Ready(())
+        }));
+        task.join().await;
+
+        let before = thread_cpu_ticks();
+        shard.sleep(Duration::from_secs(1)).await;
+        assert!(thread_cpu_ticks() - before < 5, "the shard has been spinning");
+    });
+}
+
+/// Returns the user and system time of this thread, in hundredths of a second.
+fn thread_cpu_ticks() -> u64 {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").expect("procfs is mounted");
+    let (_, after_name) = stat.rsplit_once(") ").expect("the name is in parentheses");
+    after_name.split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("a number")).sum()
+}
