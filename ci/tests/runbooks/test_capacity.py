@@ -50,15 +50,16 @@ def test_the_user_that_fills_a_table_is_found_and_removed(testbed, cluster):
     cluster.run("quota", "set", "--user", "bob", "--produce", "1MiB")
     prometheus = Prometheus(testbed, cluster)
 
-    with prometheus.fires("OuzelProducersForgotten", at=node), wire.Client(cluster.bootstrap) as client:
-        for _ in range(80):
-            write_as_new_producers(client, 100)
-
     with prometheus.fires("OuzelTableNearlyFull", "OuzelTableRefuses", at=node), mock.patch.dict(os.environ):
         logins.use(bob)
         with wire.Client(node.bootstrap) as client:
             client.create_topics(["jobs"], 20, replicas=3)
             assert any(client.commit(f"job-{number}", "jobs", 0, "x" * 4000, 20) == POLICY_VIOLATION for number in range(5000))
+
+    # This comes second because it fills the table of producers, which fires OuzelTableNearlyFull too.
+    with prometheus.fires("OuzelProducersForgotten", at=node), wire.Client(cluster.bootstrap) as client:
+        for _ in range(80):
+            write_as_new_producers(client, 100)
     cluster.application.expect_progress()
 
     with Section(PAGE, "A full table") as steps:

@@ -34,6 +34,7 @@ ROUTES = [
     Route("GET", "/cluster/nodes/{node}/maintenance", "Describe Cluster"),
     Route("POST", "/cluster/nodes/{node}/maintenance", "Alter Cluster", {"maintenance": False}),
     Route("GET", "/bucket", "Describe Cluster"),
+    Route("GET", "/backups", "Describe Cluster"),
     Route("POST", "/backups", "Alter Cluster", {}),
     Route("GET", "/backups/{id}", "Alter Cluster"),
     Route("GET", "/configuration", "DescribeConfigs Cluster"),
