@@ -81,7 +81,12 @@ impl StateMemory {
             own_count: account.own_count.load(Ordering::Relaxed),
             count_max: account.count_max.load(Ordering::Relaxed),
         };
-        let bytes_max = takeover.part_of(account.bytes_max, account.led_count.load(Ordering::Relaxed));
+        let mut bytes_max = takeover.part_of(account.bytes_max, account.led_count.load(Ordering::Relaxed));
+        if kind == StateKind::Members {
+            // Share sessions and share partitions are on the leaders of the data, so a node needs room for them even
+            // if it has few coordinators, as it does while it joins or is drained.
+            bytes_max = bytes_max.max(account.bytes_max / 2);
+        }
         StateUsage { kind, used_bytes, bytes_max, refusals }
     }
 
@@ -290,4 +295,25 @@ fn count_changes(ledger: &mut Ledger, counted: &mut Holdings, sums: &[&NodeHoldi
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_gives_its_coordinators_away_keeps_room_for_share_sessions_and_new_members() {
+        let memory = Arc::new(StateMemory::new(1 << 30));
+        let account = memory.account(StateKind::Members);
+        account.count_max.store(32, Ordering::Relaxed);
+        account.own_count.store(16, Ordering::Relaxed);
+        let admit = |bytes| EntryCharge::admit(&memory, StateKind::Members, &Holder::UNKNOWN, bytes);
+        let _sessions = admit(account.bytes_max / 4).expect("a balanced node has room");
+
+        for own_count in (0..16).rev() {
+            account.own_count.store(own_count, Ordering::Relaxed);
+            assert!(admit(1024).is_some(), "with {own_count} coordinators");
+            assert!(admit(account.bytes_max / 4).is_none(), "the room for a takeover stays free");
+        }
+    }
 }
