@@ -228,9 +228,13 @@ impl Comparison {
     /// removal.
     fn meet_open_transaction(&mut self, log: Range<Offset>) -> Progress {
         if self.search_end().is_some() && self.scan.next < self.by_record_to {
-            // A log start inside a batch changes the offset of its digest, and each replica gets it at its own time.
-            let offsets = self.scan.next..self.by_record_to;
-            for_each_row(&std::mem::take(&mut self.unequal), &offsets, |offset, row| {
+            // Batches only decide where no replica has compacted them. That is always so after an open transaction, but
+            // we also get here if the log has started over because an operator accepted its loss.
+            let unequal = std::mem::take(&mut self.unequal);
+            let from = unequal.iter().map(|response| response.compacted_to).fold(self.scan.next, Offset::max);
+            let offsets = from..self.by_record_to;
+            for_each_row(&unequal, &offsets, |offset, row| {
+                // A log start inside a batch changes its digest's offset, and each replica gets it at its own time.
                 if offset > log.start || log.start == Offset::ZERO {
                     outliers(row).for_each(|replica| self.blame(replica, offset..offset.next()));
                 }

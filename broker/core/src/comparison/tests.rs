@@ -164,6 +164,28 @@ fn an_open_transaction_holds_no_comparison_up_and_hides_no_difference() {
 }
 
 #[test]
+fn compacted_replicas_are_not_blamed_if_the_log_starts_over_during_a_comparison() {
+    for seed in 0..100 {
+        for steps_before in 1..20 {
+            let mut model = Model::new(seed, true);
+            let count = model.replicas.len();
+            let mut comparison = Comparison::new((0..count as u32).map(NodeId).collect(), true, MEMORY_BYTES);
+            for step in 0..steps_before + 3 {
+                // An operator has accepted the loss of all records.
+                if step == steps_before {
+                    model.history.clear();
+                    model.replicas.fill(Replica::default());
+                }
+                let question = comparison.question();
+                let responses: Vec<_> = (0..count).map(|at| model.respond(at, &question)).collect();
+                comparison.step(&responses);
+            }
+            assert_eq!(comparison.differences(), [], "seed {seed}, after {steps_before} steps");
+        }
+    }
+}
+
+#[test]
 fn a_changed_or_a_lost_record_names_its_node_and_its_offset() {
     for harm in [Model::alter, Model::lose] {
         for_seeds(|mut model| {
