@@ -115,6 +115,7 @@ def test_compaction_keeps_the_latest_record_of_each_key(broker, client, tools):
     assert client.config("prices", "cleanup.policy") == "compact,delete"
 
 
+@pytest.mark.slow
 @pytest.mark.timed
 def test_reads_of_old_records_keep_to_the_background_budget(request, broker, client):
     broker.run("topic", "create", "paced")

@@ -26,6 +26,7 @@ def test_a_real_broker_survives_power_cuts(testbed, vdisk_program, file_system, 
     verify.expect_pass(testbed, math.ceil(rounds / 5), seed, "--vdisk", vdisk_program, "--file-system", file_system)
 
 
+@pytest.mark.slow
 @pytest.mark.timed
 @pytest.mark.timeout(0)
 @only_if(lambda options: not options.mutations)
