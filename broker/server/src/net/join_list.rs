@@ -21,7 +21,7 @@ impl JoinList {
         let own = endpoints.find(|endpoint| endpoint.protocol == ListenerProtocol::Peer);
         let is_own = |(host, port): &(String, u16)| {
             own.is_some_and(|own| {
-                own.host.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(host)) && own.shard_ports.contains(port)
+                own.host.as_ref().is_some_and(|own| is_same_host(own, host)) && own.shard_ports.contains(port)
             })
         };
         let mut others = Vec::new();
@@ -36,5 +36,23 @@ impl JoinList {
     /// Returns the number of nodes that the list promises, whether it names this one or not.
     pub(crate) fn node_count(&self) -> usize {
         self.others.len() + 1
+    }
+}
+
+/// Compares two hosts without asking DNS. A node that listens on `localhost` advertises the address that it has bound.
+fn is_same_host(advertised: &str, listed: &str) -> bool {
+    advertised.eq_ignore_ascii_case(listed)
+        || (listed.eq_ignore_ascii_case("localhost") && matches!(advertised, "127.0.0.1" | "::1"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn localhost_only_stands_for_the_usual_loopback_addresses() {
+        assert!(is_same_host("127.0.0.1", "localhost"));
+        assert!(is_same_host("::1", "LocalHost"));
+        assert!(!is_same_host("127.0.0.2", "localhost"));
     }
 }
