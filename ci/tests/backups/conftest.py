@@ -18,7 +18,9 @@ def production(request, testbed, backups):
     broker = nodes.ouzel(testbed.binary, testbed.mkdir("production"), getattr(request, "param", 1), shards=2, settings=settings)
     site = Site(backups, testbed.start(broker))
     site.client.create(TOPIC)
-    site.produce(range(100))
-    site.wait_for_tier(90)
+    # A slow broker would otherwise upload fewer and larger chunks, and some tests need four.
+    for end in 25, 50, 75, 100:
+        site.produce(range(end - 25, end))
+        site.wait_for_tier(end - 10)
     site.produce(range(100, 103))
     return site
