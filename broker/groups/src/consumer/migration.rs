@@ -24,12 +24,15 @@ use crate::request::{ClassicProtocol, JoinRequest};
 use crate::room::MemoryRequester;
 use crate::topics::Topics;
 
+/// The client-side assignors that work without the user data of an assignment. librdkafka's still fill it in.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 impl ConsumerGroup {
     /// Converts a classic group. Its members keep the partitions that their leader last assigned. The next member that
     /// joins begins a new epoch. The classic members then learn at their next heartbeat that they must rejoin. Returns
     /// [`GroupError::UnknownGroup`], as in Kafka, if it is not a group of consumers, the metadata of its members cannot
-    /// be read, its leader assigned a partition twice, it has too many members, or the migration policy forbids the
-    /// change.
+    /// be read, its leader assigned a partition twice, its assignor needs user data, it has too many members, or the
+    /// migration policy forbids the change.
     pub(crate) fn from_classic(classic: &ClassicGroup, ctx: ConsumerContext<'_>) -> Result<ConsumerGroup, GroupError> {
         let mut group = Self::following(classic.group_id().clone(), classic.generation(), ctx.now);
         // A client that got a member id and has not joined with it may do so here.
@@ -170,6 +173,12 @@ fn upgraded(
     let metadata = &protocols.first().ok_or(GroupError::UnknownGroup)?.metadata;
     let (_, embedded) = ConsumerProtocolSubscription::decode(metadata).map_err(unreadable)?;
     let (_, given) = ConsumerProtocolAssignment::decode(&state.assignment).map_err(unreadable)?;
+    // The broker's assignments have no user data, and a custom assignor like that of Kafka Streams needs it.
+    let has_custom_assignor = protocols.iter().any(|protocol| !STANDARD_ASSIGNORS.contains(&&*protocol.name));
+    if has_custom_assignor && given.user_data.is_some_and(|data| !data.is_empty()) {
+        return Err(GroupError::UnknownGroup);
+    }
+
     let subscription = Subscription {
         instance_id: state.instance_id.clone(),
         rack_id: embedded.rack_id.map(Arc::from),

@@ -225,6 +225,26 @@ fn a_group_that_cannot_be_upgraded_stays_classic() {
 }
 
 #[test]
+fn a_group_whose_custom_assignor_sends_user_data_is_not_upgraded() {
+    for (assignor, user_data, is_upgraded) in
+        [("stream", &b"tasks"[..], false), ("stream", b"", true), ("cooperative-sticky", b"owned", true)]
+    {
+        let mut fixture = fixture(hasty());
+        let protocols = vec![(assignor, having(&[])[0].1.clone())];
+        let waiter = fixture.join_twice(&JoinFields { protocols, ..JoinFields::default() });
+        fixture.pass(0);
+        let member_id = fixture.joined(waiter).expect("it joins").member_id.to_string();
+        let mut given = Vec::new();
+        let assignment = ConsumerProtocolAssignment { assigned_partitions: Array::EMPTY, user_data: Some(user_data) };
+        assignment.encode(1, &mut given).unwrap();
+        let waiter = fixture.ask_sync(caller(&member_id, 1), &[(&member_id, &given)]);
+        fixture.synced(waiter).expect("it assigns");
+
+        assert_eq!(hear(&mut fixture, &first("new")).is_ok(), is_upgraded, "{assignor} with {user_data:?}");
+    }
+}
+
+#[test]
 fn members_of_the_classic_protocol_follow_its_rules() {
     let mut fixture = fixture(hasty());
     hear(&mut fixture, &first("new")).unwrap();
