@@ -1,7 +1,7 @@
-//! Handles fetches of both protocols, including long polling, on the connection's shard. If fewer records are visible
-//! than the client asked for, the fetch is parked at the partitions' owners and reads again when more arrive. A parked
-//! fetch keeps its plan but no records, because memory for records is reserved just before a read and held until the
-//! response has been sent.
+//! Handles fetches of both protocols, including long polling, on the connection's shard. If a fetch has read all
+//! visible records and they are fewer than the client asked for, it is parked at the partitions' owners and reads again
+//! when more arrive. A parked fetch keeps its plan but no records, because memory for records is reserved just before a
+//! read and held until the response has been sent.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,6 +20,7 @@ use crate::net::connection_error::ConnectionError;
 use crate::partitions::log::Viewer;
 use crate::partitions::owner_reads::{self, Awaited};
 use crate::partitions::owners::{by_shard, routes};
+use crate::requests::batch_walk::Walk;
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
 use crate::shard::leader_wait::LeaderWait;
@@ -47,9 +48,8 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     fetch_limits: FetchLimits,
 ) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
     let state = &connection.state;
-    let FetchLimits { deadline, viewer, .. } = fetch_limits;
+    let FetchLimits { bytes_min, deadline, viewer, .. } = fetch_limits;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
-    let bytes_min = fetch_limits.bytes_min.min(bytes_most);
 
     let mut seen = Vec::new();
     loop {
@@ -73,11 +73,10 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         }
 
         let quota_bytes = connection.fetch_bytes_max();
-        let bytes_min = bytes_min.min(quota_bytes);
-        let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair().max(bytes_min)).min(quota_bytes);
+        let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
 
         let among_few = disk_turn(connection).await?;
-        let (mut outcomes, permits, is_small) =
+        let (mut outcomes, permits) =
             read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         assert_eq!(outcomes.len(), requests.len());
@@ -89,9 +88,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         // The fetch was woken without new records, because the log is poisoned or closing. Waiting again would be a
         // busy loop.
         let is_futile = marks == seen && !outcomes.iter().any(|outcome| outcome.is_loading);
-        // There is only memory for a small response. Waiting would not make it larger.
-        let bytes_min = if is_small { bytes_min.min(1) } else { bytes_min };
-        if is_over || is_futile || is_enough(requests, &outcomes, bytes_min) {
+        if is_over || is_futile || quota_bytes == 0 || is_enough(requests, &outcomes, viewer, bytes_min) {
             pace_partitions(requests.len()).await;
             withhold_denied(connection, requests, &mut outcomes)?;
             // Another connection may have used the quota during the read.
@@ -146,15 +143,15 @@ pub(crate) fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, Erro
 }
 
 /// Reads as [`read`] does, with memory from the budgets of the connection and of the shard. If the shard's budget is
-/// used up, small responses can still use a reserve. The flag says whether this was one. So consumers at the tail do
-/// not wait for clients that take no responses.
+/// used up, small responses can still use a reserve, so that consumers at the tail do not wait for clients that take no
+/// responses.
 async fn read_within_memory<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     (routes, viewer): Sources<'_>,
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
-) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit), bool), ConnectionError> {
+) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
     let state = &connection.state;
     let memory = &connection.state.memory.connections;
     let bytes = bytes_max.max(first_batch_bytes(state, routes));
@@ -166,7 +163,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     {
         let outcomes = read(state, (routes, viewer), requests, bytes_max.min(small.count()), false).await;
         if !is_left_out(requests, &outcomes, viewer) {
-            return Ok((outcomes, (of_connection, small), true));
+            return Ok((outcomes, (of_connection, small)));
         }
         of_shard = memory.try_reserve_records(bytes);
     }
@@ -176,7 +173,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
         None => wait_for_records(connection, bytes).await?,
     };
 
-    Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard), false))
+    Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard)))
 }
 
 /// Lets fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
@@ -233,17 +230,26 @@ pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, FairPermit), used
     (of_connection, of_shard)
 }
 
-fn is_enough<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutcome], bytes_min: usize) -> bool {
+/// Returns whether a response should be sent now, rather than after a wait for more records.
+fn is_enough<Read: AsRef<ReadRequest>>(
+    requests: &[Read],
+    outcomes: &[ReadOutcome],
+    viewer: Viewer,
+    bytes_min: usize,
+) -> bool {
+    let bytes: usize = outcomes.iter().map(ReadOutcome::bytes).sum();
     let has_error = outcomes.iter().any(|outcome| !outcome.error.is_none() || outcome.preferred.is_some());
-    // If a partition has returned most of its limit, waiting would not add more. Whole batches seldom fill the limit
-    // exactly. A read from the bucket ends with its block.
-    let is_full = |(request, outcome): (&Read, &ReadOutcome)| {
-        outcome.is_from_bucket || outcome.bytes() > request.as_ref().bytes_max / 2
+    if bytes >= bytes_min || has_error || outcomes.is_empty() {
+        return true;
+    }
+
+    // A read can stop early for many reasons, such as a size limit or the end of a segment. New records would not make
+    // it any longer, so waiting for them would only slow down a consumer that is already behind.
+    let has_backlog = |(request, outcome): (&Read, &ReadOutcome)| {
+        let read_end = Walk::new(&outcome.records).end_offset().unwrap_or(request.as_ref().offset);
+        !outcome.is_loading && read_end < outcome.end(viewer.isolation)
     };
-    has_error
-        || requests.iter().zip(outcomes).any(is_full)
-        || outcomes.is_empty()
-        || outcomes.iter().map(ReadOutcome::bytes).sum::<usize>() >= bytes_min
+    bytes > 0 && requests.iter().zip(outcomes).any(has_backlog)
 }
 
 /// Reads from one owner after the other until `bytes_max` is used up, and begins with the owner of the first partition.

@@ -116,8 +116,7 @@ pub(crate) fn gather<'s>(
         return None;
     }
     let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
-    let bytes_min = fetch_limits.bytes_min.min(bytes_most);
-    let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair().max(bytes_min));
+    let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair());
 
     let memory = bytes_max.max(largest.min(state.memory.budget.record_bytes));
     let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
@@ -125,8 +124,9 @@ pub(crate) fn gather<'s>(
 
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
-    let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
-    if !suits(&gathered.pieces) || (used < bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline) {
+    let has_error = gathered.results.iter().any(|result| !result.error.is_none());
+    let may_wait = used < fetch_limits.bytes_min && !has_error && state.shard.now() < fetch_limits.deadline;
+    if may_wait || !suits(&gathered.pieces) {
         return None;
     }
     if !connection.try_pay(QuotaKey::ConsumerByteRate, used) {

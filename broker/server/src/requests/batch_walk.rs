@@ -2,8 +2,8 @@
 //! in one buffer and end in the next.
 
 use bytes::Bytes;
-use ouzel_protocol::BatchHeader;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
+use ouzel_protocol::{BatchHeader, Offset};
 use ouzel_runtime::pace;
 
 /// Bytes of a batch that are copied in one step.
@@ -29,6 +29,16 @@ impl<'a, P: AsRef<[u8]>> Walk<'a, P> {
             return parse_header(first).ok();
         }
         parse_header(&self.rest().flatten().copied().take(BATCH_HEADER_BYTES).collect::<Vec<u8>>()).ok()
+    }
+
+    /// Returns the offset after the last batch, or `None` if there are no batches.
+    pub(crate) fn end_offset(mut self) -> Option<Offset> {
+        let mut end = None;
+        while let Some(header) = self.header() {
+            end = Some(header.end_offset());
+            self.advance(header.total_bytes());
+        }
+        end
     }
 
     /// Returns the bytes from this position on, piece by piece.

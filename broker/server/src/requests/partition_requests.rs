@@ -184,8 +184,6 @@ pub(crate) struct ReadOutcome {
     pub(crate) aborted: Vec<AbortedRange>,
     /// Whether the records were read from disk.
     pub(crate) is_from_disk: bool,
-    /// Whether the records were read from the bucket.
-    pub(crate) is_from_bucket: bool,
     /// Whether the records are on their way from the bucket. There are none then.
     pub(crate) is_loading: bool,
     /// The follower at which the consumer should read instead. There are no records then.
@@ -202,7 +200,6 @@ impl ReadOutcome {
             records: Vec::new(),
             aborted: Vec::new(),
             is_from_disk: false,
-            is_from_bucket: false,
             is_loading: false,
             preferred: None,
         }

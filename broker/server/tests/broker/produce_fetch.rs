@@ -176,6 +176,25 @@ fn a_long_poll_waits_for_min_bytes_and_returns_fewer_at_its_deadline() {
 }
 
 #[test]
+fn a_consumer_with_a_backlog_never_waits_for_min_bytes() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = Client::connect(broker.addresses().native);
+    let topic = client.created("orders", 1, &[]);
+    for value in ["small", &"x".repeat(100_000), "last"] {
+        client.produced(topic, 0, &[value]);
+    }
+
+    // Either limit ends the read after the small batch, far below both the limit and the minimum.
+    for (partition_bytes_max, bytes_max) in [(50_000, 1_000_000), (1_000_000, 50_000)] {
+        let mut request = fetch_one(topic, 0, 0, 600_000, 40_000);
+        (request.partitions[0].max_bytes, request.max_bytes) = (partition_bytes_max, bytes_max);
+        assert_eq!(values(&client.fetch(&request).partitions[0].records, 0), numbered(0, &["small"]));
+    }
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
 fn a_fetch_stops_at_max_bytes_but_returns_at_least_one_batch() {
     let dir = directory();
     let broker = start(dir.path(), 2);

@@ -99,7 +99,6 @@ impl PartitionLog<'_> {
             }
             Found::Local { records, .. } => outcome.records = records,
             Found::Tiered(TieredRecords { records, aborted }) => {
-                outcome.is_from_bucket = !records.is_empty();
                 outcome.records = records;
                 if is_committed {
                     outcome.aborted = aborted;
