@@ -3,8 +3,9 @@ import struct
 
 from harness import schemas, wire
 
-# Texts for people, addresses, and values that depend on a clock.
-IGNORED = {"ErrorMessage", "Documentation", "ThrottleTimeMs", "Port", "ClusterId", "TransactionStartTimeMs", "LastTimestamp"}
+# Texts for people, addresses, and values that depend on a clock or on elections.
+IGNORED = {"ErrorMessage", "Documentation", "ThrottleTimeMs", "Port", "ClusterId", "TransactionStartTimeMs", "LastTimestamp",
+           "CoordinatorEpoch"}
 # The fields whose values each broker chooses, and the kind of each.
 IDS = {"TopicId": "topic", "ProducerId": "producer", "V3AndBelowProducerId": "producer", "MemberId": "member", "Leader": "member",
        **dict.fromkeys(["MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrMemberEpoch"], "epoch")}

@@ -91,6 +91,7 @@ def test_a_partition_describes_its_open_ranges(client, new_producer):
         return {producer: tuple(row[field] for field in fields) for producer, row in client.producers(topic).items()}
     found = described("ProducerEpoch", "LastSequence", "CurrentTxnStartOffset")
     assert found == {one.id: (0, 2, 1), two.id: (0, 0, 3)}, "two open ranges"
+    assert min(described("CoordinatorEpoch").values()) >= (0,), "Java's abortTransaction needs the coordinator's epoch"
     one.commit()
     one.wait_for("CompleteCommit")
     found = described("ProducerEpoch", "CurrentTxnStartOffset")

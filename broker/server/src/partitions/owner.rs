@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
+use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
 use ouzel_broker_core::{Partition, TierChange, TierStep};
 use ouzel_protocol::peer::write_deletion;
 use ouzel_protocol::{ErrorCode, IsolationLevel, Offset, PartitionId, SetId};
@@ -266,11 +267,13 @@ pub(crate) fn producers(
         let image = state.topics.image();
         let partition = image.partition(at.topic_id, at.partition).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let known = state.store.producers(partition.partition_id).map_err(|error| error_map::of_storage(&error))?;
+        let coordinators = image.topic_named(TRANSACTIONS_TOPIC);
         let known = known.iter().map(|(id, producer)| KnownProducer {
             id: *id,
             epoch: producer.epoch,
             last_sequence: producer.last().map(|last| last.last_sequence()),
             last_timestamp: producer.last().map_or(producer.last_used_ms, |last| last.max_timestamp),
+            coordinator_epoch: id.coordinator().and_then(|index| Some(coordinators?.partition(index)?.leader_epoch)),
             open_from: producer.open.map(|open| open.first_offset),
         });
         Ok(known.collect())

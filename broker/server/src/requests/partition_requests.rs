@@ -325,6 +325,8 @@ pub(crate) struct KnownProducer {
     pub(crate) last_sequence: Option<Sequence>,
     /// Newest timestamp of the producer's last batch, or else the time of its last marker.
     pub(crate) last_timestamp: i64,
+    /// Current epoch of the producer's transaction coordinator; `None` if the producer is not transactional.
+    pub(crate) coordinator_epoch: Option<LeaderEpoch>,
     /// First offset of the producer's ongoing transaction.
     pub(crate) open_from: Option<Offset>,
 }

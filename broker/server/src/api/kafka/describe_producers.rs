@@ -90,8 +90,9 @@ fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCod
         producer_epoch: producer.epoch.0.into(),
         last_sequence: producer.last_sequence.map_or(-1, |sequence| sequence.0.cast_signed()),
         last_timestamp: producer.last_timestamp,
-        // Numbers of transactions order the markers here, so no partition keeps this epoch.
-        coordinator_epoch: -1,
+        // Kafka reports the epoch of the last marker. Our partitions don't keep that, and the current one is what a
+        // tool needs to abort a transaction, including a producer's first.
+        coordinator_epoch: producer.coordinator_epoch.map_or(-1, |epoch| epoch.0.cast_signed()),
         current_txn_start_offset: producer.open_from.map_or(-1, |offset| offset.0.cast_signed()),
     };
     ProducersPartition {
