@@ -49,6 +49,8 @@ pub(crate) mod version {
     pub(crate) const LIST_TRANSACTIONS: i16 = 0;
     pub(crate) const CREATE_PARTITIONS: i16 = 3;
     pub(crate) const DELETE_GROUPS: i16 = 2;
+    /// Can name several members.
+    pub(crate) const LEAVE_GROUP: i16 = 5;
     pub(crate) const INCREMENTAL_ALTER_CONFIGS: i16 = 1;
     pub(crate) const OFFSET_DELETE: i16 = 0;
     pub(crate) const DESCRIBE_CLUSTER: i16 = 1;

@@ -5,8 +5,9 @@ use ouzel_protocol::kafka::{
     AlterShareGroupOffsetsResponse, ApiKey, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse,
     DeleteGroupsResponse, DeleteShareGroupOffsetsResponse, DescribeGroupsResponse, DescribeShareGroupOffsetsResponse,
     DescribeTransactionsResponse, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
-    InitProducerIdResponse, KafkaError, Message, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
-    ShareGroupDescribeResponse, ShareGroupHeartbeatResponse, TxnOffsetCommitResponse, coordinator_type,
+    InitProducerIdResponse, KafkaError, LeaveGroupResponse, Message, OffsetCommitResponse, OffsetDeleteResponse,
+    OffsetFetchResponse, ShareGroupDescribeResponse, ShareGroupHeartbeatResponse, TxnOffsetCommitResponse,
+    coordinator_type,
 };
 
 use crate::address::Address;
@@ -80,6 +81,7 @@ fn is_misdirected(api: ApiKey, response: &ControlResponse) -> Result<bool, Clien
         ApiKey::DescribeGroups => response.only(&response.decode::<DescribeGroupsResponse<'_>>()?.groups)?.error_code,
         ApiKey::DeleteGroups => response.only(&response.decode::<DeleteGroupsResponse<'_>>()?.results)?.error_code,
         ApiKey::OffsetFetch => response.only(&response.decode::<OffsetFetchResponse<'_>>()?.groups)?.error_code,
+        ApiKey::LeaveGroup => response.decode::<LeaveGroupResponse<'_>>()?.error_code,
         ApiKey::OffsetDelete => response.decode::<OffsetDeleteResponse<'_>>()?.error_code,
         ApiKey::OffsetCommit => {
             let topics = response.decode::<OffsetCommitResponse<'_>>()?.topics;

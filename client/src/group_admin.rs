@@ -7,8 +7,9 @@ use ouzel_protocol::kafka::consumer_protocol::{PROTOCOL_TYPE, assigned_partition
 use ouzel_protocol::kafka::{
     ConsumerGroup, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupMember,
     DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
-    DescribedMember, KafkaError, ListGroupsRequest, ListGroupsResponse, NamedAssignment, OffsetDeletePartition,
-    OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopic,
+    DescribedMember, KafkaError, LeaveGroupRequest, LeaveGroupResponse, LeavingMember, ListGroupsRequest,
+    ListGroupsResponse, NamedAssignment, OffsetDeletePartition, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetDeleteTopic,
 };
 use ouzel_protocol::{
     AssignedTopic, ErrorCode, GroupDescription, MemberDescription, MemberEpoch, Offset, OffsetSpec, PartitionIndex,
@@ -157,6 +158,27 @@ impl Admin {
         check_group(group, result.error_code, None)
     }
 
+    /// Removes members from a consumer group by their member ids, so that their partitions are reassigned without
+    /// waiting for their sessions to expire. A member that has already left is not an error, and one that is still
+    /// running will join again. Cancel-safe, but the members may still be removed.
+    ///
+    /// # Errors
+    /// If the user may not read the group, or no broker responded within the operation timeout.
+    pub async fn remove_members(&self, group: &str, member_ids: &[&str]) -> Result<(), ClientError> {
+        check_group_id(group)?;
+        self.cluster().retried(|| self.ask_to_remove_members(group, member_ids)).await
+    }
+
+    async fn ask_to_remove_members(&self, group: &str, member_ids: &[&str]) -> Result<(), ClientError> {
+        let members = member_ids.iter().map(|&member_id| LeavingMember { member_id, ..Default::default() });
+        let request = LeaveGroupRequest { group_id: group, members: members.collect(), ..Default::default() };
+        let response = self.cluster().ask_coordinator(group, version::LEAVE_GROUP, &request).await?;
+
+        let left: LeaveGroupResponse<'_> = response.decode()?;
+        let codes = left.members.iter().map(|member| member.error_code).chain([left.error_code]);
+        codes.filter(|code| *code != KafkaError::UNKNOWN_MEMBER_ID).try_for_each(|code| check_group(group, code, None))
+    }
+
     /// Returns the committed offsets of a group. There are none if the group does not exist. A negative number that
     /// another client has committed is left out, as in Java. Cancel-safe.
     ///
@@ -229,7 +251,10 @@ impl Admin {
     ) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
         match self.describe_group(group).await {
             Ok(described) if !described.members.is_empty() => {
-                let message = format!("it has members ({}); stop them first", described.members.len());
+                let message = format!(
+                    "it has members ({}); stop them first, or remove them if they have crashed",
+                    described.members.len()
+                );
                 let group = group.to_owned();
                 return Err(ClientError::Group { group, code: ErrorCode::NonEmptyGroup, message });
             }

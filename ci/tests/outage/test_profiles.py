@@ -17,6 +17,7 @@ COMMANDS = [
     ("produce", "orders --transactional-id shop"), ("consume", "orders --from earliest --count 1 --group billing"),
     ("transaction list", ""), ("transaction describe", "shop"), ("transaction abort", "shop"),
     ("group list", ""), ("group describe", "billing"), ("group reset-offsets", "billing --to-earliest"),
+    ("group remove-members", "billing --all"),
     ("group alter", "mail -c share.auto.offset.reset=earliest"), ("group settings", "mail"), ("consume", "orders --count 1 --queue mail"),
     ("queue create", "jobs -r 1 -p 1"), ("queue list", ""), ("queue describe", "jobs"), ("queue work", "jobs --idle-timeout 100"),
     ("queue redrive", "jobs"), ("queue delete", "jobs"),

@@ -204,8 +204,8 @@ impl ConsumerGroup {
         results
     }
 
-    /// Returns the member that a leave names. An operator may name a member of either protocol by its instance id
-    /// alone.
+    /// Returns the member that a leave names. Admin clients use this request to remove members of either protocol, by
+    /// member id or by instance id alone.
     fn leaving(&self, one: LeavingMember<'_>) -> Result<MemberId, GroupError> {
         let by_instance =
             one.instance_id.map(|id| self.instances.get(id).ok_or(GroupError::UnknownMember)).transpose()?;
@@ -213,8 +213,8 @@ impl ConsumerGroup {
             Some(member_id) if one.member_id.is_empty() || member_id.as_str() == one.member_id => Ok(member_id.clone()),
             Some(_) => Err(GroupError::FencedInstance),
             None => {
-                let (member_id, member) = self.members.get_key_value(one.member_id).ok_or(GroupError::UnknownMember)?;
-                member.subscription.classic.as_ref().map(|_| member_id.clone()).ok_or(GroupError::UnknownMember)
+                let (member_id, _) = self.members.get_key_value(one.member_id).ok_or(GroupError::UnknownMember)?;
+                Ok(member_id.clone())
             }
         }
     }

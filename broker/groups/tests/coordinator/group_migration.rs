@@ -277,7 +277,8 @@ fn members_of_the_classic_protocol_follow_its_rules() {
     assert_eq!(sync(&mut fixture, &member_id, joined.generation).unwrap().len(), 3);
     let left = fixture.leave(&[(&member_id, None), ("new", None), ("nobody", None)]);
     let outcomes: Vec<_> = left.into_iter().map(|member| member.outcome).collect();
-    assert_eq!(outcomes, [Ok(()), Err(GroupError::UnknownMember), Err(GroupError::UnknownMember)]);
+    assert_eq!(outcomes, [Ok(()), Ok(()), Err(GroupError::UnknownMember)]);
+    assert_eq!(hear(&mut fixture, &beat("new", 2)).err(), Some(GroupError::UnknownMember), "it must join again");
 }
 
 #[test]

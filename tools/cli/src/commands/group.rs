@@ -2,6 +2,7 @@
 //! effect of a reset before it is executed. The client library computes the new offsets. Runs on the CLI's main thread.
 
 pub(crate) mod args;
+mod members;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ pub(crate) fn run(command: GroupCommand, broker: &BrokerArgs, json: bool) -> Res
                 confirm.prompt(&admin, broker, json).await?.confirm(&question)?;
                 delete_offsets(&admin, &group, &topics, json).await
             }
+            GroupCommand::RemoveMembers(args) => members::remove(&admin, broker, &args, json).await,
             GroupCommand::Delete(args) => delete_all(&admin, broker, &args, json).await,
         }
     })

@@ -182,6 +182,24 @@ fn a_group_with_members_is_shown_with_them_and_neither_reset_nor_deleted() {
 }
 
 #[test]
+fn an_operator_removes_a_member_that_has_crashed() {
+    let directory = directory();
+    let broker = with_records(&directory);
+    let mut member =
+        RunningCommand::start(&words(&format!("consume orders -g billing --from earliest -b {}", broker.native)));
+    member.line();
+    kill_process(Pid::from_raw(member.pid() as i32).expect("a process"), Signal::KILL).expect("it runs");
+    member.rest();
+    let described = broker.json(&words("group describe billing"));
+    let id = described["members"][0]["member"].as_str().expect("its session has not expired");
+
+    assert_refused(&broker.run(&words("group remove-members billing nobody")), &["no member nobody"]);
+    let removed = broker.json(&["group", "remove-members", "billing", "--all"]);
+    assert_eq!(removed, json!({ "group": "billing", "removed": [id] }));
+    broker.stdout(&words("group delete billing"));
+}
+
+#[test]
 fn a_member_leaves_its_group_on_each_signal_and_when_its_reader_has_gone() {
     let directory = directory();
     let broker = with_records(&directory);

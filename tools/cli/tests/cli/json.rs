@@ -45,6 +45,7 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("group describe", &["billing"], &ask),
         of("group alter", &["billing", "-c", "consumer.session.timeout.ms=60000"], &ask),
         of("group settings", &["billing"], &ask),
+        of("group remove-members", &["billing", "--all"], &ask),
         of("group reset-offsets", &["billing", "--to-earliest"], &ask),
         of("group delete-offsets", &["billing", "--topic", "orders:0"], &ask),
         of("group delete", &["billing"], &ask),

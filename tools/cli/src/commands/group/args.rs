@@ -56,6 +56,13 @@ pub(crate) enum GroupCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
+    /// Remove members from a consumer group without waiting for their sessions to expire
+    ///
+    /// Use this for consumers that have crashed or stopped. One that is still running joins the group again.
+    #[command(after_help = "Examples:\n  \
+                            ouzel group remove-members billing worker-3\n  \
+                            ouzel group remove-members billing --all")]
+    RemoveMembers(GroupRemoveMembersArgs),
     /// Delete groups and their committed offsets
     ///
     /// A group must have no members. Its settings are kept.
@@ -95,6 +102,22 @@ pub(crate) struct GroupAlterArgs {
     /// Setting to change; an empty value restores the default (can be repeated)
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair, required = true)]
     pub(crate) configs: Vec<(String, String)>,
+}
+
+/// `ouzel group remove-members`.
+#[derive(Debug, Args)]
+pub(crate) struct GroupRemoveMembersArgs {
+    /// Group name
+    #[arg(value_name = "GROUP")]
+    pub(crate) group: String,
+    /// Member ids, or the instance ids of static members
+    #[arg(value_name = "MEMBER", required_unless_present = "all", conflicts_with = "all")]
+    pub(crate) members: Vec<String>,
+    /// Remove every member
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }
 
 /// `ouzel group delete`.
