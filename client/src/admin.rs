@@ -162,7 +162,7 @@ impl Admin {
         }
     }
 
-    /// Sets the number of replicas of a topic's partitions. An even factor is rounded up. Returns once the change is
+    /// Sets the replication factor of a topic. An even factor keeps one extra replica. Returns once the change is
     /// committed. The partitions then move in the background, and keep serving.
     ///
     /// # Errors

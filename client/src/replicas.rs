@@ -13,7 +13,8 @@ use crate::error::ClientError;
 /// The nodes that store one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replicas {
-    /// All of them, the preferred leader first.
+    /// All of them, with the preferred leader first. Unlike the list that Kafka's clients see, this includes the extra
+    /// replica of an even replication factor.
     pub nodes: Vec<NodeId>,
     /// Those that run and keep up with the leader.
     pub in_sync: Vec<NodeId>,

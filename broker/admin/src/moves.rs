@@ -176,7 +176,7 @@ fn plan_balance(view: &View, usage: &Usage, dry_run: bool) -> (api::BalancePlan,
         count: plan.len(),
         moves: plan.iter().take(ADMIN_ROW_COUNT_MAX).map(explained).collect(),
         under_way: image.move_count(),
-        pinned: image.partitions().filter(|(.., partition)| partition.is_pinned).count(),
+        pinned: image.partitions().filter(|(.., partition)| partition.is_pinned()).count(),
         traffic: before.iter().flatten().map(of_node).collect(),
         traffic_blocker: before.err().map(|blocker| blocker.to_string()),
     };

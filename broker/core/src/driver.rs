@@ -142,7 +142,7 @@ impl DriverInput<'_> {
         let leaves = |node: &NodeId| image.traits(*node).departure.is_some();
         let is_pointless = |(id, moving): &(PartitionId, &Move)| match moving.cause {
             _ if moving.nodes.iter().any(leaves) => true,
-            Cause::Reassignment => false,
+            cause if cause.is_requested() => false,
             cause if cause.is_balancing() && image.replicas(self.partition(*id)).iter().any(leaves) => true,
             Cause::Racks if image.replicas(self.partition(*id)).iter().any(leaves) => true,
             Cause::Drain if !image.replicas(self.partition(*id)).iter().any(leaves) => true,

@@ -30,7 +30,8 @@ pub enum MetadataError {
     InvalidPartitions { got: u32, min: u32, max: u32 },
     #[error(
         "replication factor {got} is not possible: the cluster has {nodes} node(s); a factor of 2 or 3 needs three \
-         nodes, 4 or 5 needs five, and 5 is the maximum"
+         nodes, 4 or 5 needs five, and 5 is the maximum, because writes are committed by a majority, and with only two \
+         replicas, restarting either node would stop the partition"
     )]
     InvalidReplicationFactor { got: u16, nodes: usize },
     #[error("invalid replica assignment {nodes:?}: {detail}")]

@@ -16,6 +16,7 @@ mod cluster_tests;
 mod command;
 mod configured_groups;
 mod counts;
+mod declared;
 mod disposition;
 mod entry;
 mod factor;
@@ -27,6 +28,7 @@ mod moves;
 mod node_registry;
 mod node_traits;
 mod owner_id;
+mod pin;
 mod placement;
 mod propose;
 mod record;
@@ -64,12 +66,14 @@ use crate::topic_config::{ConfigWarning, TopicConfig};
 pub use batch_limits::{BatchLimits, LargestBatch};
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
+pub use declared::DeclaredReplicas;
 pub use disposition::ReplicaDisposition;
 pub use entry::{decode_entry, encode_entry};
-pub use factor::NodesDue;
+pub use factor::{NodesDue, replica_count};
 pub use moves::{Cause, Move, MoveRecord, Phase, ReplicaAssignment};
 pub use node_traits::{Decommission, NodeTraits};
 pub use owner_id::OwnerId;
+pub use pin::Pin;
 pub use record::{Placement, Record, ShardMove};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
@@ -133,7 +137,7 @@ pub struct Topic {
     pub topic_id: TopicId,
     /// Name, unique among existing topics.
     pub name: String,
-    /// The copies of new partitions. Those of the others are moved to this number, unless they are pinned.
+    /// The replication factor as it was declared, from 1 to 5. Unpinned partitions get its [`replica_count`].
     pub replication_factor: u16,
     /// Set if nobody has named the factor. It then rises when the cluster grows.
     pub has_default_factor: bool,
@@ -159,14 +163,21 @@ pub struct Partition {
     pub ownership_epoch: u32,
     /// The replica set; `None` if the leader has the only replica.
     pub set: Option<SetId>,
-    /// Set if somebody has chosen its nodes. Only a drain moves it then.
-    pub is_pinned: bool,
+    /// Whether a client has chosen its nodes.
+    pub pin: Pin,
+}
+
+impl Partition {
+    /// Returns whether a client has chosen the partition's nodes, so that only a drain or a reassignment moves it.
+    pub fn is_pinned(&self) -> bool {
+        self.pin != Pin::Unpinned
+    }
 }
 
 impl Topic {
     /// Returns a warning for each setting of the topic that ouzel does not obey as written.
     pub fn warnings(&self) -> Vec<ConfigWarning> {
-        self.config.warnings(self.replication_factor)
+        self.config.warnings(replica_count(self.replication_factor))
     }
 
     fn partition_ids(&self) -> impl Iterator<Item = PartitionId> {

@@ -200,7 +200,7 @@ impl<'a> Planner<'a> {
                 nodes: Vec::new(),
                 replicas_wanted: self.image.replicas_wanted(topic, partition),
                 is_moving: target.is_some(),
-                is_pinned: partition.is_pinned,
+                is_pinned: partition.is_pinned(),
                 is_internal: topic.is_internal(),
                 cause: Cause::Balance,
             };

@@ -87,7 +87,7 @@ fn every_node_describes_the_whole_cluster() {
     let creatable = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
     assert_eq!(create(creatable.clone(), true), (KafkaError::NONE, 3));
     let assignments = [CreatableAssignment { partition_index: 0, broker_ids: [1, 2].into() }].into();
-    assert_eq!(create(CreatableTopic { assignments, ..creatable }, true), (KafkaError::NONE, 3));
+    assert_eq!(create(CreatableTopic { assignments, ..creatable }, true), (KafkaError::NONE, 2));
     let topic = nodes.create("t", 6, &[]);
     let expected = [0, 1, 2].map(|node| format!("{node} {} rack-{node}", support::kafka::address(nodes.broker(node))));
     for mut kafka in (0..3).map(|node| nodes.kafka(node)) {

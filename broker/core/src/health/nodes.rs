@@ -9,6 +9,7 @@ use ouzel_protocol::{NodeId, ShardIndex};
 
 use super::sets::Sets;
 use super::{Findings, Survey, named};
+use crate::ClusterKey;
 
 /// The share of a disk below which its free space gets a warning.
 const FREE_PERCENT_MIN: u128 = 10;
@@ -34,8 +35,28 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
     if let Some(due) = due.max() {
         let what = format!("the cluster is still forming: {} of {due} nodes have joined", nodes.len());
         findings.problem(what, "start the other nodes in the --join list");
+    } else if nodes.len() == 2 {
+        warn_of_two_nodes(survey, findings);
     }
     nodes
+}
+
+/// Explains that a second node adds capacity but no fault tolerance, which surprises people who come from Kafka.
+fn warn_of_two_nodes(survey: Survey<'_>, findings: &mut Findings) {
+    let what = "a cluster of two nodes cannot survive the loss of either one, because it does not replicate records";
+    findings.warning(
+        what.to_owned(),
+        "add a third node; topics with the default replication factor then get three replicas",
+    );
+
+    let factor = survey.image.setting(ClusterKey::ReplicationFactor);
+    if factor > 1 {
+        let what = format!("default.replication.factor is {factor}, which two nodes cannot provide");
+        findings.warning(
+            what,
+            "add nodes or remove the setting; until then, new topics must ask for a replication factor of 1",
+        );
+    }
 }
 
 /// Explains why a node has not reported. Returns its state.

@@ -23,10 +23,17 @@ struct Cluster {
 
 impl Cluster {
     fn whole(count: u32) -> Self {
+        Self::in_racks(&vec![None; count as usize])
+    }
+
+    fn in_racks(racks: &[Option<&str>]) -> Self {
         let mut image = MetadataImage::new();
-        let linked: BTreeSet<_> = (0..count).map(NodeId).collect();
-        linked.iter().for_each(|node| join(&mut image, *node));
+        let linked: BTreeSet<_> = (0..racks.len() as u32).map(NodeId).collect();
+        linked.iter().zip(racks).for_each(|(node, rack)| join(&mut image, *node, *rack));
         for (name, replication_factor) in [("three", 3), ("one", 1)] {
+            if usize::from(replication_factor) > racks.len() {
+                continue;
+            }
             let topic_id = TopicId(u128::from(replication_factor) + 8);
             let name = name.to_owned();
             let configs = Vec::new();
@@ -90,12 +97,12 @@ impl Cluster {
     }
 }
 
-fn join(image: &mut MetadataImage, node: NodeId) {
+fn join(image: &mut MetadataImage, node: NodeId, rack: Option<&str>) {
     let listener = "peer".to_owned();
     let host = Some(format!("h{node}"));
     let endpoints =
         vec![Endpoint { listener, protocol: ListenerProtocol::Peer, host, port: 9492, shard_ports: vec![9492, 9493] }];
-    let registration = Registration { directory_id: DirectoryId(7), rack: None, endpoints };
+    let registration = Registration { directory_id: DirectoryId(7), rack: rack.map(str::to_owned), endpoints };
     run(image, Command::RegisterNode { node, registration, replaces: None, may_lose: false });
     run(image, Command::NodeStarted { node, incarnation: Incarnation(1), shards: 2 });
 }
@@ -226,4 +233,17 @@ fn a_cut_link_is_told_from_a_node_that_is_down() {
 #[test]
 fn a_long_list_is_cut() {
     assert_eq!(named(0..12).unwrap(), "0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 2 more");
+}
+
+#[test]
+fn a_rack_with_most_replicas_and_a_cluster_of_two_nodes_get_a_warning() {
+    const CROWDED: &str = "rack a holds a majority of the replicas of partitions in: three";
+    const PAIR: &str = "cannot survive the loss of either";
+    for (racks, expected) in [("aab", &[CROWDED][..]), ("abc", &[]), ("aabc", &[]), ("aaa", &[]), ("ab", &[PAIR])] {
+        let names: Vec<_> = (0..racks.len()).map(|node| Some(&racks[node..=node])).collect();
+        let health = Cluster::in_racks(&names).asked_at(NodeId(0));
+        let is_shown = |words: &&str| health.warnings.iter().any(|warning| warning.what.contains(words));
+        assert_eq!(Vec::from_iter([CROWDED, PAIR].into_iter().filter(is_shown)), expected, "{racks}");
+        assert!(health.is_healthy());
+    }
 }

@@ -1,6 +1,6 @@
 //! The findings about topics.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::native::TopicHealth;
 use ouzel_protocol::peer::Fault;
@@ -8,6 +8,7 @@ use ouzel_protocol::{NodeId, PartitionId};
 
 use super::sets::Sets;
 use super::{Findings, Survey, named};
+use crate::metadata::replica_count;
 use crate::{MetadataImage, Partition, Topic};
 
 /// A state of partitions that is a problem.
@@ -60,7 +61,39 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
         let advice = "each partition goes offline when its node is down, and is lost if that node's disk fails";
         findings.warning(format!("topics with one replica: {names}"), advice);
     }
+    warn_of_crowded_racks(survey.image, findings);
     topics
+}
+
+/// Warns about the topics that would go offline together with a single rack. A cluster whose nodes are all in one rack
+/// does not try to survive that.
+fn warn_of_crowded_racks(image: &MetadataImage, findings: &mut Findings) {
+    let racks: BTreeSet<_> = image.members().values().map(|member| &member.registration.rack).collect();
+    if racks.len() < 2 {
+        return;
+    }
+
+    let crowded: BTreeMap<_, _> =
+        image.sets().filter_map(|(id, set)| Some((id, majority_rack(image, &set.nodes)?))).collect();
+    let mut by_rack = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for (topic, _, partition) in image.partitions() {
+        if let Some(rack) = partition.set.and_then(|id| crowded.get(&id)) {
+            by_rack.entry(rack).or_default().insert(&topic.name);
+        }
+    }
+
+    for (rack, topics) in by_rack {
+        let names = named(topics).unwrap_or_default();
+        let advice = "those partitions go offline if the rack fails; to survive that, spread their replicas over at \
+                      least three racks";
+        findings.warning(format!("rack {rack} holds a majority of the replicas of partitions in: {names}"), advice);
+    }
+}
+
+/// Returns the rack that has more than half of these nodes.
+fn majority_rack<'a>(image: &'a MetadataImage, nodes: &[NodeId]) -> Option<&'a str> {
+    let node = nodes.iter().find(|node| image.rack_mates(**node, nodes) > nodes.len() / 2)?;
+    image.members()[node].registration.rack.as_deref()
 }
 
 /// The facts that decide on the state of a partition.
@@ -95,9 +128,9 @@ impl<'a> Facts<'a> {
         let count =
             |holds: &dyn Fn(&Partition) -> bool| topic.partitions.iter().filter(|one| holds(one)).count() as u32;
         // A reassignment can give one partition fewer replicas than its topic has. The weakest one counts.
-        let replicas = |partition: &Partition| match partition.is_pinned {
+        let replicas = |partition: &Partition| match partition.is_pinned() {
             true => self.image.replicas_wanted(topic, partition) as u16,
-            false => topic.replication_factor,
+            false => replica_count(topic.replication_factor),
         };
         TopicHealth {
             name: topic.name.clone(),

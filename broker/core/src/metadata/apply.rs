@@ -324,20 +324,12 @@ impl MetadataImage {
         }
         let mut partitions = Vec::with_capacity(placements.len());
         for (placement, next_partition_id) in placements.iter().zip(self.next_partition_id..) {
-            let Placement { partition_id, shard, leader, set, is_pinned } = *placement;
+            let Placement { partition_id, shard, leader, set, pin } = *placement;
             let is_placed = self.has_shard(leader, shard) && self.admits(set, leader, shard);
             if partition_id.0 != next_partition_id || !is_placed || next_partition_id >= limits::PARTITION_ID_MAX {
                 return Err(self.does_not_fit(format!("partition {partition_id} cannot be placed on shard {shard}")));
             }
-            partitions.push(Partition {
-                partition_id,
-                shard,
-                leader,
-                leader_epoch,
-                ownership_epoch: 0,
-                set,
-                is_pinned,
-            });
+            partitions.push(Partition { partition_id, shard, leader, leader_epoch, ownership_epoch: 0, set, pin });
         }
         Ok(partitions)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex};
 
-use super::{MetadataImage, Placement, Record, ReplicaSet, Topic, placement};
+use super::{MetadataImage, Pin, Placement, Record, ReplicaSet, Topic, placement};
 use crate::error::MetadataError;
 use crate::limits;
 
@@ -46,8 +46,8 @@ impl MetadataImage {
         } else if nodes.iter().collect::<BTreeSet<_>>().len() < nodes.len() {
             "a broker appears more than once".to_owned()
         } else if !matches!(nodes.len(), 1 | 3 | 5) {
-            "a partition needs 1, 3 or 5 replicas, because writes are committed by a majority; a list of 2 or 4 is \
-             rounded up, which needs one more node in the cluster"
+            "a partition can have 1 to 5 replicas, and a list of 2 or 4 needs one more node in the cluster, because \
+             writes are committed by a majority"
                 .to_owned()
         } else {
             return Ok(());
@@ -59,16 +59,18 @@ impl MetadataImage {
     pub(super) fn place_assigned(
         &self,
         topic: Option<&Topic>,
-        replicas: &[Vec<NodeId>],
+        named: &[Vec<NodeId>],
+        down: &BTreeSet<NodeId>,
     ) -> Result<Vec<Placement>, MetadataError> {
-        for nodes in replicas {
-            self.check_new_assignment(nodes)?;
-            if nodes.len() != replicas[0].len() {
+        let replicas = self.rounded_up(named, down);
+        replicas.iter().try_for_each(|nodes| self.check_new_assignment(nodes))?;
+        for nodes in named {
+            if nodes.len() != named[0].len() {
                 return Err(refusal(
                     nodes,
                     format!(
                         "all partitions need the same number of replicas, and the first partition has {}",
-                        replicas[0].len()
+                        named[0].len()
                     ),
                 ));
             }
@@ -78,15 +80,33 @@ impl MetadataImage {
         let place = |(id, (nodes, slot)): (u64, Place<'_>)| {
             let set = known.get(&(nodes, slot)).copied();
             let (leader, slot) = if set.is_some() { (None, 0) } else { (Some(nodes[0]), slot) };
-            Placement { partition_id: PartitionId(id), shard: ShardIndex(slot), leader, set, is_pinned: true }
+            Placement {
+                partition_id: PartitionId(id),
+                shard: ShardIndex(slot),
+                leader,
+                set,
+                pin: Pin::for_count(named[0].len()),
+            }
         };
-        Ok((self.next_partition_id..).zip(self.places(topic, replicas)).map(place).collect())
+        Ok((self.next_partition_id..).zip(self.places(topic, &replicas)).map(place).collect())
     }
 
     /// Returns the sets that the next partitions lack for these nodes.
-    pub(super) fn sets_of_assigned(&self, topic: Option<&Topic>, replicas: &[Vec<NodeId>]) -> Option<Record> {
+    pub(super) fn sets_of_assigned(
+        &self,
+        topic: Option<&Topic>,
+        named: &[Vec<NodeId>],
+        down: &BTreeSet<NodeId>,
+    ) -> Option<Record> {
+        let replicas = self.rounded_up(named, down);
         replicas.iter().try_for_each(|nodes| self.check_assignment(nodes)).ok()?;
-        self.found(self.places(topic, replicas))
+        self.found(self.places(topic, &replicas))
+    }
+
+    fn rounded_up(&self, named: &[Vec<NodeId>], down: &BTreeSet<NodeId>) -> Vec<Vec<NodeId>> {
+        let mut replicas = named.to_vec();
+        replicas.iter_mut().for_each(|nodes| self.round_up_assignment(nodes, &[], down));
+        replicas
     }
 
     /// Gives the next partitions of a topic their slots.

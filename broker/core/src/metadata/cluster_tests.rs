@@ -1,6 +1,7 @@
 //! The metadata of a cluster: members, the placement of replica sets, and their bytes.
 
 mod batch_limits;
+mod declared;
 mod placement;
 mod settings;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ouzel_protocol::TopicId;
 
-use super::{MetadataImage, Partition, Topic, internal};
+use super::{MetadataImage, Partition, Pin, Topic, internal};
 use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::limits::{REPLICATION_FACTOR_DEFAULT, REPLICATION_FACTOR_MAX};
@@ -20,6 +20,12 @@ pub struct NodesDue {
     pub waits_for_all: bool,
 }
 
+/// Returns the number of replicas that ouzel keeps for a replication factor. An even factor gets one extra replica,
+/// because a majority of two or four survives no more failures than a majority of one or three.
+pub const fn replica_count(factor: u16) -> u16 {
+    factor | 1
+}
+
 impl MetadataImage {
     /// Returns the replication factor that a new topic requests if it does not name one.
     pub fn replication_factor_default(&self) -> u16 {
@@ -29,20 +35,19 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the replication factor of a new topic; 0 requests the default. An even factor is rounded up, because a
-    /// majority of two or four replicas survives no more failures than one replica fewer.
+    /// Returns the replication factor of a new topic, where 0 requests the default. Fails if the cluster has too few
+    /// nodes for its [`replica_count`].
     pub fn replication_factor(&self, topic: &str, requested: u16) -> Result<u16, MetadataError> {
         let factor = match requested {
             0 if internal::is_internal(topic) => automatic(self.staying().count()),
             0 => self.replication_factor_default(),
             named => named,
         };
-        match factor {
-            1 => Ok(1),
-            2 | 3 if self.staying().count() >= 3 => Ok(3),
-            4..=REPLICATION_FACTOR_MAX if self.staying().count() >= 5 => Ok(REPLICATION_FACTOR_MAX),
-            got => Err(MetadataError::InvalidReplicationFactor { got, nodes: self.staying().count().max(1) }),
+        let nodes = self.staying().count().max(1);
+        if factor > REPLICATION_FACTOR_MAX || usize::from(replica_count(factor)) > nodes {
+            return Err(MetadataError::InvalidReplicationFactor { got: factor, nodes });
         }
+        Ok(factor)
     }
 
     /// Returns whether a new topic with this requested factor gains replicas when the cluster grows.
@@ -53,32 +58,32 @@ impl MetadataImage {
 
     /// Returns the number of replicas that a partition should have.
     pub fn replicas_wanted(&self, topic: &Topic, partition: &Partition) -> usize {
-        if partition.is_pinned {
+        if partition.is_pinned() {
             let target = self.move_of(partition.partition_id).map(|moving| &moving.nodes[..]);
             return target.unwrap_or_else(|| self.replicas(partition)).len();
         }
         let is_growing = topic.has_default_factor && topic.replication_factor == 1;
-        usize::from(if is_growing { automatic(self.staying().take(3).count()) } else { topic.replication_factor })
+        let factor = if is_growing { automatic(self.staying().take(3).count()) } else { topic.replication_factor };
+        replica_count(factor).into()
     }
 
     /// Names the factor of a topic. That ends the moves and the pins of its partitions, which have an older wish.
     pub(super) fn apply_factor(&mut self, topic_id: TopicId, factor: u16) -> Result<(), MetadataError> {
-        if self.topic(topic_id).is_none() || !matches!(factor, 1 | 3 | 5) {
+        if self.topic(topic_id).is_none() || !(1..=REPLICATION_FACTOR_MAX).contains(&factor) {
             return Err(self.does_not_fit(format!("topic {topic_id} cannot have replication factor {factor}")));
         }
         let topic = Arc::make_mut(self.topics.get_mut(&topic_id).expect("it was found"));
         (topic.replication_factor, topic.has_default_factor) = (factor, false);
-        topic.partitions.iter_mut().for_each(|partition| partition.is_pinned = false);
+        topic.partitions.iter_mut().for_each(|partition| partition.pin = Pin::Unpinned);
         for id in topic.partitions.iter().map(|partition| partition.partition_id).collect::<Vec<_>>() {
-            if self.move_of(id).is_some_and(|moving| moving.nodes.len() != usize::from(factor)) {
+            if self.move_of(id).is_some_and(|moving| moving.nodes.len() != usize::from(replica_count(factor))) {
                 self.moves.remove(id);
             }
         }
         Ok(())
     }
 
-    /// Returns the number of nodes that must have joined before this topic is created; `None` if it need not wait. An
-    /// internal topic always waits for three, as in Kafka.
+    /// Returns the number of nodes that must have joined before this topic is created; `None` if it need not wait.
     pub fn nodes_awaited(&self, topic: &str, requested: u16, due: NodesDue) -> Option<usize> {
         if self.members.is_empty() {
             return None;
@@ -87,14 +92,17 @@ impl MetadataImage {
             return Some(due.count);
         }
         let factor = match (requested, self.setting(ClusterKey::ReplicationFactor) as u16) {
-            (0, _) if internal::is_internal(topic) => REPLICATION_FACTOR_DEFAULT,
-            (0, 0) => automatic(due.count),
+            _ if self.is_default_factor(topic, requested) => automatic(due.count),
+            // No third node is expected, so explain why this default cannot work instead of waiting forever.
+            (0, 2..) if self.members.len() == 2 && due.count <= 2 => return None,
             (0, configured) => configured,
             // A factor that the nodes due cannot give is refused at once.
-            (named, _) if named > 5 || usize::from(named | 1) > due.count => return None,
+            (named, _) if named > REPLICATION_FACTOR_MAX || usize::from(replica_count(named)) > due.count => {
+                return None;
+            }
             (named, _) => named,
         };
-        Some(usize::from(factor | 1)).filter(|needed| self.members.len() < *needed)
+        Some(usize::from(replica_count(factor))).filter(|needed| self.members.len() < *needed)
     }
 }
 

@@ -58,6 +58,9 @@ pub enum Phase {
 pub enum Cause {
     /// Somebody has named the nodes.
     Reassignment,
+    /// Somebody has named two or four nodes, and the cluster has added the last one.
+    #[strum(to_string = "reassignment")]
+    RoundedReassignment,
     /// The partition has another number of replicas than its topic.
     Factor,
     /// A node of the partition leaves.
@@ -120,6 +123,11 @@ impl Moves {
 }
 
 impl Cause {
+    /// Returns whether a client has asked for the move.
+    pub fn is_requested(self) -> bool {
+        matches!(self, Self::Reassignment | Self::RoundedReassignment)
+    }
+
     /// Returns whether the move only evens out a load.
     pub fn is_balancing(self) -> bool {
         matches!(self, Self::Balance | Self::Disks | Self::Cores { .. })
@@ -180,6 +188,7 @@ choices! {
         5: Balance;
         6: Disks;
         7: Cores { slot };
+        8: RoundedReassignment;
     }
 
     impl MoveRecord {

@@ -92,7 +92,7 @@ impl MetadataImage {
 
     /// Returns how many of `others` are in the rack of a member.
     pub(crate) fn rack_mates(&self, node: NodeId, others: &[NodeId]) -> usize {
-        let rack = |node: NodeId| self.members[&node].registration.rack.as_deref();
+        let rack = |node: NodeId| self.members.get(&node)?.registration.rack.as_deref();
         others.iter().filter(|other| rack(node).is_some() && rack(**other) == rack(node)).count()
     }
 

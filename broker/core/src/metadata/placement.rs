@@ -9,7 +9,7 @@ use ouzel_protocol::{NodeId, PartitionId, SetId, ShardIndex, TopicId};
 use super::internal::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use super::record::{Placement, ShardMove};
 use super::sets::Groups;
-use super::{MetadataImage, Topic};
+use super::{MetadataImage, Pin, Topic};
 use crate::balance::{Loads, Placer, ShardCounts};
 
 /// Places `count` new partitions of a topic, with one replica each.
@@ -28,7 +28,7 @@ pub(super) fn place(
         shard: ShardIndex(slot),
         leader: Some(nodes[0]),
         set: None,
-        is_pinned: false,
+        pin: Pin::Unpinned,
     };
     (image.next_partition_id().0..).map(PartitionId).zip(choose(image, topic, count, &groups)).map(place).collect()
 }
@@ -51,7 +51,7 @@ pub(super) fn place_in_sets(
     let place = |(partition_id, assignment): (_, (Vec<NodeId>, u16))| {
         let (size, id) = alike.get_mut(&assignment).into_iter().flatten().min().expect("each node leads in each slot");
         *size += 1;
-        Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(*id), is_pinned: false }
+        Placement { partition_id, shard: ShardIndex(0), leader: None, set: Some(*id), pin: Pin::Unpinned }
     };
     let groups: Vec<_> = groups.groups.iter().cloned().collect();
     (image.next_partition_id().0..).map(PartitionId).zip(choose(image, topic, count, &groups)).map(place).collect()

@@ -10,7 +10,7 @@ use ouzel_protocol::{FeatureLevel, Incarnation, NodeId, PartitionId, ReplicaId, 
 use super::cluster::{Member, Registration};
 use super::record::{Placement, Record, ShardMove};
 use super::sets::Groups;
-use super::{Command, MetadataImage, Topic, internal, placement};
+use super::{Command, MetadataImage, Topic, internal, placement, replica_count};
 use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
 use crate::limits;
@@ -18,11 +18,11 @@ use crate::topic_config::TopicConfig;
 
 /// The way in which new partitions get their nodes.
 #[derive(Clone, Copy)]
-enum Choice<'a> {
-    /// The cluster chooses, and avoids these nodes because they are down.
-    Avoiding(&'a BTreeSet<NodeId>),
-    /// The caller has named the nodes of each partition.
-    Assigned(&'a [Vec<NodeId>]),
+struct Choice<'a> {
+    /// The nodes of each partition, if the caller has named them.
+    named: Option<&'a [Vec<NodeId>]>,
+    /// The nodes that the cluster avoids wherever it has the choice.
+    down: &'a BTreeSet<NodeId>,
 }
 
 impl MetadataImage {
@@ -45,18 +45,18 @@ impl MetadataImage {
 
     /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
-        let size = match command {
+        let factor = match command {
             Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
             }
             Command::CreateAssigned { name, replicas, .. } | Command::AddAssigned { name, replicas, .. } => {
-                return self.sets_of_assigned(self.topic_named(name).map(|topic| &**topic), replicas);
+                return self.sets_of_assigned(self.topic_named(name).map(|topic| &**topic), replicas, down);
             }
             Command::BeginMoves { seen, partitions } => return self.sets_for(*seen, partitions),
             _ => return None,
         };
-        Groups::of(self, size.ok().filter(|size| *size > 1)?.into(), down).missing()
+        Groups::of(self, replica_count(factor.ok().filter(|factor| *factor > 1)?).into(), down).missing()
     }
 
     /// Checks that the feature level of the cluster has a command.
@@ -79,14 +79,14 @@ impl MetadataImage {
             }
             Command::CreateTopic { name, topic_id, partitions, replication_factor, configs, holder } => {
                 let counts = (partitions, replication_factor);
-                self.propose_create(name, topic_id, holder, counts, &configs, Choice::Avoiding(down))
+                self.propose_create(name, topic_id, holder, counts, &configs, Choice { named: None, down })
             }
             Command::CreateAssigned { name, topic_id, replicas, configs, holder } => {
                 let counts = (replicas.len() as u32, replicas.first().map_or(1, Vec::len) as u16);
-                self.propose_create(name, topic_id, holder, counts, &configs, Choice::Assigned(&replicas))
+                self.propose_create(name, topic_id, holder, counts, &configs, Choice { named: Some(&replicas), down })
             }
             Command::AddAssigned { name, partitions, replicas } => {
-                self.propose_alter(&name, Some(partitions), &[], Choice::Assigned(&replicas))
+                self.propose_alter(&name, Some(partitions), &[], Choice { named: Some(&replicas), down })
             }
             Command::DeleteTopic { name } => Ok(Record::TopicDeleted { topic_id: self.existing(&name)?.topic_id }),
             Command::DeleteTopicById { topic_id } => match self.topic(topic_id) {
@@ -94,7 +94,7 @@ impl MetadataImage {
                 None => Err(MetadataError::UnknownTopicId { topic_id }),
             },
             Command::AlterTopic { name, partitions, configs } => {
-                self.propose_alter(&name, partitions, &configs, Choice::Avoiding(down))
+                self.propose_alter(&name, partitions, &configs, Choice { named: None, down })
             }
             Command::AlterCluster { configs } => {
                 check_config_count(configs.len())?;
@@ -230,10 +230,7 @@ impl MetadataImage {
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
         }
-        let factor = match choice {
-            Choice::Avoiding(_) => self.replication_factor(&name, requested)?,
-            Choice::Assigned(_) => requested,
-        };
+        let factor = if choice.named.is_some() { requested } else { self.replication_factor(&name, requested)? };
         let count = match partitions {
             0 => self.setting(ClusterKey::Partitions) as u32,
             requested => requested,
@@ -263,8 +260,8 @@ impl MetadataImage {
         let added = match partitions {
             None => Vec::new(),
             Some(requested) => {
-                let replicas = self.replication_factor(name, topic.replication_factor)?;
-                self.place_partitions(Some(topic), &topic.holder, replicas, requested, choice)?
+                let factor = self.replication_factor(name, topic.replication_factor)?;
+                self.place_partitions(Some(topic), &topic.holder, factor, requested, choice)?
             }
         };
         let leader_epoch = self.first_leader_epoch;
@@ -283,7 +280,7 @@ impl MetadataImage {
         &self,
         topic: Option<&Topic>,
         holder: &Holder,
-        replicas: u16,
+        factor: u16,
         requested: u32,
         choice: Choice<'_>,
     ) -> Result<Vec<Placement>, MetadataError> {
@@ -301,18 +298,18 @@ impl MetadataImage {
                 limit: limits::PARTITION_ID_MAX as usize,
             });
         }
-        let down = match choice {
-            Choice::Avoiding(down) => down,
-            Choice::Assigned(lists) if lists.len() == missing as usize => return self.place_assigned(topic, lists),
-            Choice::Assigned(lists) => {
-                let fitting = present + lists.len() as u32;
+        let Choice { named, down } = choice;
+        if let Some(lists) = named {
+            let fitting = present + lists.len() as u32;
+            if requested != fitting {
                 return Err(MetadataError::InvalidPartitions { got: requested, min: fitting, max: fitting });
             }
-        };
+            return self.place_assigned(topic, lists, down);
+        }
         if self.nodes.keys().all(|node| down.contains(node) || self.traits(*node).departure.is_some()) {
             return Err(MetadataError::NoNode);
         }
-        Ok(match replicas {
+        Ok(match replica_count(factor) {
             1 => placement::place(self, topic, missing, down),
             size => placement::place_in_sets(self, topic, missing, &Groups::of(self, size.into(), down)),
         })

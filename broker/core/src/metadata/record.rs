@@ -14,7 +14,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
 use super::owner_id::OwnerId;
-use super::{MoveRecord, NodeTraits, Tier, level};
+use super::{MoveRecord, NodeTraits, Pin, Tier, level};
 use crate::access::AccessChange;
 use crate::cluster_settings::ClusterSettings;
 use crate::error::{MetadataError, malformed};
@@ -109,7 +109,7 @@ pub struct Placement {
     pub shard: ShardIndex,
     pub leader: Option<NodeId>,
     pub set: Option<SetId>,
-    pub is_pinned: bool,
+    pub pin: Pin,
 }
 
 /// A move of a partition to another shard.
@@ -147,7 +147,7 @@ choices! {
 }
 
 structures! {
-    impl Placement, list PLACEMENT_COUNT_MAX { partition_id, shard, leader, set, is_pinned }
+    impl Placement, list PLACEMENT_COUNT_MAX { partition_id, shard, leader, set, pin }
     impl ShardMove, list SHARD_MOVE_COUNT_MAX { partition_id, shard }
 }
 
@@ -244,7 +244,7 @@ mod tests {
             shard: ShardIndex(1),
             leader: Some(NodeId(3)),
             set: None,
-            is_pinned: false,
+            pin: Pin::Unpinned,
         };
         let config = TopicConfig::from_entries([("segment.bytes", "1048576")]).expect("legal");
         let settings = GroupSettings::unset().changed([("ouzel.share.order", Some("key"))]).expect("legal");
@@ -267,7 +267,7 @@ mod tests {
                     leader_epoch: LeaderEpoch(6),
                     partitions: vec![
                         placement,
-                        Placement { leader: None, set: Some(SetId(7)), is_pinned: true, ..placement },
+                        Placement { leader: None, set: Some(SetId(7)), pin: Pin::Exact, ..placement },
                     ],
                     holder: Holder::named("h"),
                 },
@@ -340,7 +340,7 @@ mod tests {
         // A partition has either a leader or a replica set.
         for (leader, set) in [(Some(NodeId(0)), None), (None, Some(SetId(1)))] {
             let placement =
-                Placement { partition_id: PartitionId(0), shard: ShardIndex(0), leader, set, is_pinned: true };
+                Placement { partition_id: PartitionId(0), shard: ShardIndex(0), leader, set, pin: Pin::Exact };
             let record = Record::TopicCreated {
                 topic_id: TopicId(1),
                 name: "x".repeat(249),

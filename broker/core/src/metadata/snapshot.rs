@@ -72,7 +72,7 @@ structures! {
         topic_id, name, replication_factor, has_default_factor, holder, config, partitions
     }
     impl Partition, list PLACEMENT_COUNT_MAX {
-        partition_id, shard, leader, set, is_pinned, leader_epoch, ownership_epoch
+        partition_id, shard, leader, set, pin, leader_epoch, ownership_epoch
     }
 }
 

@@ -8,7 +8,7 @@ use ouzel_protocol::{
     ReplicaId, SetId, ShardIndex,
 };
 
-use super::{Member, MetadataImage, NodeState, Partition, Registration, ReplicaSet, TierStep};
+use super::{Member, MetadataImage, NodeState, Partition, Pin, Registration, ReplicaSet, TierStep};
 use crate::limits::{
     FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX, PARTITION_ID_MAX, RESTORE_INCARNATION_COUNT, RESTORE_TERM_COUNT,
 };
@@ -89,7 +89,7 @@ impl MetadataImage {
                 let leader_epoch = raised(partition.leader_epoch, LEADER_EPOCH_MAX);
                 let shard = ShardIndex(if survivors.len() > 1 { self.slot(partition) } else { 0 });
                 let leader = Some(assignment(partition.partition_id));
-                *partition = Partition { shard, leader, leader_epoch, set: None, is_pinned: false, ..*partition };
+                *partition = Partition { shard, leader, leader_epoch, set: None, pin: Pin::Unpinned, ..*partition };
             }
             if changed.has_default_factor {
                 changed.replication_factor = 1;

@@ -55,7 +55,7 @@ type Class<'a> = BTreeMap<&'a [NodeId], BTreeSet<(u64, PartitionId)>>;
 /// Returns the partitions of each class. A partition that is not among the largest of a node counts as empty.
 fn classes<'a>(image: &'a MetadataImage, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<Option<TopicId>, Class<'a>> {
     let mut classes = BTreeMap::<_, Class<'_>>::new();
-    for (topic, _, partition) in image.partitions().filter(|(.., partition)| !partition.is_pinned) {
+    for (topic, _, partition) in image.partitions().filter(|(.., partition)| !partition.is_pinned()) {
         let class = classes.entry(swap_class(topic)).or_default();
         let id = partition.partition_id;
         class.entry(image.replicas(partition)).or_default().insert((sizes.get(&id).copied().unwrap_or(0), id));

@@ -32,7 +32,7 @@ pub(super) fn explain(image: &MetadataImage, usage: &Usage, moves: Vec<PlannedMo
         let from = image.replicas(partition);
         let to = &planned.nodes;
         let reason = match planned.cause {
-            Cause::Reassignment => "a client requested this assignment".to_owned(),
+            Cause::Reassignment | Cause::RoundedReassignment => "a client requested this assignment".to_owned(),
             Cause::Factor => format!("the topic needs {}", counted(to.len(), "replica")),
             Cause::Drain => "one of its nodes is being drained".to_owned(),
             Cause::Racks => "the replicas can be spread over more racks".to_owned(),

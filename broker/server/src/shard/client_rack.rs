@@ -69,7 +69,10 @@ impl ClientRack {
         let leaders = state.topics.leaders();
         let replica = partition.set.and_then(|set| state.replica(set));
         let differs = |node| replica.as_ref().is_some_and(|replica| replica.state().follower_differs(node));
-        let serves = |node: &NodeId| rack_of(&image, *node) == Some(rack) && !differs(*node);
+        // Java's consumer does not follow a redirect to a node that Metadata does not list as a replica (rule V11).
+        let (topic, _, stored) = image.locate(partition.partition_id)?;
+        let listed = image.declared_replicas(topic, stored, Some(state.node)).nodes;
+        let serves = |node: &NodeId| listed.contains(node) && rack_of(&image, *node) == Some(rack) && !differs(*node);
         let near: Vec<_> = leaders.in_sync(&image, partition).filter(serves).collect();
         near.get(partition.partition_id.0 as usize % near.len().max(1)).copied()
     }

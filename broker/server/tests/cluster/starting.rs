@@ -47,6 +47,30 @@ fn a_node_that_knows_of_three_creates_no_topic_with_a_default_factor_before_they
 }
 
 #[test]
+fn two_nodes_have_coordinators_and_explain_why_they_reject_a_default_factor_of_two() {
+    let mut nodes = Nodes::unstarted([1; 3]);
+    nodes.configs[0].cluster.join.clear();
+    nodes.configs[0].cluster_settings.set_number(ClusterKey::ReplicationFactor, 2);
+    nodes.configs[1].cluster.join.truncate(2);
+    nodes.start(0);
+    nodes.start(1);
+
+    let mut kafka = nodes.kafka(1);
+    for key_type in [0, 1] {
+        let find = FindCoordinatorRequest { key: "k", key_type, ..Default::default() };
+        until("a coordinator", || {
+            kafka.ask(3, &find).decode::<FindCoordinatorResponse<'_>>().error_code.is_none().then_some(())
+        });
+    }
+
+    let topic = CreatableTopic { name: "t", num_partitions: -1, replication_factor: -1, ..Default::default() };
+    let response = kafka.ask(7, &CreateTopicsRequest { topics: [topic].into(), ..Default::default() });
+    let refused = first(&response.decode::<CreateTopicsResponse<'_>>().topics);
+    assert_eq!(refused.error_code, KafkaError::INVALID_REPLICATION_FACTOR);
+    assert!(refused.error_message.is_some_and(|message| message.contains("restarting either node")));
+}
+
+#[test]
 fn one_cluster_forms_if_each_list_begins_with_its_own_node() {
     let mut nodes = Nodes::unstarted([1; 3]);
     (0..3).for_each(|node| nodes.configs[node].cluster.join.rotate_left(node));

@@ -200,8 +200,12 @@ async fn permitted_warnings(admin: &Admin, name: &str) -> Result<Warnings, Clien
 /// Returns a warning if a topic gets more replicas than were requested.
 fn rounded_factor(requested: Option<u16>) -> Option<(String, String)> {
     let requested = requested.filter(|factor| factor.is_multiple_of(2))?;
-    let factor = requested + 1;
-    Some(("replication.factor".to_owned(), format!("the replication factor {requested} is rounded up to {factor}")))
+    let count = requested + 1;
+    let warning = format!(
+        "a replication factor of {requested} keeps {count} replicas, because writes are committed by a majority; \
+         Kafka clients see {requested}"
+    );
+    Some(("replication.factor".to_owned(), warning))
 }
 
 fn print_warnings(name: &str, warnings: &Warnings) {

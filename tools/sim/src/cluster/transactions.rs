@@ -35,8 +35,7 @@ use super::{admin, mover, moves, round, tiers};
 use queues::Queue;
 use test_cluster::TransactionCluster;
 
-/// Two nodes cannot create internal topics.
-const NODE_COUNTS: [usize; 8] = [1, 1, 3, 3, 3, 3, 4, 5];
+const NODE_COUNTS: [usize; 8] = [1, 2, 3, 3, 3, 3, 4, 5];
 const MOVER_PAUSE_MS_MAX: u64 = 200;
 
 /// Plays a seed, and returns the hash of its trace.

@@ -88,7 +88,11 @@ fn a_topic_waits_for_the_nodes_that_its_replicas_need_if_they_are_due() {
         (4, 5, "t", 4, "auto", Some(5)),
         (1, 1, "t", 0, "3", Some(3)),
         (1, 3, "t", 0, "1", None),
-        (2, 2, offsets, 0, "1", Some(3)),
+        (1, 2, "t", 0, "2", Some(3)),
+        (2, 2, "t", 0, "2", None),
+        (2, 3, "t", 0, "2", Some(3)),
+        (2, 2, offsets, 0, "3", None),
+        (2, 3, offsets, 0, "1", Some(3)),
         (3, 3, offsets, 0, "5", None),
         (0, 1, offsets, 0, "3", None),
     ] {

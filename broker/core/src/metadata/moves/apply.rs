@@ -9,7 +9,7 @@ use ouzel_protocol::{LeaderEpoch, MetadataVersion, NodeId, PartitionId, SetId, S
 use super::{Cause, Move, MoveRecord, Phase};
 use crate::error::MetadataError;
 use crate::limits::{FIRST_LEADER_EPOCH_MAX, LEADER_EPOCH_MAX};
-use crate::metadata::{MetadataImage, Partition};
+use crate::metadata::{MetadataImage, Partition, Pin};
 
 impl MetadataImage {
     /// Applies a record that leads to `version`.
@@ -44,13 +44,14 @@ impl MetadataImage {
     fn try_moves(&mut self, record: &MoveRecord, version: MetadataVersion) -> Option<()> {
         match record {
             MoveRecord::Queued { cause, targets } => {
-                targets.iter().try_for_each(|(id, nodes)| self.queue(*id, nodes, *cause, version))
+                let topics = targets.iter().map(|(id, nodes)| self.queue(*id, nodes, *cause, version));
+                let topics = topics.collect::<Option<BTreeSet<_>>>()?;
+                if cause.is_requested() { self.follow_partitions(topics) } else { Some(()) }
             }
-            MoveRecord::Cancelled { partitions } => partitions.iter().try_for_each(|id| {
-                self.move_of(*id)?;
-                self.moves.remove(*id);
-                Some(())
-            }),
+            MoveRecord::Cancelled { partitions } => {
+                let topics = partitions.iter().map(|id| self.cancel(*id)).collect::<Option<_>>()?;
+                self.follow_partitions(topics)
+            }
             MoveRecord::Begun { sets } => sets.iter().try_for_each(|(id, set)| {
                 let queued = self.move_in(*id, Phase::Queued)?;
                 self.put_move(*id, Move { set: *set, phase: Phase::Copying, since: version, ..queued })
@@ -66,10 +67,8 @@ impl MetadataImage {
             }),
             MoveRecord::Ended { epochs } => {
                 let topics = epochs.iter().map(|(id, epoch)| self.cutover(*id, *epoch, version));
-                topics
-                    .collect::<Option<BTreeSet<_>>>()?
-                    .into_iter()
-                    .try_for_each(|topic_id| self.follow_copies(topic_id))
+                let topics = topics.collect::<Option<_>>()?;
+                self.follow_partitions(topics)
             }
             MoveRecord::SetsRetired { sets, term_max } => self.retire(sets, *term_max),
             MoveRecord::UncleanlyElected { assignments, term_max } => {
@@ -78,16 +77,24 @@ impl MetadataImage {
         }
     }
 
-    fn queue(&mut self, id: PartitionId, nodes: &[NodeId], cause: Cause, since: MetadataVersion) -> Option<()> {
-        if cause == Cause::Reassignment {
-            self.partition_mut(id)?.is_pinned = true;
+    /// Gives a partition a new target. Returns its topic.
+    fn queue(&mut self, id: PartitionId, nodes: &[NodeId], cause: Cause, since: MetadataVersion) -> Option<TopicId> {
+        let (topic, _, partition) = self.locate(id)?;
+        let topic_id = topic.topic_id;
+        let is_there = self.replicas(partition) == nodes && self.target_slot(partition, cause) == self.slot(partition);
+
+        // Until the cutover, the pin describes the current replicas, so that it is still right after a cancellation.
+        let current_pin = Pin::for_count(self.declared_count(topic, partition));
+        if let Some(target_pin) = pin_after(cause) {
+            self.partition_mut(id)?.pin = if is_there { target_pin } else { current_pin };
         }
-        let (.., partition) = self.locate(id)?;
-        if self.replicas(partition) == nodes && self.target_slot(partition, cause) == self.slot(partition) {
+
+        if is_there {
             self.moves.remove(id);
-            return Some(());
+        } else {
+            self.put_move(id, Move { nodes: nodes.to_vec(), set: None, cause, phase: Phase::Queued, since })?;
         }
-        self.put_move(id, Move { nodes: nodes.to_vec(), set: None, cause, phase: Phase::Queued, since })
+        Some(topic_id)
     }
 
     /// Makes the target of a partition its assignment. Returns its topic.
@@ -99,7 +106,12 @@ impl MetadataImage {
         let slot = self.target_slot(&old, cause);
         let ownership_epoch = old.ownership_epoch.saturating_add((slot != self.slot(&old)).into());
         let (leader, slot) = if set.is_some() { (None, 0) } else { (Some(nodes[0]), slot) };
-        self.rehome(Partition { shard: ShardIndex(slot), leader, leader_epoch, ownership_epoch, set, ..old }, version)?;
+        // Setting the topic's replication factor may have unpinned the partition during the move.
+        let pin = pin_after(cause).filter(|_| old.is_pinned()).unwrap_or(old.pin);
+        self.rehome(
+            Partition { shard: ShardIndex(slot), leader, leader_epoch, ownership_epoch, set, pin, ..old },
+            version,
+        )?;
         Some(topic_id)
     }
 
@@ -114,14 +126,25 @@ impl MetadataImage {
         Some(())
     }
 
-    /// Gives a topic the factor that all its partitions have, unless they are still to reach a named one.
-    fn follow_copies(&mut self, topic_id: TopicId) -> Option<()> {
-        let topic = self.topic(topic_id)?;
-        let copies = self.replicas(&topic.partitions[0]).len();
-        let agrees =
-            |one: &Partition| self.replicas(one).len() == copies && (one.is_pinned || topic.has_default_factor);
-        if topic.partitions.iter().all(agrees) {
-            Arc::make_mut(self.topics.get_mut(&topic_id)?).replication_factor = copies as u16;
+    /// Removes the move of a partition. Returns its topic.
+    fn cancel(&mut self, id: PartitionId) -> Option<TopicId> {
+        self.move_of(id)?;
+        self.moves.remove(id);
+        Some(self.locate(id)?.0.topic_id)
+    }
+
+    /// Gives each topic the factor that all its partitions have, unless they are still to reach a named one. A
+    /// reassignment counts from when it is requested, because a tool may add partitions right afterwards.
+    fn follow_partitions(&mut self, topics: BTreeSet<TopicId>) -> Option<()> {
+        for topic_id in topics {
+            let topic = self.topic(topic_id)?;
+            let factor = self.declared_factor(topic, &topic.partitions[0]);
+            let agrees = |one: &Partition| {
+                self.declared_factor(topic, one) == factor && (one.is_pinned() || topic.has_default_factor)
+            };
+            if topic.partitions.iter().all(agrees) {
+                Arc::make_mut(self.topics.get_mut(&topic_id)?).replication_factor = factor as u16;
+            }
         }
         Some(())
     }
@@ -157,5 +180,14 @@ impl MetadataImage {
     fn partition_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
         let (topic_id, index) = self.locate(id).map(|(topic, index, _)| (topic.topic_id, index))?;
         Arc::make_mut(self.topics.get_mut(&topic_id)?).partitions.get_mut(index.0 as usize)
+    }
+}
+
+/// Returns the pin that a move with this cause gives its partition, if it sets one.
+fn pin_after(cause: Cause) -> Option<Pin> {
+    match cause {
+        Cause::Reassignment => Some(Pin::Exact),
+        Cause::RoundedReassignment => Some(Pin::RoundedUp),
+        _ => None,
     }
 }

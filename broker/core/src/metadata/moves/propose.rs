@@ -18,13 +18,13 @@ impl MetadataImage {
         cause: Cause,
         mut targets: Vec<(PartitionId, Vec<NodeId>)>,
     ) -> Result<MoveRecord, MetadataError> {
-        let is_requested = cause == Cause::Reassignment;
+        let is_requested = cause.is_requested();
         let mut seen = BTreeSet::new();
         targets.retain(|(id, nodes)| {
             let Some((.., partition)) = self.locate(*id).filter(|_| seen.insert(*id)) else { return false };
             let may_move = match cause {
                 Cause::Cores { slot } => slot < SHARD_COUNT_MAX && self.replicas(partition) == nodes,
-                _ => !partition.is_pinned || cause == Cause::Drain,
+                _ => !partition.is_pinned() || cause == Cause::Drain,
             };
             let is_free = may_move && self.move_of(*id).is_none();
             // A tool that repeats its request must not restart the copy.

@@ -63,7 +63,7 @@ impl MetadataImage {
             .or_else(|| Some(ReplicaAssignment::Node(partition.leader?, partition.shard.0)))
     }
 
-    /// Returns the replicas of a partition in Kafka's sense: during a move, the target and then the nodes that leave.
+    /// Returns all nodes that have or will have a partition: during a move, the target and then the nodes that leave.
     pub fn assigned<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = NodeId> + Clone + 'a {
         let target = self.move_of(partition.partition_id).map_or(&[][..], |moving| &moving.nodes);
         target.iter().chain(self.replicas(partition).iter().filter(|node| !target.contains(node))).copied()
@@ -96,6 +96,7 @@ impl MetadataImage {
         };
         let needs_set = moving.phase != Phase::Queued && moving.nodes.len() > 1;
         self.check_assignment(&moving.nodes).is_ok()
+            && (moving.cause != Cause::RoundedReassignment || moving.nodes.len() > 1)
             && self.assignment(partition).is_some()
             && (slot == self.slot(partition) || (slot < SHARD_COUNT_MAX && self.replicas(partition) == moving.nodes))
             && moving.set.map_or(!needs_set, |set| needs_set && is_target(set))

@@ -8,7 +8,7 @@ use ouzel_protocol::{MetadataVersion, NodeId, PartitionId, ShardIndex};
 use super::{MoveRecord, ReplicaAssignment};
 use crate::limits::LEADER_EPOCH_MAX;
 use crate::metadata::succession::far_above;
-use crate::metadata::{MetadataImage, Partition};
+use crate::metadata::{MetadataImage, Partition, Pin};
 
 impl MetadataImage {
     /// Proposes the unclean election of those partitions that still have the assignment `from`.
@@ -38,6 +38,6 @@ impl MetadataImage {
         let (.., old) = self.locate(id)?;
         let leader_epoch = far_above(old.leader_epoch, term_max, LEADER_EPOCH_MAX);
         let (shard, leader) = (ShardIndex(self.slot(old)), Some(node));
-        self.rehome(Partition { shard, leader, leader_epoch, set: None, is_pinned: false, ..*old }, version)
+        self.rehome(Partition { shard, leader, leader_epoch, set: None, pin: Pin::Unpinned, ..*old }, version)
     }
 }

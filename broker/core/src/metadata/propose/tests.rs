@@ -75,7 +75,7 @@ fn partitions_of_a_new_topic_are_spread_over_the_shards_and_get_the_next_ids() {
         shard: ShardIndex(shard),
         leader: Some(NODE),
         set: None,
-        is_pinned: false,
+        pin: crate::metadata::Pin::Unpinned,
     };
     let Record::TopicCreated { partitions, .. } = record else { panic!("{record:?}") };
     assert_eq!(partitions, [place(0, 0), place(1, 1), place(2, 0)]);

@@ -140,7 +140,7 @@ fn partners<'a>(layout: &Layout<'a>, loads: &Loads<'_>, sizes: &Sizes<'_>) -> Ve
 
 /// Returns whether a partition may move. A pin names only its nodes.
 fn may_move(level: Level, partition: &Partition) -> bool {
-    level == Level::Shards || !partition.is_pinned
+    level == Level::Shards || !partition.is_pinned()
 }
 
 /// Returns the places that a partition can take without a partner.

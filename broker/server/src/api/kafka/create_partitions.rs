@@ -77,13 +77,13 @@ fn to_add(state: &ShardState, topic_request: &CreatePartitionsTopic<'_>) -> Resu
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
         check_count("partitions", wanted, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::INVALID_PARTITIONS)?;
-        let replicas = assignments.iter().map(|assignment| replicas::check(state, &assignment.broker_ids, &[]));
-        let replicas: Vec<_> = replicas.collect::<Result<_, _>>()?;
-        if replicas.iter().any(|nodes| nodes.len() != usize::from(topic.replication_factor)) {
-            let message = format!(
-                "Each new partition needs {} replica(s), to match the existing partitions.",
-                topic.replication_factor
-            );
+        let replicas =
+            assignments.iter().map(|assignment| Ok(replicas::check(state, &assignment.broker_ids, &[])?.named));
+        let replicas: Vec<_> = replicas.collect::<Result<_, ApiError>>()?;
+        // As in Kafka, the first partition decides. That is also where tools read the factor.
+        let factor = state.topics.image().declared_factor(&topic, &topic.partitions[0]);
+        if replicas.iter().any(|nodes| nodes.len() != factor) {
+            let message = format!("Each new partition needs {factor} replica(s), to match the existing partitions.");
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);
         }
         if !state.topics.image().members().is_empty() {

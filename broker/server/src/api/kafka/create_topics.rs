@@ -51,7 +51,7 @@ pub(super) async fn handle(
     let changes = once_formed(connection, &body).await;
     let outcomes = change_all(state, request.requester(connection), changes, body.validate_only).await;
     if !body.validate_only {
-        warn_of_surprises(state, &body, &outcomes).await;
+        warn_of_refusal(state, &body, &outcomes).await;
     }
     // Each row has all settings of a topic, so only one row exists at a time.
     let unspeakable = |error| unspeakable(request.api, &error);
@@ -93,31 +93,26 @@ async fn once_formed(
     }
 }
 
-/// Logs the topics that have not become what their creator asked for. A program may ignore the response, as MirrorMaker
-/// does. Only the first refusal of a request is logged.
-async fn warn_of_surprises(
+/// Logs the first rejected topic of a request, if it could still be auto-created with other settings. A program may
+/// ignore the response, as MirrorMaker does.
+async fn warn_of_refusal(
     state: &ShardState,
     request: &CreateTopicsRequest<'_>,
     outcomes: &[Result<NewTopic, ApiError>],
 ) {
-    let mut has_warned = false;
+    if !creates_on_first_use(state) {
+        return;
+    }
     for (topic, outcome) in request.topics.iter().zip(outcomes) {
-        pace().await;
-        let listed = topic.assignments.iter().next().and_then(|first| i16::try_from(first.broker_ids.len()).ok());
-        let requested = listed.unwrap_or(topic.replication_factor);
-        match outcome {
-            Ok(created) if (1..created.replication_factor.cast_signed()).contains(&requested) => {
-                let replicas = created.replication_factor;
-                tracing::warn!(topic = %topic.name, requested, replicas, "rounded an even replication factor up");
-            }
-            Err(refusal) if creates_on_first_use(state) && !has_warned && leaves_name_free(refusal) => {
-                has_warned = true;
-                tracing::warn!(topic = ?topic.name, reason = ?refusal.message,
-                    "topic creation was rejected; if a client uses the topic anyway, it will be auto-created with \
-                     default settings unless auto.create.topics.enable is false");
-            }
-            _ => {}
+        if let Err(refusal) = outcome
+            && leaves_name_free(refusal)
+        {
+            tracing::warn!(topic = ?topic.name, reason = ?refusal.message,
+                "topic creation was rejected; if a client uses the topic anyway, it will be auto-created with \
+                 default settings unless auto.create.topics.enable is false");
+            return;
         }
+        pace().await;
     }
 }
 
@@ -224,7 +219,10 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
     check_count("partitions", count, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::INVALID_PARTITIONS)?;
     let mut indices = BTreeMap::new();
     for assignment in &topic_request.assignments {
-        if indices.insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids, &[])?).is_some() {
+        if indices
+            .insert(assignment.partition_index, replicas::check(state, &assignment.broker_ids, &[])?.named)
+            .is_some()
+        {
             let index = assignment.partition_index;
             let message = format!("Found multiple manual partition assignments for partition {index}");
             return refused(KafkaError::INVALID_REPLICA_ASSIGNMENT, message);

@@ -1,14 +1,14 @@
 //! Handles ElectLeaders. A replica set already hands leadership to its preferred node once that node has been in sync
 //! for five seconds, so this handler only waits for that to happen. It never elects a replica that is missing records.
 //!
-//! The preferred node is the first replica in the Metadata response. While a partition is moving, that is the first
-//! node of the target assignment.
+//! The preferred node is the first replica in the Metadata response. During a reassignment, that is the first
+//! node of the target.
 
 use std::time::Duration;
 
 use ouzel_broker_core::{MetadataImage, Partition};
-use ouzel_protocol::PartitionId;
 use ouzel_protocol::kafka::{ElectLeadersRequest, ElectLeadersResponse, ElectionResult, ElectionResults, KafkaError};
+use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::{pace, timeout_at};
 
 use super::reassignments::find;
@@ -97,7 +97,7 @@ pub(super) async fn handle(
 fn judge(image: &MetadataImage, leaders: &Leaders, partition: &Partition, election_type: i8) -> KafkaError {
     let has_leader = leaders.resolve(image, partition).leader.is_some();
     let is_frozen = image.freeze(partition.partition_id).is_some();
-    let preferred = image.assigned(partition).next().filter(|node| !image.is_in_maintenance(*node));
+    let preferred = preferred_leader(image, partition).filter(|node| !image.is_in_maintenance(*node));
     match election_type {
         UNCLEAN if has_leader => KafkaError::ELECTION_NOT_NEEDED,
         UNCLEAN => KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,
@@ -120,5 +120,10 @@ fn progress(topics: &TopicTable, id: PartitionId) -> KafkaError {
 }
 
 fn is_preferred(image: &MetadataImage, leaders: &Leaders, partition: &Partition) -> bool {
-    leaders.resolve(image, partition).leader == image.assigned(partition).next()
+    leaders.resolve(image, partition).leader == preferred_leader(image, partition)
+}
+
+fn preferred_leader(image: &MetadataImage, partition: &Partition) -> Option<NodeId> {
+    let requested = image.move_of(partition.partition_id).filter(|moving| moving.cause.is_requested());
+    requested.map_or(image.replicas(partition), |moving| &moving.nodes).first().copied()
 }

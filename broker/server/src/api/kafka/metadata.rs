@@ -21,6 +21,7 @@ use crate::api::kafka::row_response::RowResponse;
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_and_departed_nodes};
 use crate::requests::error_map;
 use crate::requests::paced::{Paced, pace_at};
+use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::metadata_changes::{create_with_defaults, refresh};
 use crate::shard::state::ShardState;
 
@@ -196,7 +197,7 @@ fn topic_metadata<'a>(
             is_internal: topic.is_internal(),
             partitions: topic
                 .indexed()
-                .map(|(index, partition)| partition_metadata(&connection.state, nodes, index, partition))
+                .map(|(index, partition)| partition_metadata(connection, nodes, topic, index, partition))
                 .collect(),
             topic_authorized_operations: operations(connection, Resource::topic(&topic.name), has_operations),
         },
@@ -210,24 +211,35 @@ fn topic_metadata<'a>(
 }
 
 /// Describes a partition for a Metadata response. If its leader is not among `nodes`, it is reported as leaderless.
+///
+/// Kafka's clients get the replicas as they were declared, while native clients get all of them (rule V11).
 pub(super) fn partition_metadata<'a>(
-    state: &ShardState,
+    connection: &KafkaConnection,
     nodes: &[AdvertisedNode],
+    topic: &Topic,
     index: PartitionIndex,
     partition: &Partition,
 ) -> MetadataPartition<'a> {
-    let image = state.topics.image();
-    let leaders = state.topics.leaders();
+    let image = connection.state.topics.image();
+    let leaders = connection.state.topics.leaders();
     let present = leaders.resolve(&image, partition);
-    let replicas = image.assigned(partition);
+    let in_sync = leaders.in_sync(&image, partition);
+    let (replicas, isr) = if connection.protocol == WireProtocol::Native {
+        (image.assigned(partition).collect(), in_sync.collect())
+    } else {
+        let declared = image.declared_replicas(topic, partition, present.leader);
+        let isr = declared.isr(in_sync);
+        (declared.nodes, isr)
+    };
+
     let leader = present.leader.filter(|leader| nodes.iter().any(|advertised| advertised.id == *leader)).map(node);
     MetadataPartition {
         error_code: if leader.is_some() { KafkaError::NONE } else { KafkaError::LEADER_NOT_AVAILABLE },
         partition_index: i32::try_from(index.0).unwrap_or(i32::MAX),
         leader_id: leader.unwrap_or(-1),
         leader_epoch: names::epoch(&present),
-        replica_nodes: replicas.clone().map(node).collect(),
-        isr_nodes: leaders.in_sync(&image, partition).map(node).collect(),
-        offline_replicas: replicas.filter(|replica| !leaders.is_live(*replica)).map(node).collect(),
+        replica_nodes: replicas.iter().copied().map(node).collect(),
+        isr_nodes: isr.into_iter().map(node).collect(),
+        offline_replicas: replicas.into_iter().filter(|replica| !leaders.is_live(*replica)).map(node).collect(),
     }
 }

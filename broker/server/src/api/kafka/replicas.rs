@@ -10,16 +10,27 @@ use crate::shard::state::ShardState;
 /// Nodes of a list that are looked at. No partition has that many.
 const NODE_COUNT_MAX: usize = 6;
 
-/// Checks the nodes that a client has chosen for a partition, and returns them. A list of even length gets one more
-/// node, preferably one of the partition's current replicas (`present`).
-pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Vec<NodeId>, ApiError> {
+/// A valid list of replicas from a client.
+pub(super) struct Assignment {
+    /// The nodes in the client's list.
+    pub(super) named: Vec<NodeId>,
+    /// The same nodes, and one more if the list has an even length.
+    pub(super) nodes: Vec<NodeId>,
+}
+
+/// Checks the nodes that a client has chosen for a partition. If one has to be added, it is preferably one of the
+/// partition's current replicas (`present`).
+pub(super) fn check(state: &ShardState, nodes: &Array<'_, i32>, present: &[NodeId]) -> Result<Assignment, ApiError> {
     let image = state.topics.image();
+    let named: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
+    let mut assignment = Assignment { nodes: named.clone(), named };
     if image.members().is_empty() {
-        return check_single(metadata::node(state.node), nodes).map(|()| vec![state.node]);
+        check_single(metadata::node(state.node), nodes)?;
+    } else {
+        image.round_up_assignment(&mut assignment.nodes, present, &state.topics.nodes_down());
+        image.check_new_assignment(&assignment.nodes).map_err(|error| ApiError::of_metadata(&error))?;
     }
-    let mut nodes: Vec<_> = nodes.iter().take(NODE_COUNT_MAX).map(|node| NodeId(node.cast_unsigned())).collect();
-    image.round_up_assignment(&mut nodes, present, &state.topics.nodes_down());
-    image.check_new_assignment(&nodes).map(|()| nodes).map_err(|error| ApiError::of_metadata(&error))
+    Ok(assignment)
 }
 
 fn check_single(this_node: i32, nodes: &Array<'_, i32>) -> Result<(), ApiError> {

@@ -124,7 +124,7 @@ fn known<'a>(
         is_internal: topic.is_internal(),
         partitions: partitions
             .map(|(index, partition)| {
-                to_partition(metadata::partition_metadata(&connection.state, nodes, index, partition))
+                to_partition(metadata::partition_metadata(connection, nodes, topic, index, partition))
             })
             .collect(),
         topic_authorized_operations: metadata::operations(connection, Resource::topic(&topic.name), true),

@@ -127,7 +127,7 @@ pub(crate) struct TopicCreateArgs {
     /// Number of partitions [default: the cluster's num.partitions]
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// Replicas per partition: 1, 3 or 5 (2 and 4 are rounded up) [default: 3, or 1 with fewer than three nodes]
+    /// Replicas per partition: 1 to 5 (2 and 4 keep one extra replica) [default: 3, or 1 with fewer than three nodes]
     #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Topic setting, such as cleanup.policy=compact (can be repeated)
@@ -151,7 +151,7 @@ pub(crate) struct TopicAlterArgs {
     /// New total number of partitions, which can only be increased
     #[arg(short, long, value_name = "N", value_parser = partition_count())]
     pub(crate) partitions: Option<u32>,
-    /// New replication factor: 1, 3 or 5 (2 and 4 are rounded up); applied in the background
+    /// New replication factor: 1 to 5 (2 and 4 keep one extra replica); applied in the background
     #[arg(short, long, value_name = "R", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) replication_factor: Option<u16>,
     /// Setting to change; `KEY=` restores the default, and `KEY=[]` is an empty list (can be repeated)
