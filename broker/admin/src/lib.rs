@@ -71,7 +71,6 @@ use ouzel_protocol::NodeId;
 use tokio::sync::oneshot;
 
 pub use fetch::fetch_url;
-pub use log_level::{LogLevel, offer_log_level};
 pub use presets::preset;
 pub use remote::token_security;
 pub use schemas::{DecodedPayload, Registry as SchemaRegistry, SCHEMA_DECODER_COMMAND, run_schema_decoder};

@@ -24,7 +24,7 @@
 //! | `requests` | Lists the APIs, maps errors to their codes, and defines the data that shards exchange. |
 //! | `security` | Holds keys and quotas, checks authentications and permissions, and writes the audit log. |
 //!
-//! `limits.rs` and `log_limit.rs` are below all folders but `security`.
+//! `limits.rs`, `log_level.rs` and `log_limit.rs` are below all folders but `security`.
 #![forbid(unsafe_code)]
 // rustc generates code for everything that a crate exports, even in its unit test program. No unit test starts a node,
 // so that build leaves out the entry points. The library build still reports dead code.
@@ -35,6 +35,7 @@ mod cluster;
 mod config;
 mod connection;
 mod limits;
+mod log_level;
 mod log_limit;
 mod memory;
 mod net;
@@ -57,6 +58,7 @@ pub use config::host_size::HostSize;
 pub use config::remote::{BucketSource, RemoteConfig};
 pub use config::settings::{Kind, SETTINGS, Scope, Setting};
 pub use config::setup::{ClientLimits, ClusterConfig};
+pub use log_level::{LogLevel, log_level, offer_log_level};
 pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
 pub use net::addresses::{Addresses, BoundListener, unmapped};

@@ -9,8 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
-use ouzel_admin::{LogLevel, offer_log_level};
-use ouzel_broker::AUDIT_TARGET;
+use ouzel_broker::{AUDIT_TARGET, LogLevel, offer_log_level};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
@@ -74,11 +73,12 @@ impl LogLevel for Level {
         self.initial.clone()
     }
 
-    fn set(&self, level: &str) -> Result<(), String> {
-        let filter = filter(level).ok_or_else(|| no_level(level))?;
+    fn update(&self, change: &dyn Fn(&str) -> String) -> Result<(), String> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let level = change(&current);
+        let filter = filter(&level).ok_or_else(|| no_level(&level))?;
         self.handle.reload(filter).map_err(|error| error.to_string())?;
-        level.clone_into(&mut current);
+        *current = level;
         Ok(())
     }
 }
@@ -112,6 +112,8 @@ where
 
 /// Parses a list of levels and `module=level` pairs. Skips empty items. The audit log is always on.
 fn filter(text: &str) -> Option<Targets> {
+    // Kafka's tools also offer `fatal`, and errors are the most severe events that we have.
+    let text = text.replace("fatal", "error");
     let items: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
     // `Targets` takes any other text for the name of a module, and then logs nothing.
     let is_plain = |item: &&str| item.chars().all(|letter| letter.is_ascii_alphanumeric() || "_-:=".contains(letter));
@@ -136,6 +138,7 @@ mod tests {
         assert!(parsed.would_enable("ouzel_storage::write::commit", &Level::DEBUG));
         assert!(parsed.would_enable("ouzel_broker", &Level::INFO));
         assert!(!parsed.would_enable("ouzel_broker", &Level::DEBUG));
+        assert!(!filter("fatal").expect("it is valid").would_enable("ouzel_broker", &Level::WARN));
         assert!(["?", "warning", "info,verbose", "ouzel_storage=loud"].iter().all(|text| filter(text).is_none()));
     }
 }
