@@ -71,6 +71,27 @@ def test_retention_by_age_follows_the_setting_of_the_topic_or_else_of_the_cluste
         assert client.range("kept") == (0, 5)
 
 
+@pytest.mark.parametrize("entity", [["--entity-default"], ["--entity-name", 0]])
+def test_a_broker_setting_without_effect_reads_back_until_it_is_deleted(tools, entity):
+    brokers = ("--entity-type", "brokers", *entity)
+    kafka_configs(tools, *brokers, "--alter", "--add-config", "num.io.threads=16,log.cleaner.io.buffer.load.factor=0.75")
+    described = kafka_configs(tools, *brokers, "--describe")
+    assert "num.io.threads=16" in described and "log.cleaner.io.buffer.load.factor=0.75" in described
+
+    kafka_configs(tools, *brokers, "--alter", "--delete-config", "num.io.threads,log.cleaner.io.buffer.load.factor")
+    assert "num.io.threads" not in kafka_configs(tools, *brokers, "--describe")
+
+
+def test_a_logger_has_its_own_level_until_it_is_deleted(tools):
+    loggers = ("--entity-type", "broker-loggers", "--entity-name", 0)
+    kafka_configs(tools, *loggers, "--alter", "--add-config", "root=INFO,ouzel_storage=FATAL")
+    described = kafka_configs(tools, *loggers, "--describe")
+    assert "ouzel_storage=FATAL" in described and "ouzel_broker=INFO" in described
+
+    kafka_configs(tools, *loggers, "--alter", "--delete-config", "ouzel_storage")
+    assert "ouzel_storage=INFO" in kafka_configs(tools, *loggers, "--describe")
+
+
 def test_deleting_records_moves_the_first_offset_but_not_of_a_new_partition_or_topic(broker, client, tools):
     broker.run("topic", "create", "orders")
     produce(client, "orders", 10, b"x")
@@ -176,12 +197,17 @@ def shrinks_below(broker, topic, limit_bytes):
 @contextlib.contextmanager
 def cluster_setting(tools, name, value):
     """Changes a default of the cluster with `kafka-configs`, for the time of a `with` block."""
-    alter = ("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", tools.bootstrap, "--entity-type", "brokers", "--entity-default", "--alter")
-    tools.tool(*alter, "--add-config", f"{name}={value}")
+    alter = ("--entity-type", "brokers", "--entity-default", "--alter")
+    kafka_configs(tools, *alter, "--add-config", f"{name}={value}")
     try:
         yield
     finally:
-        tools.tool(*alter, "--delete-config", name)
+        kafka_configs(tools, *alter, "--delete-config", name)
+
+
+def kafka_configs(tools, *words):
+    """Runs `kafka-configs`, and returns its output."""
+    return tools.tool("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", tools.bootstrap, *words)
 
 
 def config_flags(*configs):

@@ -174,6 +174,7 @@ impl Admin {
                 Some((QuotaEntity::from_parts(parts)?, rates.collect()))
             });
             let mut quotas: Vec<_> = known.collect();
+            quotas.retain(|(_, rates): &(_, BTreeMap<_, _>)| !rates.is_empty());
             quotas.sort();
             Ok(quotas)
         };

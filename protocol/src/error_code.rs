@@ -115,6 +115,7 @@ codes! {
     UnknownProducerId = 59, false, "the broker has no state for the producer";
     NonEmptyGroup = 68, false, "the group still has members";
     GroupIdNotFound = 69, false, "no such group";
+    TopicDeletionDisabled = 73, false, "topic deletion is disabled by delete.topic.enable=false";
     UnsupportedCompression = 76, false, "the batch's compression type is not supported";
     MemberIdRequired = 79, false, "the member must rejoin with the assigned id";
     GroupMaxSizeReached = 81, false, "the group has reached its maximum size";

@@ -24,7 +24,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::Configura
         show_cluster(&mut settings, &image);
         let names = ClusterSettings::defaults().map(|(name, _)| name);
         changeable.extend(names.filter(|name| ClusterKey::named(name).is_none_or(|key| image.is_changeable(key))));
-        changed.extend(image.changed_settings().entries().into_keys());
+        changed.extend(image.changes_in_force().entries().into_keys());
     }
     Json(api::Configuration { settings: settings.into_iter().map(row).collect(), changeable, changed })
 }
@@ -58,12 +58,12 @@ fn losses(image: &MetadataImage, configs: &BTreeMap<String, Option<String>>) -> 
 
 /// Replaces the values that the cluster hides.
 fn show_cluster(settings: &mut [ShownSetting], image: &MetadataImage) {
-    let changed = image.changed_settings().entries();
+    let changed = image.changes_in_force().entries();
     let differences = image.differing_settings();
     let warnings = image.topic_defaults().warnings_as_defaults();
     for setting in settings {
         let differing = differences.iter().find(|differing| differing.key == setting.key);
-        let Some(value) = differing.map(|differing| &differing.of_cluster).or(changed.get(&*setting.key)) else {
+        let Some(value) = changed.get(&*setting.key).or(differing.map(|differing| &differing.of_cluster)) else {
             continue;
         };
         (setting.value, setting.effective, setting.source) = (value.clone(), value.clone(), "cluster".to_owned());

@@ -14,8 +14,9 @@ use super::responses::{HandlerResult, HttpError, Json, JsonBody, first_rows};
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::Quotas> {
     let image = admin.calls().view().await?.image;
-    let quotas = first_rows(image.access().quotas().map(api::ListedQuota::from));
-    let left_out = image.access().quotas().len() - quotas.len();
+    let enforced = || image.access().quotas().filter(|(_, rates)| !rates.is_empty());
+    let quotas = first_rows(enforced().map(api::ListedQuota::from));
+    let left_out = enforced().count() - quotas.len();
     Ok(Json(api::Quotas { quotas, left_out }))
 }
 
@@ -29,6 +30,7 @@ pub(super) async fn set(
     let entity = QuotaEntity {
         user: part("user", quota.user.as_deref(), quota.each_user)?,
         client_id: part("client_id", quota.client_id.as_deref(), quota.each_client_id)?,
+        ip: None,
     };
     let rates = vec![
         (QuotaKey::ProducerByteRate, quota.producer_byte_rate),
@@ -39,7 +41,8 @@ pub(super) async fn set(
     }
 
     let listed = api::ListedQuota { entity: entity.to_string(), quota };
-    propose(&admin, &client, vec![AccessChange::SetQuotas { entity, rates }], "the quota", "changed").await?;
+    let change = AccessChange::SetQuotas { entity, rates, stored: Vec::new() };
+    propose(&admin, &client, vec![change], "the quota", "changed").await?;
     Ok(Json(listed))
 }
 

@@ -26,6 +26,9 @@ pub struct Access {
     users: RedBlackTreeMapSync<String, Vec<ScramCredential>>,
     acls: Acls,
     quotas: RedBlackTreeMapSync<QuotaEntity, BTreeMap<QuotaKey, u64>>,
+    /// The values of Kafka's quotas that we don't enforce, as text. Every entity here is also in `quotas`, even if it
+    /// has no byte rate, so that one limit covers both.
+    stored_quotas: RedBlackTreeMapSync<QuotaEntity, BTreeMap<&'static str, String>>,
 }
 
 /// The quota that applies to a client.
@@ -92,6 +95,11 @@ impl Access {
         self.quotas.iter()
     }
 
+    /// Returns the quotas of an entity that are stored, but not enforced.
+    pub fn stored_quotas(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&'static str, &str)> {
+        self.stored_quotas.get(entity).into_iter().flatten().map(|(name, text)| (*name, text.as_str()))
+    }
+
     /// Returns the most specific quota of a client. As in Kafka, the user counts before the client id, and a name
     /// before the default before no such part.
     pub fn quota(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<Quota> {
@@ -100,14 +108,14 @@ impl Access {
         }
         let named = |name: &str| QuotaName::Named(name.to_owned());
         let choices = |name| [Some(named(name)), Some(QuotaName::Default), None];
-        let mut entities = choices(user)
-            .into_iter()
-            .flat_map(|user| choices(client_id).map(|client_id| QuotaEntity { user: user.clone(), client_id }));
+        let mut entities = choices(user).into_iter().flat_map(|user| {
+            choices(client_id).map(|client_id| QuotaEntity { user: user.clone(), client_id, ip: None })
+        });
         entities.find_map(|entity| {
             let bytes_per_second = *self.quotas.get(&entity)?.get(&key)?;
             let user = entity.user.map(|_| named(user));
             let client_id = entity.client_id.map(|_| named(client_id));
-            Some(Quota { bytes_per_second, sharers: QuotaEntity { user, client_id } })
+            Some(Quota { bytes_per_second, sharers: QuotaEntity { user, client_id, ip: None } })
         })
     }
 }

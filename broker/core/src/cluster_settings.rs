@@ -1,6 +1,7 @@
 //! The settings on which the nodes of a cluster must agree, including the defaults of topic settings. `table.rs`
 //! declares them, and `metadata/settings.rs` decides which source of a value takes precedence.
 
+mod node_overrides;
 mod table;
 
 use std::collections::BTreeMap;
@@ -8,9 +9,18 @@ use std::collections::BTreeMap;
 use strum::VariantArray;
 
 use crate::error::MetadataError;
-use crate::topic_config::{ConfigKind, QUOTED_CHARS_MAX, TopicConfig};
+use crate::kafka_keys::{KafkaKey, Treatment};
+use crate::limits::QUOTED_CHARS_MAX;
+use crate::topic_config::{ConfigKind, TopicConfig};
 
+pub use node_overrides::NodeOverrides;
 pub use table::ClusterSetting;
+
+/// The limit on the rate at which a node sends the partitions that are being moved.
+pub(crate) const SENDING_RATE: &str = "leader.replication.throttled.rate";
+/// The limit on the rate at which a node receives them.
+pub(crate) const RECEIVING_RATE: &str = "follower.replication.throttled.rate";
+const RETENTION: &str = "log.retention.ms";
 
 /// A setting of the cluster that is not the default of a topic setting. Its value is a number; a switch has 0 or 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
@@ -27,6 +37,7 @@ pub enum ClusterKey {
     ConsumerHeartbeatMs,
     ConsumerSessionMs,
     DeleteIntervalMs,
+    DeleteTopics,
     GroupSizeMax,
     OffsetsRetentionMinutes,
     Partitions,
@@ -84,7 +95,7 @@ impl ClusterKey {
     /// Formats a value for people.
     pub fn text(self, value: u64) -> String {
         match (self, value) {
-            (Self::AutoCreate | Self::Balance, _) => (value > 0).to_string(),
+            (Self::AutoCreate | Self::Balance | Self::DeleteTopics, _) => (value > 0).to_string(),
             (Self::ReplicationFactor, 0) => "auto".to_owned(),
             _ => value.to_string(),
         }
@@ -113,24 +124,45 @@ impl ClusterKey {
 pub struct ClusterSettings {
     pub(crate) topics: TopicConfig,
     pub(crate) numbers: BTreeMap<ClusterKey, u64>,
+    /// Kafka's other broker keys, as text. Apart from the two throttles, they have no effect.
+    pub(crate) stored: BTreeMap<String, String>,
 }
 
 impl ClusterSettings {
     /// Creates settings with these defaults of topic settings.
     pub fn of_topics(topics: TopicConfig) -> Self {
-        Self { topics, numbers: BTreeMap::new() }
+        Self { topics, ..Self::default() }
     }
 
     /// Sets a value by the name that Kafka's brokers have for it, or removes it with `None`. Removing a value that does
     /// not exist succeeds, also under an unknown name.
     pub fn set(&mut self, name: &str, text: Option<&str>) -> Result<(), MetadataError> {
+        self.stored.remove(name);
         match (ClusterKey::named(name), TopicConfig::setting_of_broker(name), text) {
             (Some(key), _, Some(text)) => _ = self.numbers.insert(key, key.parse(text)?),
             (Some(key), _, None) => _ = self.numbers.remove(&key),
+            // Unlike a topic, a Kafka broker takes every negative retention to mean -1.
+            (None, Some(setting), Some(text)) if name == RETENTION && matches!(text.parse::<i64>(), Ok(..-1)) => {
+                self.topics.set(setting.name, Some("-1"))?;
+                self.store(name, text)?;
+            }
             (None, Some(setting), _) => self.topics.set(setting.name, text)?,
-            (None, None, Some(_)) => return Err(MetadataError::FixedSetting { key: name.to_owned() }),
+            (None, None, Some(text)) => self.store(name, text)?,
             (None, None, None) => {}
         }
+        Ok(())
+    }
+
+    fn store(&mut self, name: &str, text: &str) -> Result<(), MetadataError> {
+        let key = KafkaKey::broker(name).ok_or_else(|| MetadataError::fixed_setting(name))?;
+        if let Treatment::Rejected(why) = key.treatment {
+            return Err(MetadataError::UnsafeSetting { key: key.name, why });
+        }
+        if key.protects.is_some() {
+            let why = "listeners and security can only be changed in a node's own configuration";
+            return Err(MetadataError::UnsafeSetting { key: key.name, why });
+        }
+        self.stored.insert(name.to_owned(), key.parse(text)?.text);
         Ok(())
     }
 
@@ -148,7 +180,7 @@ impl ClusterSettings {
     pub fn for_node(&self, has_bucket: bool) -> Self {
         let mut numbers = self.numbers.clone();
         numbers.retain(|key, value| *value != key.default_value());
-        Self { topics: self.topics.clone().with_bucket(has_bucket), numbers }
+        Self { topics: self.topics.clone().with_bucket(has_bucket), numbers, stored: self.stored.clone() }
     }
 
     /// Returns the defaults of topic settings.
@@ -166,12 +198,47 @@ impl ClusterSettings {
         self.numbers.get(&key).copied()
     }
 
-    /// Returns the values that are set, by the names that Kafka's brokers have for them.
+    /// Returns the cluster settings and topic defaults that are set, by the names that Kafka's brokers have for them.
     pub fn entries(&self) -> BTreeMap<&'static str, String> {
         let numbers = self.numbers.iter().map(|(key, value)| (key.name(), key.text(*value)));
         let of_broker = |name| TopicConfig::setting(name)?.broker_name;
         let topics = self.topics.overrides().filter_map(|(name, text)| Some((of_broker(name)?, text.to_owned())));
         numbers.chain(topics).collect()
+    }
+
+    /// Returns the values of Kafka's other broker keys.
+    pub fn stored(&self) -> impl ExactSizeIterator<Item = (&str, &str)> {
+        self.stored.iter().map(|(name, text)| (name.as_str(), text.as_str()))
+    }
+
+    /// Returns every value that is set, as a tool expects to read it back.
+    pub fn declared(&self) -> BTreeMap<String, String> {
+        let entries = self.entries().into_iter().map(|(name, text)| (name.to_owned(), text));
+        entries.chain(self.stored.clone()).collect()
+    }
+
+    /// Returns a warning for each stored value that has no effect, along with the name of its key.
+    pub fn stored_warnings(&self) -> impl Iterator<Item = (&str, String)> {
+        self.stored().filter_map(|(name, text)| {
+            let key = KafkaKey::broker(name)?;
+            let predicate = match key.treatment {
+                _ if [SENDING_RATE, RECEIVING_RATE, RETENTION].contains(&name) => return None,
+                Treatment::Honoured if name == key.name => "has no effect: ouzel only reads it at startup".to_owned(),
+                Treatment::Honoured => "has no effect: ouzel cannot set it for a single listener".to_owned(),
+                _ => key.warning(text)?,
+            };
+            Some((name, format!("{name} {predicate}")))
+        })
+    }
+
+    /// Returns these settings with the values of `stronger` on top.
+    pub(crate) fn overridden_by(&self, stronger: &Self) -> Self {
+        let of_topics: Vec<_> = self.topics.overrides().chain(stronger.topics.overrides()).collect();
+        Self {
+            topics: TopicConfig::from_entries(of_topics).expect("each value was accepted before"),
+            numbers: self.numbers.clone().into_iter().chain(stronger.numbers.clone()).collect(),
+            stored: self.stored.clone().into_iter().chain(stronger.stored.clone()).collect(),
+        }
     }
 
     /// Returns the names of all settings, each with its built-in value.
@@ -184,7 +251,7 @@ impl ClusterSettings {
 
 impl std::fmt::Display for ClusterSettings {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let pairs: Vec<_> = self.entries().iter().map(|(name, text)| format!("{name}={text}")).collect();
+        let pairs: Vec<_> = self.declared().iter().map(|(name, text)| format!("{name}={text}")).collect();
         if pairs.is_empty() { f.write_str("none") } else { f.write_str(&pairs.join(", ")) }
     }
 }

@@ -4,7 +4,7 @@
 use ouzel_protocol::native::{DecodeError, Reader};
 use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, NodeId, TopicId};
 
-use crate::limits::GROUP_ID_BYTES_MAX;
+use crate::limits::{GROUP_ID_BYTES_MAX, QUOTED_CHARS_MAX};
 use crate::state_kind::StateKind;
 
 /// The reason why a command was refused or bytes could not be decoded.
@@ -22,8 +22,8 @@ pub enum MetadataError {
     /// The caller wants to change an internal topic, or to create one with other partitions or settings than the
     /// broker's.
     #[error(
-        "topic {name} is internal: the broker creates it on first use, and its partitions and settings cannot be \
-         changed"
+        "topic {name} is internal: the broker creates it on first use, and its partitions, cleanup policy, batch size \
+         limit, durability and tiering cannot be changed"
     )]
     InternalTopic { name: String },
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
@@ -61,6 +61,11 @@ pub enum MetadataError {
     UnknownConfig { subject: &'static str, key: String, known: String },
     #[error("{key} cannot be set while the cluster is running: it is a node setting or an unknown key")]
     FixedSetting { key: String },
+    /// One of Kafka's keys that ouzel cannot honour, and that would be unsafe to ignore.
+    #[error("{key} cannot be set: {why}")]
+    UnsafeSetting { key: &'static str, why: &'static str },
+    #[error("deleting topics is disabled; set delete.topic.enable=true to allow it")]
+    DeletionDisabled,
     #[error("illegal value {value:?} for config {key}: expected {expected}")]
     InvalidConfig { key: &'static str, value: String, expected: String },
     #[error("a group id must be 1 to {GROUP_ID_BYTES_MAX} bytes long, got {got}")]
@@ -108,6 +113,12 @@ pub enum MetadataError {
     /// A record can be decoded, but it does not fit the state that it is applied to.
     #[error("cannot apply the record to metadata version {version}: {detail}")]
     DoesNotFit { version: u64, detail: String },
+}
+
+impl MetadataError {
+    pub(crate) fn fixed_setting(name: &str) -> Self {
+        Self::FixedSetting { key: name.chars().take(QUOTED_CHARS_MAX).collect() }
+    }
 }
 
 impl From<DecodeError> for MetadataError {

@@ -13,7 +13,9 @@ use ouzel_protocol::holders::Holder;
 
 use crate::cluster_settings::ClusterKey;
 use crate::error::MetadataError;
-use crate::topic_config::{QUOTED_CHARS_MAX, Value, unknown_setting};
+use crate::kafka_keys::KafkaKey;
+use crate::limits::{GROUP_STORED_VALUE_BYTES_MAX, QUOTED_CHARS_MAX};
+use crate::topic_config::{Value, unknown_setting};
 
 pub use rules::{DeadLetterRules, GroupRules, Heartbeats, ShareRules};
 pub use start::ShareStart;
@@ -107,14 +109,26 @@ impl fmt::Display for GroupSettings {
 
 impl Values {
     fn set(&mut self, name: &str, text: &str) -> Result<(), MetadataError> {
-        let names = GroupSetting::ALL.iter().map(|setting| setting.name);
-        let setting = GroupSetting::named(name).ok_or_else(|| unknown_setting("group", name, names))?;
+        let Some(setting) = GroupSetting::named(name) else { return self.store(name, text) };
         let value = setting.domain.parse(text).ok_or_else(|| MetadataError::InvalidConfig {
             key: setting.name,
             value: text.chars().take(QUOTED_CHARS_MAX).collect(),
             expected: setting.expected(),
         })?;
         self.0.insert(setting.name, value);
+        Ok(())
+    }
+
+    /// Stores one of Kafka's keys that has no effect here.
+    fn store(&mut self, name: &str, text: &str) -> Result<(), MetadataError> {
+        let names = GroupSetting::ALL.iter().map(|setting| setting.name);
+        let key = KafkaKey::group(name).ok_or_else(|| unknown_setting("group", name, names))?;
+        if text.len() > GROUP_STORED_VALUE_BYTES_MAX {
+            let value = text.chars().take(QUOTED_CHARS_MAX).collect();
+            let expected = format!("at most {GROUP_STORED_VALUE_BYTES_MAX} bytes");
+            return Err(MetadataError::InvalidConfig { key: key.name, value, expected });
+        }
+        self.0.insert(key.name, key.parse(text)?);
         Ok(())
     }
 
@@ -134,17 +148,17 @@ mod tests {
     }
 
     #[test]
-    fn every_setting_has_a_legal_default_and_changes_a_rule_or_says_why_not() {
+    fn every_setting_has_a_legal_default_and_changes_a_rule() {
         assert!(GroupSetting::ALL.is_sorted_by_key(|setting| setting.name));
         let before = with(GroupSetting::DEAD_LETTER_TOPIC.name, "dlq.a").unwrap();
         let candidates = ["true", "false", "3", "3000", "earliest", "read_committed", "key", "dlq.b"];
-        for GroupSetting { name, default, about, without_effect, .. } in GroupSetting::ALL {
+        for GroupSetting { name, default, about, .. } in GroupSetting::ALL {
             assert!(about.ends_with('.') && about.len() < 130, "{name}");
             assert_eq!(with(name, default).unwrap().get(name), Some(*default));
 
             let mut others = candidates.into_iter().filter(|text| text != default);
             let after = others.find_map(|text| before.changed([(*name, Some(text))]).ok()).expect(name);
-            assert_eq!(after.rules() == before.rules(), without_effect.is_some(), "{name}");
+            assert_ne!(after.rules(), before.rules(), "{name}");
         }
     }
 

@@ -23,6 +23,7 @@
 //! | `health` | Judges a cluster by the reports of its nodes. |
 //! | `comparison` | Compares the replicas of a partition by their digests, and names those that differ. |
 //! | `verification` | Checks the replicas that remain, before any other copy of their records is discarded. |
+//! | `kafka_keys` | Lists all of Kafka's keys, and says whether each is honoured, only stored, or rejected. |
 //! | `topic_config` | Defines all topic settings and the rules that follow from them. |
 //! | `group_settings` | Defines all settings of groups and the rules that follow from them. |
 //! | `cluster_settings` | Defines the settings on which the nodes of a cluster agree. |
@@ -45,6 +46,7 @@ pub mod estimate;
 mod group_settings;
 pub mod health;
 pub mod history;
+mod kafka_keys;
 pub mod limits;
 pub mod metadata;
 mod pending_chunks;
@@ -58,12 +60,13 @@ pub mod traffic;
 pub mod unclean_election;
 pub mod verification;
 
-pub use cluster_settings::{ClusterKey, ClusterSetting, ClusterSettings};
+pub use cluster_settings::{ClusterKey, ClusterSetting, ClusterSettings, NodeOverrides};
 pub use endpoint::{Endpoint, ListenerProtocol};
 pub use error::MetadataError;
 pub use group_settings::{
     ConfiguredGroup, DeadLetterRules, GroupRules, GroupSetting, GroupSettings, Heartbeats, ShareRules, ShareStart,
 };
+pub use kafka_keys::{KAFKA_METADATA_LEVEL, KAFKA_VERSION, KafkaKey, Protects, Treatment, UpdateMode};
 pub use metadata::{BatchLimits, LargestBatch};
 pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, ReplicaAssignment, ReplicaDisposition};
 pub use metadata::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};

@@ -60,6 +60,13 @@ pub const CONFIG_TEXT_BYTES_MAX: usize = 1_024;
 pub const CONFIG_LIST_BYTES_MAX: usize = i16::MAX as usize;
 /// Largest sum of the lists above [`CONFIG_TEXT_BYTES_MAX`] in all topics, in bytes. Every snapshot holds them.
 pub const LONG_LIST_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Longest part of an unknown name or an illegal value that an error repeats, in characters.
+pub(crate) const QUOTED_CHARS_MAX: usize = 100;
+/// Longest value of a group key that has no effect, in bytes. It has to fit into the memory that each group is charged.
+pub const GROUP_STORED_VALUE_BYTES_MAX: usize = 255;
+/// Largest total size of the broker settings that are set at run time, for the cluster and for all nodes, in bytes. One
+/// record holds them all, and there is room for both throttles on every node.
+pub const BROKER_SETTINGS_BYTES_MAX: usize = 192 * 1024;
 pub use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 
 /// Upper bound of `ouzel.flush.interval.ms`.

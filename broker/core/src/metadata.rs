@@ -25,6 +25,7 @@ mod index;
 pub mod internal;
 mod level;
 mod moves;
+mod node_overrides;
 mod node_registry;
 mod node_traits;
 mod owner_id;

@@ -16,7 +16,7 @@ use std::sync::{Arc, LazyLock};
 use ouzel_protocol::{Codec, Durability};
 
 use crate::error::MetadataError;
-use crate::limits::{CONFIG_TEXT_BYTES_MAX, SEGMENT_BYTES_MIN};
+use crate::limits::{CONFIG_TEXT_BYTES_MAX, QUOTED_CHARS_MAX, SEGMENT_BYTES_MIN};
 
 pub use settings::TopicSetting;
 pub use tiering::{LocalRetention, TieringRules};
@@ -28,12 +28,10 @@ use settings::SETTINGS;
 use tiering::LocalLimit;
 use warnings::WarningContext;
 
-/// Longest part of an unknown name or an illegal value that an error repeats, in characters.
-pub(crate) const QUOTED_CHARS_MAX: usize = 100;
 /// Number of settings that the error for an unknown name suggests.
 const SUGGESTION_COUNT: usize = 3;
 
-/// The only setting that clients may change in an internal topic.
+/// The setting with which an operator gives up records that no replica can repair.
 pub(crate) const ACCEPT_LOSS: &str = "ouzel.accept.loss";
 
 /// The rules for the records of a topic, as the broker and storage need them.
@@ -372,7 +370,7 @@ impl TopicConfig {
         overrides.chain([(setting.default, ConfigOrigin::BuiltIn)])
     }
 
-    fn override_of(&self, setting: &TopicSetting) -> Option<&str> {
+    pub(crate) fn override_of(&self, setting: &TopicSetting) -> Option<&str> {
         let own = self.overrides.iter().find(|(position, _)| SETTINGS[*position].name == setting.name);
         own.map(|(_, text)| text.as_str())
     }

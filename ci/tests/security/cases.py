@@ -161,6 +161,8 @@ CREDENTIAL = {"Name": "newcomer", "Mechanism": 1, "Iterations": 4096, "Salt": by
 RIGHTS = ".*AuthorizedOperations"
 # The APIs of a login need no permission. `strangers` checks them.
 OF_LOGIN = {"SaslHandshake", "SaslAuthenticate"}
+# These fail for every user, because there are no delegation tokens.
+DISABLED = {f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")}
 
 CASES = [
     Case("ApiVersions", "", "", lambda _: {"ClientSoftwareName": "suites", "ClientSoftwareVersion": "1"}),
@@ -265,6 +267,7 @@ CASES = [
     Case("AlterUserScramCredentials", "", "Alter Cluster", lambda _: {"Upsertions": [CREDENTIAL]}),
     Case("DescribeClientQuotas", "", "DescribeConfigs Cluster", lambda _: {}),
     Case("AlterClientQuotas", "", "AlterConfigs Cluster", lambda _: {"Entries": [QUOTA], "ValidateOnly": True}),
+    Case("AlterReplicaLogDirs", "", "Alter Cluster", lambda _: {"Dirs": [{"Path": "/absent", "Topics": [{"Name": TOPIC, "Partitions": [0]}]}]}),
     Case("DescribeLogDirs", "", "Describe Cluster", lambda _: {"Topics": None}),
     Case("DescribeQuorum", "", "Describe Cluster", lambda _: {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{}]}]}),
     Case("ListPartitionReassignments", "", "Describe Cluster", lambda _: {}),

@@ -42,6 +42,7 @@ VERSIONS = {
     "ListConfigResources": 1, "DescribeTopicPartitions": 0, "AlterClientQuotas": 1, "DescribeClientQuotas": 1, "AlterUserScramCredentials": 0,
     "DescribeUserScramCredentials": 0, "CreateAcls": 3, "DescribeAcls": 3, "DeleteAcls": 3, "ShareGroupHeartbeat": 1, "ShareGroupDescribe": 1,
     "ShareFetch": 2, "ShareAcknowledge": 2, "AlterShareGroupOffsets": 0, "DescribeShareGroupOffsets": 1, "DeleteShareGroupOffsets": 0,
+    "AlterReplicaLogDirs": 2, "CreateDelegationToken": 3, "RenewDelegationToken": 2, "ExpireDelegationToken": 2, "DescribeDelegationToken": 3,
 }
 # Values that pass the first checks of a handler, by a pattern for `Api.Field`. The first match counts.
 VALUES = {

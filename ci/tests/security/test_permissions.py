@@ -119,7 +119,12 @@ def outcome(resources, connection, case, version):
 
 
 def test_each_api_has_a_case(admin):
-    assert set(admin.versions()) - {case.api for case in CASES} - cases.OF_LOGIN == set()
+    assert set(admin.versions()) - {case.api for case in CASES} - cases.OF_LOGIN - cases.DISABLED == set()
+
+
+def test_not_even_a_superuser_can_use_delegation_tokens(admin):
+    disabled = 61
+    assert {admin.request(api, 2)["ErrorCode"] for api in cases.DISABLED} == {disabled}
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.api} {case.about}".strip())

@@ -69,6 +69,8 @@ structures! {
     QuotaEntity {
         user: Option<QuotaName>;
         client_id: Option<QuotaName>;
+        /// A client address, which cannot be combined with the other parts. Its quotas are stored, but not enforced.
+        ip: Option<QuotaName>;
     }
 }
 
@@ -77,10 +79,12 @@ impl QuotaEntity {
     pub const USER: &str = "user";
     /// Kafka's type of the part `client_id`.
     pub const CLIENT_ID: &str = "client-id";
+    /// Kafka's type of the part `ip`.
+    pub const IP: &str = "ip";
 
     /// Returns the parts that are present, with their types.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &QuotaName)> {
-        let parts = [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id)];
+        let parts = [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id), (Self::IP, &self.ip)];
         parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
@@ -91,6 +95,7 @@ impl QuotaEntity {
             let part = match kind {
                 Self::USER => &mut entity.user,
                 Self::CLIENT_ID => &mut entity.client_id,
+                Self::IP => &mut entity.ip,
                 _ => return None,
             };
             if part.replace(name.into()).is_some() {

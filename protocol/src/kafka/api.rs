@@ -105,9 +105,14 @@ apis! {
     DeleteAcls                  = 31, 1..=3,   Some(1..=3),   2,       ADMIN_ELEMENTS_MAX;
     DescribeConfigs             = 32, 1..=4,   Some(1..=4),   4,       ADMIN_ELEMENTS_MAX;
     AlterConfigs                = 33, 0..=2,   Some(0..=2),   2,       ADMIN_ELEMENTS_MAX;
+    AlterReplicaLogDirs         = 34, 1..=2,   Some(1..=2),   2,       DATA_ELEMENTS_MAX;
     DescribeLogDirs             = 35, 1..=5,   Some(1..=5),   2,       DATA_ELEMENTS_MAX;
     SaslAuthenticate            = 36, 0..=2,   Some(0..=2),   2,       FEW_ELEMENTS_MAX;
     CreatePartitions            = 37, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
+    CreateDelegationToken       = 38, 1..=3,   Some(1..=3),   2,       FEW_ELEMENTS_MAX;
+    RenewDelegationToken        = 39, 1..=2,   Some(1..=2),   2,       FEW_ELEMENTS_MAX;
+    ExpireDelegationToken       = 40, 1..=2,   Some(1..=2),   2,       FEW_ELEMENTS_MAX;
+    DescribeDelegationToken     = 41, 1..=3,   Some(1..=3),   2,       FEW_ELEMENTS_MAX;
     DeleteGroups                = 42, 0..=3,   Some(0..=3),   2,       ADMIN_ELEMENTS_MAX;
     ElectLeaders                = 43, 0..=2,   Some(0..=2),   2,       DATA_ELEMENTS_MAX;
     IncrementalAlterConfigs     = 44, 0..=1,   Some(0..=1),   1,       ADMIN_ELEMENTS_MAX;
@@ -212,10 +217,8 @@ mod tests {
          1  0  0  0  0";
 
     /// The keys of the APIs that are not offered in Kafka's newest version, by the feature that they need.
-    const GAPS: [(&str, &[i16]); 7] = [
+    const GAPS: [(&str, &[i16]); 5] = [
         ("the checks of transactions between Kafka's brokers", &[24]),
-        ("delegation tokens", &[38, 39, 40, 41]),
-        ("several log directories", &[34]),
         ("KRaft's voters and controllers", &[80, 81, 94]),
         ("client telemetry", &[71, 72]),
         ("the state of share groups between Kafka's brokers", &[83, 84, 85, 86, 87]),
@@ -237,7 +240,7 @@ mod tests {
     #[test]
     fn keys_ascend_and_others_are_unknown() {
         assert!(ApiKey::ALL.is_sorted());
-        for key in [-1, 4, 34, 71, i16::MAX, i16::MIN] {
+        for key in [-1, 4, 52, 71, i16::MAX, i16::MIN] {
             assert_eq!(ApiKey::from_wire(key), None);
         }
     }

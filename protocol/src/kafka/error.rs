@@ -93,13 +93,16 @@ numbers! {
     SECURITY_DISABLED = 54, false, "security is disabled on the broker";
     OPERATION_NOT_ATTEMPTED = 55, false, "not attempted, because another part of the request was rejected";
     KAFKA_STORAGE_ERROR = 56, true, "the broker cannot access its disk or its tiered storage";
+    LOG_DIR_NOT_FOUND = 57, false, "the broker has no such log directory";
     SASL_AUTHENTICATION_FAILED = 58, false, "authentication failed";
     UNKNOWN_PRODUCER_ID = 59, false, "the broker has no state for the producer";
     REASSIGNMENT_IN_PROGRESS = 60, false, "the partition is being reassigned";
+    DELEGATION_TOKEN_AUTH_DISABLED = 61, false, "delegation tokens are disabled";
     NON_EMPTY_GROUP = 68, false, "the group still has members";
     GROUP_ID_NOT_FOUND = 69, false, "no such group";
     FETCH_SESSION_ID_NOT_FOUND = 70, true, "the fetch session was not found";
     INVALID_FETCH_SESSION_EPOCH = 71, true, "the fetch session epoch is invalid";
+    TOPIC_DELETION_DISABLED = 73, false, "topic deletion is disabled";
     FENCED_LEADER_EPOCH = 74, true, "the leader epoch is older than the partition's";
     UNKNOWN_LEADER_EPOCH = 75, true, "the leader epoch is newer than the broker's";
     UNSUPPORTED_COMPRESSION_TYPE = 76, false, "this request version does not support the compression type";

@@ -128,9 +128,14 @@ messages! {
     DeleteAcls: DeleteAclsRequest<'a>, DeleteAclsResponse<'a>;
     DescribeConfigs: DescribeConfigsRequest<'a>, DescribeConfigsResponse<'a>;
     AlterConfigs: AlterConfigsRequest<'a>, AlterConfigsResponse<'a>;
+    AlterReplicaLogDirs: AlterReplicaLogDirsRequest<'a>, AlterReplicaLogDirsResponse<'a>;
     DescribeLogDirs: DescribeLogDirsRequest<'a>, DescribeLogDirsResponse<'a>;
     SaslAuthenticate: SaslAuthenticateRequest<'a>, SaslAuthenticateResponse<'a>;
     CreatePartitions: CreatePartitionsRequest<'a>, CreatePartitionsResponse<'a>;
+    CreateDelegationToken: CreateDelegationTokenRequest<'a>, CreateDelegationTokenResponse<'a>;
+    RenewDelegationToken: RenewDelegationTokenRequest<'a>, RenewDelegationTokenResponse;
+    ExpireDelegationToken: ExpireDelegationTokenRequest<'a>, ExpireDelegationTokenResponse;
+    DescribeDelegationToken: DescribeDelegationTokenRequest<'a>, DescribeDelegationTokenResponse<'a>;
     DeleteGroups: DeleteGroupsRequest<'a>, DeleteGroupsResponse<'a>;
     ElectLeaders: ElectLeadersRequest<'a>, ElectLeadersResponse<'a>;
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest<'a>, IncrementalAlterConfigsResponse<'a>;

@@ -44,6 +44,7 @@ impl EffectiveSettings {
             values: BTreeMap::new(),
             remarks: Remarks::default(),
             concessions: Concessions::default(),
+            stored: Default::default(),
         };
         for setting in SETTINGS.iter() {
             let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned(), layer: Layer::Default };

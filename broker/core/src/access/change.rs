@@ -13,6 +13,7 @@ use rpds::RedBlackTreeSetSync;
 
 use super::Access;
 use crate::error::MetadataError;
+use crate::kafka_keys::{KafkaKey, Treatment};
 use crate::limits::{ACCESS_NAME_BYTES_MAX, ACL_COUNT_MAX, QUOTA_COUNT_MAX, USER_COUNT_MAX};
 
 /// A change of users, ACLs or quotas.
@@ -31,8 +32,8 @@ pub enum AccessChange {
     AddAcl { acl: AclBinding },
     /// Deletes a rule, if it exists.
     DeleteAcl { acl: AclBinding },
-    /// Sets quotas in bytes per second, or removes them.
-    SetQuotas { entity: QuotaEntity, rates: Vec<(QuotaKey, Option<u64>)> },
+    /// Sets or removes quotas. `rates` are in bytes per second, and `stored` has Kafka's other quotas, as text.
+    SetQuotas { entity: QuotaEntity, rates: Vec<(QuotaKey, Option<u64>)>, stored: Vec<(String, Option<String>)> },
 }
 
 choices! {
@@ -42,7 +43,7 @@ choices! {
         3: DeleteCredentials { user, mechanisms };
         4: AddAcl { acl };
         5: DeleteAcl { acl };
-        6: SetQuotas { entity, rates };
+        6: SetQuotas { entity, rates, stored };
         7: RequireToken { is_required };
     }
 }
@@ -62,7 +63,9 @@ impl AccessChange {
             }
             Self::DeleteCredentials { user, mechanisms } => check_user(user, mechanisms.len()),
             Self::AddAcl { acl } | Self::DeleteAcl { acl } => check_acl(acl).map_err(invalid),
-            Self::SetQuotas { entity, rates } => check_quotas(entity, rates).map_err(invalid),
+            Self::SetQuotas { entity, rates, stored } => {
+                check_quotas(entity, rates).and_then(|()| check_stored_quotas(entity, stored)).map_err(invalid)
+            }
         }
     }
 }
@@ -99,7 +102,24 @@ fn check_quotas(entity: &QuotaEntity, rates: &[(QuotaKey, Option<u64>)]) -> Resu
     if entity.parts().next().is_none() || rates.len() > 2 {
         return Err("a quota needs a user or a client id, and may set each key only once".to_owned());
     }
+    if entity.ip.is_some() && (entity.parts().count() > 1 || !rates.is_empty()) {
+        return Err("an ip cannot be combined with a user or a client id, and cannot have a byte rate".to_owned());
+    }
     if rates.iter().any(|(_, rate)| *rate == Some(0)) { Err("a quota must be above 0".to_owned()) } else { Ok(()) }
+}
+
+fn check_stored_quotas(entity: &QuotaEntity, stored: &[(String, Option<String>)]) -> Result<(), String> {
+    if stored.len() > 2 {
+        return Err("a quota may set each key only once".to_owned());
+    }
+    for (name, text) in stored {
+        let key = KafkaKey::quota(entity, name).filter(|key| key.treatment != Treatment::Honoured);
+        let key = key.ok_or("unknown quota for this kind of entity")?;
+        if let Some(text) = text {
+            key.parse(text).map_err(|error| error.to_string())?;
+        }
+    }
+    Ok(())
 }
 
 fn check_name(what: &str, name: &str) -> Result<(), String> {
@@ -122,10 +142,14 @@ impl fmt::Display for AccessChange {
             }
             Self::AddAcl { acl } => write!(f, "add ACL: {acl}"),
             Self::DeleteAcl { acl } => write!(f, "delete ACL: {acl}"),
-            Self::SetQuotas { entity, rates } => {
+            Self::SetQuotas { entity, rates, stored } => {
                 write!(f, "alter the quotas of {entity}")?;
                 rates.iter().try_for_each(|(key, rate)| match rate {
                     Some(rate) => write!(f, ", {key}={rate}"),
+                    None => write!(f, ", {key} removed"),
+                })?;
+                stored.iter().try_for_each(|(key, text)| match text {
+                    Some(text) => write!(f, ", {key}={text}"),
                     None => write!(f, ", {key} removed"),
                 })
             }
@@ -165,9 +189,11 @@ impl Access {
             AccessChange::RequireToken { is_required } => *is_required != self.is_token_required,
             AccessChange::AddAcl { acl } => !self.acls.contains(acl),
             AccessChange::DeleteAcl { acl } => self.acls.contains(acl),
-            AccessChange::SetQuotas { entity, rates } => {
+            AccessChange::SetQuotas { entity, rates, stored } => {
                 let present = self.quotas.get(entity);
+                let stored_text = |name: &str| self.stored_quotas.get(entity)?.get(name);
                 rates.iter().any(|(key, rate)| present.and_then(|present| present.get(key)) != rate.as_ref())
+                    || stored.iter().any(|(name, text)| stored_text(name) != text.as_ref())
             }
             _ => true,
         }
@@ -203,17 +229,39 @@ impl Access {
             }
             AccessChange::AddAcl { acl } => self.acls.set(acl, true),
             AccessChange::DeleteAcl { acl } => self.acls.set(acl, false),
-            AccessChange::SetQuotas { entity, rates } => {
-                let mut all = self.quotas.get(entity).cloned().unwrap_or_default();
-                for (key, rate) in rates {
-                    all.remove(key);
-                    all.extend(rate.map(|rate| (*key, rate)));
-                }
-                self.quotas =
-                    if all.is_empty() { self.quotas.remove(entity) } else { self.quotas.insert(entity.clone(), all) };
-            }
+            AccessChange::SetQuotas { entity, rates, stored } => self.set_quotas(entity, rates, stored),
         }
         Ok(())
+    }
+
+    fn set_quotas(
+        &mut self,
+        entity: &QuotaEntity,
+        rates: &[(QuotaKey, Option<u64>)],
+        stored: &[(String, Option<String>)],
+    ) {
+        let mut all_rates = self.quotas.get(entity).cloned().unwrap_or_default();
+        for (key, rate) in rates {
+            all_rates.remove(key);
+            all_rates.extend(rate.map(|rate| (*key, rate)));
+        }
+        let mut all_stored = self.stored_quotas.get(entity).cloned().unwrap_or_default();
+        for (name, text) in stored {
+            let name = KafkaKey::quota(entity, name).expect("the change was checked").name;
+            all_stored.remove(name);
+            all_stored.extend(text.clone().map(|text| (name, text)));
+        }
+
+        if all_rates.is_empty() && all_stored.is_empty() {
+            self.quotas.remove_mut(entity);
+        } else {
+            self.quotas.insert_mut(entity.clone(), all_rates);
+        }
+        if all_stored.is_empty() {
+            self.stored_quotas.remove_mut(entity);
+        } else {
+            self.stored_quotas.insert_mut(entity.clone(), all_stored);
+        }
     }
 
     fn require_token(&mut self, is_required: bool) {
@@ -240,6 +288,7 @@ impl Access {
         let quotas = self.quotas().map(|(entity, rates)| AccessChange::SetQuotas {
             entity: entity.clone(),
             rates: rates.iter().map(|(key, rate)| (*key, Some(*rate))).collect(),
+            stored: self.stored_quotas(entity).map(|(name, text)| (name.to_owned(), Some(text.to_owned()))).collect(),
         });
         self.is_enforced.then_some(AccessChange::Enforce).into_iter().chain(users).chain(acls).chain(quotas).collect()
     }

@@ -36,8 +36,8 @@ fn password(user: &str, mechanism: ScramMechanism, byte: u8) -> AccessChange {
 }
 
 fn quota(user: Option<Option<&str>>, client_id: Option<Option<&str>>, rate: Option<u64>) -> AccessChange {
-    let entity = QuotaEntity { user: user.map(QuotaName::from), client_id: client_id.map(QuotaName::from) };
-    AccessChange::SetQuotas { entity, rates: vec![(QuotaKey::ProducerByteRate, rate)] }
+    let entity = QuotaEntity { user: user.map(QuotaName::from), client_id: client_id.map(QuotaName::from), ip: None };
+    AccessChange::SetQuotas { entity, rates: vec![(QuotaKey::ProducerByteRate, rate)], stored: Vec::new() }
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn the_most_specific_quota_applies() {
     entities.iter().zip(1..).for_each(|((user, id), rate)| access.apply(&quota(*user, *id, Some(rate))).unwrap());
     for ((user, id), rate) in entities.into_iter().zip(1..) {
         let named = |name: &str| QuotaName::Named(name.to_owned());
-        let sharers = QuotaEntity { user: user.map(|_| named("alice")), client_id: id.map(|_| named("app")) };
+        let sharers = QuotaEntity { user: user.map(|_| named("alice")), client_id: id.map(|_| named("app")), ip: None };
         assert_eq!(
             access.quota("alice", "app", QuotaKey::ProducerByteRate),
             Some(Quota { bytes_per_second: rate, sharers })

@@ -73,6 +73,9 @@ const SETTINGS: &[ClusterSetting] = &[
     ClusterSetting::new(AutoCreate, "auto.create.topics.enable", 1, Domain::Switch)
         .explain("Whether to create a missing topic when a Kafka client requests it; does not apply to native clients")
         .why("Kafka's default: many programs rely on it"),
+    ClusterSetting::new(DeleteTopics, "delete.topic.enable", 1, Domain::Switch)
+        .explain("Whether topics can be deleted; false in a node's own configuration overrides the cluster's value")
+        .why("Kafka's default; use ACLs to let only some users delete topics"),
     ClusterSetting::new(
         Partitions,
         "num.partitions",
@@ -109,7 +112,7 @@ const SETTINGS: &[ClusterSetting] = &[
             "How long an empty group waits for more members before its first rebalance; use 0 for single consumers",
         )
         .why("Kafka's default: consumers that start together cause one rebalance instead of one each"),
-    ClusterSetting::new(SessionMsMin, "group.min.session.timeout.ms", 6_000, Domain::Time(1, INT_MAX))
+    ClusterSetting::new(SessionMsMin, "group.min.session.timeout.ms", 6_000, Domain::Time(0, INT_MAX))
         .explain("Minimum session timeout that a member of a classic group can request")
         .why("Kafka's default: a shorter pause does not indicate that a consumer died"),
     ClusterSetting::new(SessionMsMax, "group.max.session.timeout.ms", 1_800_000, Domain::Time(1, INT_MAX))

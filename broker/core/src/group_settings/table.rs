@@ -1,5 +1,6 @@
-//! The table of group settings: those of Kafka 4.4 for consumer groups and share groups, and ouzel's own. A new setting
-//! takes one row here, its rule in `rules.rs`, and, after the first release, a feature level.
+//! The table of the group settings that have an effect. Kafka's other group keys are only stored, and are listed in
+//! `kafka_keys`. A new setting takes one row here, its rule in `rules.rs`, and, after the first release, a feature
+//! level.
 
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::share::LOCK_COUNT_MAX;
@@ -19,8 +20,6 @@ pub struct GroupSetting {
     pub cluster_key: Option<ClusterKey>,
     /// Its effect, in a sentence.
     pub about: &'static str,
-    /// The reason why ouzel does not obey the setting.
-    pub(crate) without_effect: Option<&'static str>,
     pub(super) domain: Domain,
 }
 
@@ -46,7 +45,7 @@ impl GroupSetting {
     }
 
     const fn new(name: &'static str, default: &'static str, domain: Domain, about: &'static str) -> Self {
-        Self { name, default, cluster_key: None, about, without_effect: None, domain }
+        Self { name, default, cluster_key: None, about, domain }
     }
 }
 
@@ -73,15 +72,8 @@ const STARTS: Domain =
 const DEAD_LETTER_TOPICS: Domain = Domain::Checked("an empty value, or a topic name that begins with `dlq.`", |name| {
     name.is_empty() || (name.starts_with("dlq.") && check_topic_name(name).is_ok())
 });
-const OWN_SCHEDULE: &str = "ouzel decides when and on which thread to compute assignments";
 
 settings! {
-    CONSUMER_ASSIGNMENT_INTERVAL = "consumer.assignment.interval.ms", "1000", WAITS,
-        "Minimum time between consumer group assignments in Kafka, in milliseconds.",
-        without_effect: OWN_SCHEDULE;
-    CONSUMER_OFFLOAD = "consumer.assignor.offload.enable", "true", Domain::Switch,
-        "Whether Kafka computes consumer group assignments on a background thread.",
-        without_effect: OWN_SCHEDULE;
     CONSUMER_HEARTBEAT = "consumer.heartbeat.interval.ms", "5000", INTERVALS,
         "Maximum time between heartbeats for members with group.protocol=consumer, in milliseconds.",
         cluster_key: ClusterKey::ConsumerHeartbeatMs;
@@ -100,12 +92,6 @@ settings! {
         "The limit at which the retry backoff stops doubling, in milliseconds.";
     BACKOFF = "ouzel.share.retry.backoff.ms", "0", WAITS,
         "Backoff after a record's first failed delivery, in milliseconds. It doubles with each further failure.";
-    SHARE_ASSIGNMENT_INTERVAL = "share.assignment.interval.ms", "1000", WAITS,
-        "Minimum time between share group assignments in Kafka, in milliseconds.",
-        without_effect: OWN_SCHEDULE;
-    SHARE_OFFLOAD = "share.assignor.offload.enable", "true", Domain::Switch,
-        "Whether Kafka computes share group assignments on a background thread.",
-        without_effect: OWN_SCHEDULE;
     START = "share.auto.offset.reset", "latest", STARTS,
         "Where a share group starts in a topic that it has not read before.";
     DELIVERY_COUNT = "share.delivery.count.limit", "5", Domain::Number(2, 100),

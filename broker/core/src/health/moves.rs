@@ -20,10 +20,8 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
     }
     if image.move_count() > 0 {
         let progress = survey.estimate.map(in_words).unwrap_or_default();
-        let throttled = image.members().keys().filter(|node| {
-            let traits = image.traits(**node);
-            traits.sending_rate.or(traits.receiving_rate).is_some()
-        });
+        let throttled =
+            image.members().keys().filter(|node| image.sending_rate(**node).or(image.receiving_rate(**node)).is_some());
         let throttles = named(throttled).map(|nodes| format!("; throttled nodes: {nodes}")).unwrap_or_default();
         let what = format!("{} under way{progress}{throttles}", counted(image.move_count(), "move"));
         findings.warning(what, "run `ouzel cluster moves` to see their progress and anything that is blocking them");

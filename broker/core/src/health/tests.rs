@@ -139,8 +139,12 @@ fn one_replica_little_space_and_a_differing_setting_are_named_but_leave_the_clus
 fn a_nearly_full_table_of_the_metadata_is_named_once_and_leaves_the_cluster_healthy() {
     let mut cluster = Cluster::whole(3);
     for number in 0..7_000 {
-        let entity = QuotaEntity { user: Some(QuotaName::Named(number.to_string())), client_id: None };
-        let change = AccessChange::SetQuotas { entity, rates: vec![(QuotaKey::ProducerByteRate, Some(1_000))] };
+        let entity = QuotaEntity { user: Some(QuotaName::Named(number.to_string())), ..QuotaEntity::default() };
+        let change = AccessChange::SetQuotas {
+            entity,
+            rates: vec![(QuotaKey::ProducerByteRate, Some(1_000))],
+            stored: Vec::new(),
+        };
         run(&mut cluster.image, Command::AlterAccess { change });
     }
     let health = cluster.asked_at(NodeId(1));

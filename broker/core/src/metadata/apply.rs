@@ -26,7 +26,9 @@ impl MetadataImage {
                 let topic = self.topics.get(topic_id);
                 !added.is_empty() || topic.is_none_or(|topic| !topic.config.overrides().eq(config.overrides()))
             }
-            Record::ClusterConfigured { settings } => *settings != self.settings.changed,
+            Record::ClusterConfigured { settings, overrides } => {
+                *settings != self.settings.changed || **overrides != self.settings.overrides
+            }
             Record::SettingsBootstrapped { settings } => self.settings.bootstrapped.as_ref() != Some(settings),
             Record::BatchLimitsSet { node, limits } => self.batch_limits(*node) != Some(*limits),
             Record::NodeRegistered { member } => self.members.get(&member.id.node()) != Some(member),
@@ -79,12 +81,17 @@ impl MetadataImage {
                 None => self.cluster_id = Some(*cluster_id),
                 Some(known) => return Err(self.does_not_fit(format!("the cluster already has the id {known}"))),
             },
-            Record::ClusterConfigured { settings } if !settings.numbers.keys().all(|key| self.is_changeable(*key)) => {
+            Record::ClusterConfigured { settings, .. }
+                if !settings.numbers.keys().all(|key| self.is_changeable(*key)) =>
+            {
                 return Err(self.does_not_fit(
                     "a cluster setting was changed before the bootstrap node's settings were recorded".to_owned(),
                 ));
             }
-            Record::ClusterConfigured { settings } => self.change_settings(|known| known.changed = settings.clone()),
+            Record::ClusterConfigured { settings, overrides } => self.change_settings(|known| {
+                known.changed = settings.clone();
+                known.overrides = (**overrides).clone();
+            }),
             Record::SettingsBootstrapped { .. } if self.members.is_empty() => {
                 return Err(self.does_not_fit("a single node has no bootstrap node".to_owned()));
             }

@@ -98,7 +98,7 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     run(&mut image, command);
     assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
     let before_members = "00".repeat(34);
-    let after_sets = "00".repeat(41);
+    let after_sets = "00".repeat(53);
     assert_golden(
         &image.encode_snapshot(),
         &format!("0900 0c00 0100000000000000 {before_members} 01000000 {member} {sets} {after_sets}"),
@@ -226,9 +226,9 @@ fn maintenance_survives_a_start_beside_a_drain() {
     let begin = Command::SetMaintenance { node, is_on: true };
     let mut image = cluster(3);
     run(&mut image, Command::SetDecommission { node, departure: Some(Decommission::Drain) });
-    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 0, 0]);
 
     run(&mut image, begin);
     run(&mut image, Command::NodeStarted { node, incarnation: Incarnation(2), shards: 2 });
-    assert_eq!(encode(&image.traits(node)), [1, 1, 1, 0, 0, 0]);
+    assert_eq!(encode(&image.traits(node)), [1, 1, 1, 0]);
 }

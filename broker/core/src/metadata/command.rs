@@ -73,8 +73,8 @@ pub enum Command {
     SetMaintenance { node: NodeId, is_on: bool },
     /// Reports the size of a member's disk.
     SetDiskSize { node: NodeId, bytes: u64 },
-    /// Limits the moves from a node and to it, in bytes per second.
-    SetThrottle { node: NodeId, sending: Option<u64>, receiving: Option<u64> },
+    /// Changes the broker settings of one node, such as its throttles.
+    AlterNode { node: NodeId, configs: Vec<(String, Option<String>)> },
     /// Removes a node that is drained for that.
     RemoveNode { node: NodeId },
     /// Gives partitions targets. Only a reassignment replaces an earlier move.
@@ -195,7 +195,7 @@ impl Command {
             Self::DeleteTopic { name } | Self::SetFactor { name, .. } => fits(name),
             Self::AlterTopic { name, configs, .. } => fits(name) && all_fit(configs),
             Self::AlterGroupSettings { group, changes, .. } => fits(group) && all_fit(changes),
-            Self::AlterCluster { configs } => all_fit(configs),
+            Self::AlterCluster { configs } | Self::AlterNode { configs, .. } => all_fit(configs),
             Self::AlterAccess { change } => change.check_form().is_ok(),
             _ => self.move_count() <= MOVE_COUNT_MAX,
         }
@@ -221,7 +221,7 @@ choices! {
         16: SetFactor { name, factor };
         17: SetDecommission { node, departure };
         18: SetDiskSize { node, bytes };
-        19: SetThrottle { node, sending, receiving };
+        19: AlterNode { node, configs };
         20: RemoveNode { node };
         21: QueueMoves { cause, targets };
         22: CancelMoves { seen, partitions };

@@ -11,7 +11,7 @@ use ouzel_protocol::holders::Holder;
 use super::{MetadataImage, Record, Topic};
 use crate::error::MetadataError;
 use crate::limits::{self, CONFIGURED_GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX};
-use crate::{ConfigWarning, ConfiguredGroup, GroupRules, GroupSetting, GroupSettings, Heartbeats};
+use crate::{ConfigWarning, ConfiguredGroup, GroupRules, GroupSetting, GroupSettings, Heartbeats, KafkaKey};
 
 impl MetadataImage {
     /// Returns the rules of any group. Every share fetch calls this, so the cluster-wide defaults are merged in when a
@@ -38,10 +38,7 @@ impl MetadataImage {
     /// Returns a warning for each setting of a group that ouzel does not obey as written.
     pub fn group_warnings(&self, group: &str) -> Vec<ConfigWarning> {
         let settings = self.group_settings(group);
-        let ignored = GroupSetting::ALL.iter().filter_map(|setting| {
-            settings.get(setting.name).filter(|text| *text != setting.default)?;
-            Some((setting.name, format!("has no effect: {}", setting.without_effect?)))
-        });
+        let ignored = settings.values().filter_map(|(name, text)| Some((name, KafkaKey::group(name)?.warning(text)?)));
         let topics = settings.rules().dead_letters.iter().map(|rules| &rules.topic);
         let missing = topics.filter(|topic| self.dead_letter_topic(topic).is_none()).map(|topic| {
             let predicate = format!("needs the topic {topic} with errors.deadletterqueue.group.enable=true");

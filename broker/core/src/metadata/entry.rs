@@ -111,7 +111,7 @@ mod tests {
             Record::TopicAltered { topic_id, config, leader_epoch, added: Vec::new() },
             Record::ProducerIdBlock { first: ProducerId(0), count: 1 },
             Record::ClusterNamed { cluster_id: ClusterId(1) },
-            Record::ClusterConfigured { settings: Default::default() },
+            Record::ClusterConfigured { settings: Default::default(), overrides: Default::default() },
             Record::SettingsBootstrapped { settings: Default::default() },
         ];
         for record in smallest {

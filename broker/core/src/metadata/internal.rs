@@ -8,7 +8,7 @@ use ouzel_protocol::holders::Holder;
 use super::{Command, Topic};
 use crate::error::MetadataError;
 use crate::limits::MESSAGE_BYTES_MAX_MAX;
-use crate::topic_config::ACCEPT_LOSS;
+use crate::topic_config::{ACCEPT_LOSS, TopicConfig, TopicSetting};
 
 /// The topic that stores groups, with Kafka's name.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -27,7 +27,7 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 impl Topic {
-    /// Returns whether the topic is internal. Clients can read it, but neither write to it nor change it.
+    /// Returns whether the topic is internal. Clients can read it, but not write to it.
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
     }
@@ -69,14 +69,20 @@ pub(super) fn check_create(name: &str, partitions: u32, configs: &[(String, Stri
     if is_internal(name) && !is_as_made_here { Err(refusal(name)) } else { Ok(()) }
 }
 
-/// Refuses to change an internal topic, except for the decision to give up its damaged records.
-pub(super) fn check_alter(
-    topic: &Topic,
-    partitions: Option<u32>,
-    configs: &[(String, Option<String>)],
-) -> Result<(), MetadataError> {
-    let is_about_loss = partitions.is_none() && matches!(configs, [(key, _)] if key == ACCEPT_LOSS);
-    if topic.is_internal() && !is_about_loss { Err(refusal(&topic.name)) } else { Ok(()) }
+/// Refuses to add partitions to an internal topic, or to change a setting that its coordinators rely on. Clients may
+/// set anything that has no effect, and anything that the topic could inherit from a cluster-wide default anyway.
+pub(super) fn check_alter(topic: &Topic, partitions: Option<u32>, config: &TopicConfig) -> Result<(), MetadataError> {
+    if !topic.is_internal() {
+        return Ok(());
+    }
+    let is_harmless = |setting: &TopicSetting| match setting.name {
+        "cleanup.policy" | "max.message.bytes" => false,
+        ACCEPT_LOSS => true,
+        _ => setting.has_no_effect() || setting.broker_name.is_some(),
+    };
+    let is_unchanged = |setting: &TopicSetting| config.override_of(setting) == topic.config.override_of(setting);
+    let is_allowed = TopicConfig::settings().iter().all(|setting| is_unchanged(setting) || is_harmless(setting));
+    if is_allowed && partitions.is_none() { Ok(()) } else { Err(refusal(&topic.name)) }
 }
 
 fn refusal(name: &str) -> MetadataError {

@@ -170,6 +170,7 @@ impl MetadataImage {
         node_registry.traits.remove(&node);
         node_registry.removed.insert(node, member.id);
         self.nodes.remove(&node);
+        Arc::make_mut(&mut self.settings).overrides.remove(node);
         Arc::make_mut(&mut self.batch_limits).remove(node);
         Arc::make_mut(&mut self.sets)[0].nodes.retain(|other| *other != node);
         Ok(())

@@ -23,10 +23,6 @@ pub struct NodeTraits {
     pub is_in_maintenance: bool,
     /// The size of its disk, once it has reported that.
     pub disk_bytes: Option<u64>,
-    /// The limit for a move from this node, in bytes per second.
-    pub sending_rate: Option<u64>,
-    /// The limit for all moves to this node, in bytes per second.
-    pub receiving_rate: Option<u64>,
 }
 
 impl std::fmt::Display for NodeTraits {
@@ -39,16 +35,8 @@ impl std::fmt::Display for NodeTraits {
         if self.is_in_maintenance {
             f.write_str(", in maintenance")?;
         }
-
-        let figures = [
-            (self.disk_bytes, "bytes of disk"),
-            (self.sending_rate, "bytes/s for outgoing reassignments"),
-            (self.receiving_rate, "bytes/s for incoming reassignments"),
-        ];
-        for (figure, unit) in figures {
-            if let Some(figure) = figure {
-                write!(f, ", {figure} {unit}")?;
-            }
+        if let Some(bytes) = self.disk_bytes {
+            write!(f, ", {bytes} bytes of disk")?;
         }
         Ok(())
     }
@@ -69,5 +57,5 @@ choices! {
 }
 
 structures! {
-    impl NodeTraits { departure, is_in_maintenance, disk_bytes, sending_rate, receiving_rate }
+    impl NodeTraits { departure, is_in_maintenance, disk_bytes }
 }

@@ -59,8 +59,14 @@ impl MetadataImage {
         Groups::of(self, replica_count(factor.ok().filter(|factor| *factor > 1)?).into(), down).missing()
     }
 
-    /// Checks that the feature level of the cluster has a command.
-    pub fn check_level(&self, command: &Command) -> Result<(), MetadataError> {
+    /// Checks that a command is enabled at all, by the cluster's feature level and by `delete.topic.enable`. Both the
+    /// node that receives the command and the metadata leader check this, each with its own configuration.
+    pub fn check_enabled(&self, command: &Command) -> Result<(), MetadataError> {
+        let deletes_topic = matches!(command, Command::DeleteTopic { .. } | Command::DeleteTopicById { .. });
+        if deletes_topic && self.setting(ClusterKey::DeleteTopics) == 0 {
+            return Err(MetadataError::DeletionDisabled);
+        }
+
         let needed = command.level();
         if needed <= self.level() { Ok(()) } else { Err(MetadataError::LevelTooLow { needed, level: self.level() }) }
     }
@@ -69,7 +75,7 @@ impl MetadataImage {
         if self.version.0 == u64::MAX {
             return Err(MetadataError::LimitReached { what: "metadata versions", limit: usize::MAX });
         }
-        self.check_level(&command)?;
+        self.check_enabled(&command)?;
         if command.move_count() > limits::MOVE_COUNT_MAX {
             return Err(MetadataError::LimitReached { what: "moves in one change", limit: limits::MOVE_COUNT_MAX });
         }
@@ -98,7 +104,11 @@ impl MetadataImage {
             }
             Command::AlterCluster { configs } => {
                 check_config_count(configs.len())?;
-                self.propose_settings(&configs)
+                self.propose_settings(None, &configs)
+            }
+            Command::AlterNode { node, configs } => {
+                check_config_count(configs.len())?;
+                self.propose_settings(Some(node), &configs)
             }
             Command::AlterGroupSettings { group, changes, holder } => {
                 self.propose_group_settings(&group, &changes, holder)
@@ -123,9 +133,6 @@ impl MetadataImage {
             Command::SetMaintenance { node, is_on } => self.propose_traits(node, |to| to.is_in_maintenance = is_on),
             Command::SetDecommission { node, departure } => self.propose_traits(node, |to| to.departure = departure),
             Command::SetDiskSize { node, bytes } => self.propose_traits(node, |to| to.disk_bytes = Some(bytes)),
-            Command::SetThrottle { node, sending, receiving } => {
-                self.propose_traits(node, |to| (to.sending_rate, to.receiving_rate) = (sending, receiving))
-            }
             Command::RemoveNode { node } => self.propose_removal(node),
             Command::QueueMoves { cause, targets } => self.propose_targets(cause, targets).map(Record::Moved),
             Command::CancelMoves { seen, partitions } => {
@@ -249,12 +256,12 @@ impl MetadataImage {
         choice: Choice<'_>,
     ) -> Result<Record, MetadataError> {
         let topic = self.existing(name)?;
-        internal::check_alter(topic, partitions, configs)?;
         check_config_count(configs.len())?;
         let mut config = topic.config.clone();
         for (key, value) in configs {
             config.set(key, value.as_deref())?;
         }
+        internal::check_alter(topic, partitions, &config)?;
         self.check_long_lists(&topic.holder, topic.config.long_list_bytes(), &config)?;
         self.check_tiering(topic, &config)?;
         let added = match partitions {

@@ -4,6 +4,8 @@
 //! native protocol. The tables in this file list the kinds and their fields. Nothing may follow the last field, and the
 //! log's own frame carries the length and the checksum.
 
+use std::sync::Arc;
+
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{Field, Reader};
 use ouzel_protocol::{
@@ -16,7 +18,7 @@ use super::cluster::{Member, ReplicaSet};
 use super::owner_id::OwnerId;
 use super::{MoveRecord, NodeTraits, Pin, Tier, level};
 use crate::access::AccessChange;
-use crate::cluster_settings::ClusterSettings;
+use crate::cluster_settings::{ClusterSettings, NodeOverrides};
 use crate::error::{MetadataError, malformed};
 use crate::group_settings::ConfiguredGroup;
 use crate::limits;
@@ -68,8 +70,8 @@ pub enum Record {
     ProducerIdBlock { first: ProducerId, count: u32 },
     /// The cluster got its id, which never changes.
     ClusterNamed { cluster_id: ClusterId },
-    /// Settings of the cluster were changed. `settings` has all changes so far.
-    ClusterConfigured { settings: ClusterSettings },
+    /// Settings of the cluster were changed. `settings` and `overrides` have all changes so far.
+    ClusterConfigured { settings: ClusterSettings, overrides: Arc<NodeOverrides> },
     /// The configuration of the bootstrap node became that of all nodes.
     SettingsBootstrapped { settings: ClusterSettings },
     /// A node has joined the cluster, or has other addresses or another data directory.
@@ -132,7 +134,7 @@ choices! {
         10: SetsCreated { sets };
         11: BatchLimitsSet { node, limits };
         12: SettingsBootstrapped { settings };
-        13: ClusterConfigured { settings };
+        13: ClusterConfigured { settings, overrides };
         LEVEL_RAISED: LevelRaised { level };
         15: FactorSet { topic_id, factor };
         16: NodeAltered { node, traits };

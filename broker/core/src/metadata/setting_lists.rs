@@ -5,12 +5,12 @@
 
 use ouzel_protocol::native::{DecodeError, Field, Reader, write_text};
 
-use crate::cluster_settings::{ClusterKey, ClusterSettings};
+use crate::cluster_settings::ClusterSettings;
 use crate::error::MetadataError;
-use crate::group_settings::{ConfiguredGroup, GroupSetting, GroupSettings};
+use crate::group_settings::{ConfiguredGroup, GroupSettings};
 use crate::limits::{
-    CONFIG_ENTRY_COUNT_MAX, CONFIG_LIST_BYTES_MAX, CONFIG_TEXT_BYTES_MAX, CONFIGURED_GROUP_COUNT_MAX,
-    GROUP_ID_BYTES_MAX, with_reserve,
+    BROKER_SETTINGS_BYTES_MAX, CONFIG_ENTRY_COUNT_MAX, CONFIG_LIST_BYTES_MAX, CONFIG_TEXT_BYTES_MAX,
+    CONFIGURED_GROUP_COUNT_MAX, GROUP_ID_BYTES_MAX, with_reserve,
 };
 use crate::topic_config::TopicConfig;
 
@@ -39,7 +39,7 @@ impl Field for ClusterSettings {
 
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         let mut settings = Self::of_topics(reader.read(what)?);
-        read_list(reader, what, ClusterKey::ALL.len(), CONFIG_TEXT_BYTES_MAX, |name, text| {
+        read_list(reader, what, BROKER_SETTINGS_BYTES_MAX, CONFIG_LIST_BYTES_MAX, |name, text| {
             settings.set(name, Some(text))
         })?;
         Ok(settings)
@@ -47,7 +47,9 @@ impl Field for ClusterSettings {
 
     fn write(&self, out: &mut Vec<u8>) {
         self.topics.write(out);
-        write_list(self.numbers.iter().map(|(key, value)| (key.name(), key.text(*value))), out);
+        let numbers = self.numbers.iter().map(|(key, value)| (key.name(), key.text(*value)));
+        let stored = self.stored().map(|(name, text)| (name, text.to_owned()));
+        write_list(Vec::from_iter(numbers.chain(stored)).into_iter(), out);
     }
 }
 
@@ -62,7 +64,7 @@ impl Field for ConfiguredGroup {
 
         let start = *reader;
         let mut values = Vec::new();
-        read_list(reader, what, GroupSetting::ALL.len(), CONFIG_TEXT_BYTES_MAX, |name, text| {
+        read_list(reader, what, CONFIG_ENTRY_COUNT_MAX, CONFIG_TEXT_BYTES_MAX, |name, text| {
             values.push((name, Some(text)));
             Ok(())
         })?;
@@ -94,7 +96,7 @@ fn read_list<'a>(
     Ok(())
 }
 
-fn write_list(settings: impl ExactSizeIterator<Item = (&'static str, impl AsRef<str>)>, out: &mut Vec<u8>) {
+fn write_list<'a>(settings: impl ExactSizeIterator<Item = (&'a str, impl AsRef<str>)>, out: &mut Vec<u8>) {
     settings.len().write(out);
     for (name, text) in settings {
         write_text(name, out);

@@ -20,7 +20,7 @@ use super::{
     BatchLimits, Member, MetadataImage, Move, NodeState, NodeTraits, OwnerId, Partition, ReplicaSet, Tier, Topic, level,
 };
 use crate::access::Access;
-use crate::cluster_settings::ClusterSettings;
+use crate::cluster_settings::{ClusterSettings, NodeOverrides};
 use crate::error::{MetadataError, malformed};
 use crate::group_settings::ConfiguredGroup;
 use crate::limits::{self, NODE_COUNT_MAX};
@@ -57,6 +57,7 @@ structures! {
         predecessors: Vec<ClusterId>;
         tiers: Vec<(PartitionId, Tier)>;
         groups: Vec<ConfiguredGroup>;
+        node_overrides: NodeOverrides;
     }
 
     /// A node that has started at least once.
@@ -161,6 +162,7 @@ impl Snapshot {
             predecessors: image.predecessors.to_vec(),
             tiers: image.tiers().map(|(id, tier)| (id, *tier)).collect(),
             groups: image.groups.values().cloned().collect(),
+            node_overrides: image.settings.overrides.clone(),
         }
     }
 
@@ -190,6 +192,7 @@ impl Snapshot {
         };
         image.change_settings(|sources| {
             sources.changed = self.changed_settings;
+            sources.overrides = self.node_overrides;
             sources.bootstrapped = self.bootstrapped_settings;
         });
         image.moves.set_changes = self.set_changes.into_iter().collect();
@@ -380,7 +383,8 @@ mod tests {
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
         02000000 0100000000000000 0000 01 00000000 00 00 01000000 01000000 \
                  0200000000000000 0000 01 00000000 00 00 01000000 00000000 \
-        00000000 00000000 00000000 00 00000000 00000000 00000000";
+        00000000 00000000 00000000 00 00000000 00000000 00000000 \
+        00000000 00000000 00000000";
 
     #[test]
     fn a_snapshot_has_the_golden_bytes_and_reads_back() {

@@ -1,7 +1,7 @@
 //! The table of topic settings. A new setting takes one row here and the code for its effect.
 //!
-//! The table has all topic settings of Kafka 4.4, and takes the values that Kafka takes. A row has a rule, or says why
-//! it has no effect. Constants only.
+//! Kafka's own settings get their range from `kafka_keys`, which also says why some of them have no effect. Every other
+//! row has a rule. Constants only.
 
 use ouzel_protocol::{Codec, Durability};
 
@@ -9,6 +9,7 @@ use super::tiering::LocalLimit;
 use super::value::{ConfigKind, Domain, Value};
 use super::warnings::{self, Obeyed, WarningContext};
 use super::{ACCEPT_LOSS, TopicRules};
+use crate::kafka_keys::{KafkaKey, Treatment};
 use crate::limits;
 
 /// One setting of topics.
@@ -46,6 +47,11 @@ impl TopicSetting {
         self.domain.expected()
     }
 
+    /// Returns whether the setting is only stored, whatever its value.
+    pub(crate) fn has_no_effect(&self) -> bool {
+        matches!(self.obeyed, Obeyed::Never(_))
+    }
+
     /// Parses a value. The error has the legal values.
     pub(super) fn parse(&self, text: &str) -> Result<Value, String> {
         self.domain.parse(text).ok_or_else(|| self.expected())
@@ -66,16 +72,22 @@ impl TopicSetting {
         Self { name, broker_name: None, default, about: "", domain, obeyed, is_listed: true, apply: |_, _| {} }
     }
 
+    const fn of_kafka(name: &'static str, default: &'static str) -> Self {
+        let key = KafkaKey::topic(name);
+        let obeyed = match key.treatment {
+            Treatment::Honoured => Obeyed::Always,
+            Treatment::NoEffect { why, .. } => Obeyed::Never(why),
+            Treatment::Rejected(_) => panic!("no topic setting is rejected"),
+        };
+        Self { obeyed, ..Self::new(name, default, key.domain) }
+    }
+
     const fn about(self, about: &'static str) -> Self {
         Self { about, ..self }
     }
 
     const fn of_broker(self, name: &'static str) -> Self {
         Self { broker_name: Some(name), ..self }
-    }
-
-    const fn without_effect(self, why: &'static str) -> Self {
-        Self { obeyed: Obeyed::Never(why), ..self }
     }
 
     const fn warns(self, warning: fn(&Value, WarningContext) -> Option<String>) -> Self {
@@ -91,20 +103,12 @@ impl TopicSetting {
     }
 }
 
-const INT_MAX: i64 = i32::MAX as i64;
-const LONG_MAX: i64 = i64::MAX;
 /// The largest 64-bit value. Kafka uses it for "no bound".
 const FOR_EVER: &str = "9223372036854775807";
 
-const NO_COPY_LAG: &str = "remote.storage.chunk.bytes and the local retention decide when records are uploaded";
-const NO_FLUSHES: &str =
-    "ouzel.durability controls when the log is fsynced, which by default is before every acknowledgement";
-const NO_THROTTLES: &str = "this version does not throttle individual replicas";
-const NO_CONVERSION: &str = "as in Kafka 4.0 and later, records are not converted to older formats";
-
 /// All settings, ordered by name.
 pub(super) static SETTINGS: &[TopicSetting] = &[
-    TopicSetting::new("cleanup.policy", "delete", Domain::Words(&["delete", "compact"]))
+    TopicSetting::of_kafka("cleanup.policy", "delete")
         .about(
             "delete removes old records by age and size, and compact keeps the latest record for each key. With \
              neither, all records are kept.",
@@ -115,19 +119,14 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
             rules.is_deleting = has("delete");
             rules.compaction = has("compact").then_some(rules.compaction_rules);
         }),
-    TopicSetting::new("compression.gzip.level", "-1", Domain::Number(-1, 9))
+    TopicSetting::of_kafka("compression.gzip.level", "-1")
         .about("Compression level to use if compression.type is gzip.")
         .of_broker("compression.gzip.level")
         .does(|rules, value| rules.gzip_level = value.number as i32),
-    TopicSetting::new("compression.lz4.level", "9", Domain::Number(1, 17))
+    TopicSetting::of_kafka("compression.lz4.level", "9")
         .about("Compression level to use if compression.type is lz4.")
-        .without_effect("ouzel's lz4 has only one level")
         .of_broker("compression.lz4.level"),
-    TopicSetting::new(
-        "compression.type",
-        "producer",
-        Domain::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
-    )
+    TopicSetting::of_kafka("compression.type", "producer")
     .about("How batches are compressed: producer stores them as they were sent, and any other value recompresses them.")
     .of_broker("compression.type")
     .does(|rules, value| {
@@ -140,100 +139,89 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
             _ => None,
         };
     }),
-    TopicSetting::new("compression.zstd.level", "3", Domain::Number(-131_072, 22))
+    TopicSetting::of_kafka("compression.zstd.level", "3")
         .about("Compression level to use if compression.type is zstd.")
         .of_broker("compression.zstd.level")
         .does(|rules, value| rules.zstd_level = value.number as i32),
-    TopicSetting::new("delete.retention.ms", "86400000", Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("delete.retention.ms", "86400000")
         .about("How long a compacted topic keeps tombstones and transaction markers, in milliseconds.")
         .of_broker("log.cleaner.delete.retention.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.tombstone_ms = value.count())),
-    TopicSetting::new("errors.deadletterqueue.group.enable", "false", Domain::Switch)
+    TopicSetting::of_kafka("errors.deadletterqueue.group.enable", "false")
         .about("Whether share groups may use the topic as a dead-letter queue.")
         .does(|rules, value| rules.takes_dead_letters = value.number == 1),
-    TopicSetting::new("file.delete.delay.ms", "60000", Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("file.delete.delay.ms", "60000")
         .about("Delay before Kafka deletes a segment file, in milliseconds.")
-        .without_effect("ouzel deletes segment files immediately; reads in progress still complete")
         .of_broker("log.segment.delete.delay.ms"),
-    TopicSetting::new("flush.messages", FOR_EVER, Domain::Number(1, LONG_MAX))
+    TopicSetting::of_kafka("flush.messages", FOR_EVER)
         .about("Number of records between fsyncs in Kafka. Use ouzel.durability instead.")
-        .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.messages"),
-    TopicSetting::new("flush.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("flush.ms", FOR_EVER)
         .about("Time between fsyncs in Kafka, in milliseconds. Use ouzel.durability instead.")
-        .without_effect(NO_FLUSHES)
         .of_broker("log.flush.interval.ms"),
-    TopicSetting::new("follower.replication.throttled.replicas", "", Domain::List)
-        .about("Replicas whose replication Kafka throttles on followers.")
-        .without_effect(NO_THROTTLES),
-    TopicSetting::new("index.interval.bytes", "4096", Domain::Bytes(0, INT_MAX))
+    TopicSetting::of_kafka("follower.replication.throttled.replicas", "")
+        .about("Replicas whose replication Kafka throttles on followers."),
+    TopicSetting::of_kafka("index.interval.bytes", "4096")
         .about("Bytes between index entries in Kafka.")
-        .without_effect("ouzel's index has its own interval")
         .of_broker("log.index.interval.bytes"),
-    TopicSetting::new("internal.segment.bytes", "1073741824", Domain::Bytes(i32::MIN as i64, INT_MAX))
+    TopicSetting::of_kafka("internal.segment.bytes", "1073741824")
         .about("Size of a segment in Kafka's own tests, in bytes.")
-        .without_effect("use segment.bytes to set the segment size")
         .unlisted(),
-    TopicSetting::new("leader.replication.throttled.replicas", "", Domain::List)
-        .about("Replicas whose replication Kafka throttles on leaders.")
-        .without_effect(NO_THROTTLES),
-    TopicSetting::new("local.retention.bytes", "-2", Domain::Bytes(-2, LONG_MAX))
+    TopicSetting::of_kafka("leader.replication.throttled.replicas", "")
+        .about("Replicas whose replication Kafka throttles on leaders."),
+    TopicSetting::of_kafka("local.retention.bytes", "-2")
         .about("How much of a tiered partition is kept on local disk, in bytes; -2 for retention.bytes.")
         .does(|rules, value| rules.tiering.local_bytes = LocalLimit::of(value))
         .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.bytes"),
-    TopicSetting::new("local.retention.ms", "-2", Domain::Time(-2, LONG_MAX))
+    TopicSetting::of_kafka("local.retention.ms", "-2")
         .about("How long a tiered topic keeps records on local disk, in milliseconds; -2 for retention.ms.")
         .does(|rules, value| rules.tiering.local_ms = LocalLimit::of(value))
         .warns(warnings::without_enabled_tiers)
         .of_broker("log.local.retention.ms"),
-    TopicSetting::new("max.compaction.lag.ms", FOR_EVER, Domain::Time(1, LONG_MAX))
+    TopicSetting::of_kafka("max.compaction.lag.ms", FOR_EVER)
         .about("Maximum time that a record in a compacted topic stays uncompacted, in milliseconds.")
         .of_broker("log.cleaner.max.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_max = value.count()))
         .warns(warnings::below_shortest_lag),
-    TopicSetting::new("max.decompressed.message.bytes", "2147483639", Domain::Bytes(1, INT_MAX))
+    TopicSetting::of_kafka("max.decompressed.message.bytes", "2147483639")
         .about("Largest record after decompression in Kafka, in bytes. ouzel limits each batch to 128 MiB.")
-        .without_effect("ouzel limits each decompressed batch to 128 MiB, and has no per-record limit")
         .of_broker("max.decompressed.message.bytes"),
-    TopicSetting::new("max.message.bytes", "1048588", Domain::Bytes(0, INT_MAX))
+    TopicSetting::of_kafka("max.message.bytes", "1048588")
         .about("The largest batch that is accepted, in bytes.")
         .of_broker("message.max.bytes")
         .does(|rules, value| rules.message_bytes_max = (value.number as u32).min(limits::MESSAGE_BYTES_MAX_MAX))
         .warns(warnings::above_largest_batch),
-    TopicSetting::new("message.downconversion.enable", "true", Domain::Switch)
+    TopicSetting::of_kafka("message.downconversion.enable", "true")
         .about("Whether Kafka 3 converts records for old consumers.")
-        .without_effect(NO_CONVERSION)
         .of_broker("log.message.downconversion.enable"),
-    TopicSetting::new("message.format.version", "3.0-IV1", Domain::Text)
+    TopicSetting::of_kafka("message.format.version", "3.0-IV1")
         .about("Format in which Kafka 2 stores records.")
-        .without_effect(NO_CONVERSION)
         .unlisted(),
-    TopicSetting::new("message.timestamp.after.max.ms", "3600000", Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("message.timestamp.after.max.ms", "3600000")
         .about("How far the timestamp of a record may be in the future, in milliseconds.")
         .of_broker("log.message.timestamp.after.max.ms")
         .does(|rules, value| rules.timestamp_after_ms_max = value.number),
-    TopicSetting::new("message.timestamp.before.max.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("message.timestamp.before.max.ms", FOR_EVER)
         .about("How far the timestamp of a record may be in the past, in milliseconds.")
         .of_broker("log.message.timestamp.before.max.ms")
         .does(|rules, value| rules.timestamp_before_ms_max = value.number),
-    TopicSetting::new("message.timestamp.difference.max.ms", FOR_EVER, Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("message.timestamp.difference.max.ms", FOR_EVER)
         .about("How far the timestamp of a record may be from the clock in Kafka 3, in milliseconds.")
-        .without_effect("set message.timestamp.before.max.ms and message.timestamp.after.max.ms instead")
         .unlisted(),
-    TopicSetting::new("message.timestamp.type", "CreateTime", Domain::Word(&["CreateTime", "LogAppendTime"]))
+    TopicSetting::of_kafka("message.timestamp.type", "CreateTime")
         .about("Source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime).")
         .of_broker("log.message.timestamp.type")
         .does(|rules, value| rules.is_log_append_time = value.text == "LogAppendTime"),
-    TopicSetting::new("min.cleanable.dirty.ratio", "0.5", Domain::Ratio)
+    TopicSetting::of_kafka("min.cleanable.dirty.ratio", "0.5")
         .about("Fraction of a log that must be uncompacted before compaction starts.")
         .of_broker("log.cleaner.min.cleanable.ratio")
         .does(|rules, value| rules.change_compaction(|rules| rules.dirty_ratio_min_ppm = value.number as u32)),
-    TopicSetting::new("min.compaction.lag.ms", "0", Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("min.compaction.lag.ms", "0")
         .about("Minimum time that a record in a compacted topic stays uncompacted, in milliseconds.")
         .of_broker("log.cleaner.min.compaction.lag.ms")
         .does(|rules, value| rules.change_compaction(|rules| rules.lag_ms_min = value.count())),
-    TopicSetting::new("min.insync.replicas", "1", Domain::Number(1, INT_MAX))
+    TopicSetting::of_kafka("min.insync.replicas", "1")
         .about("How many replicas must have a batch for acks=all. A majority is always required.")
         .of_broker("min.insync.replicas")
         .does(|rules, value| rules.in_sync_min = value.count() as usize)
@@ -260,60 +248,51 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("The backup from which the topic is being restored. Producers are rejected while this is set.")
         .does(|rules, value| rules.is_restoring = !value.text.is_empty())
         .unlisted(),
-    TopicSetting::new("preallocate", "false", Domain::Switch)
+    TopicSetting::of_kafka("preallocate", "false")
         .about("Whether Kafka preallocates whole segment files.")
-        .without_effect("ouzel preallocates segment files incrementally")
         .of_broker("log.preallocate"),
-    TopicSetting::new("remote.copy.lag.bytes", "-1", Domain::Bytes(-1, LONG_MAX))
+    TopicSetting::of_kafka("remote.copy.lag.bytes", "-1")
         .about("Bytes that stay local before they are copied to remote storage.")
-        .without_effect(NO_COPY_LAG)
         .of_broker("log.remote.copy.lag.bytes"),
-    TopicSetting::new("remote.copy.lag.ms", "0", Domain::Time(-1, LONG_MAX))
+    TopicSetting::of_kafka("remote.copy.lag.ms", "0")
         .about("Time that records stay local before they are copied to remote storage, in milliseconds.")
-        .without_effect(NO_COPY_LAG)
         .of_broker("log.remote.copy.lag.ms"),
-    TopicSetting::new("remote.log.copy.disable", "false", Domain::Switch)
+    TopicSetting::of_kafka("remote.log.copy.disable", "false")
         .about("Whether copying to remote storage is disabled.")
         .does(|rules, value| rules.tiering.is_copy_disabled = value.number == 1)
         .warns(warnings::without_enabled_tiers),
-    TopicSetting::new("remote.log.delete.on.disable", "false", Domain::Switch)
+    TopicSetting::of_kafka("remote.log.delete.on.disable", "false")
         .about("Whether remote records are deleted when remote storage is disabled.")
         .does(|rules, value| rules.tiering.deletes_on_disable = value.number == 1)
         .warns(warnings::without_tiers),
-    TopicSetting::new("remote.storage.enable", "false", Domain::Switch)
+    TopicSetting::of_kafka("remote.storage.enable", "false")
         .about("Whether old records move to remote storage.")
         .does(|rules, value| rules.tiering.is_enabled = value.number == 1)
         .warns(warnings::without_tiers),
-    TopicSetting::new("retention.bytes", "-1", Domain::Bytes(i64::MIN, LONG_MAX))
+    TopicSetting::of_kafka("retention.bytes", "-1")
         .about("How large a partition can grow before old segments are deleted, in bytes; -1 for no limit.")
         .of_broker("log.retention.bytes")
         .does(|rules, value| rules.retention_bytes = value.bound()),
-    TopicSetting::new("retention.ms", "604800000", Domain::Time(-1, LONG_MAX))
+    TopicSetting::of_kafka("retention.ms", "604800000")
         .about("How long records are kept before their segment is deleted, in milliseconds; -1 for no limit.")
         .of_broker("log.retention.ms")
         .does(|rules, value| rules.retention_ms = value.bound()),
-    TopicSetting::new(
-        "segment.bytes",
-        "1073741824",
-        Domain::Bytes(limits::SEGMENT_BYTES_MIN as i64, limits::SEGMENT_BYTES_MAX as i64),
-    )
+    TopicSetting::of_kafka("segment.bytes", "1073741824")
     .about("Size at which a new segment file is started, in bytes. Retention deletes whole segments.")
     .of_broker("log.segment.bytes")
     .does(|rules, value| rules.segment_bytes = value.count()),
-    TopicSetting::new("segment.index.bytes", "10485760", Domain::Bytes(4, INT_MAX))
+    TopicSetting::of_kafka("segment.index.bytes", "10485760")
         .about("Size of Kafka's index file, in bytes.")
-        .without_effect("ouzel's index grows with its segment")
         .of_broker("log.index.size.max.bytes"),
-    TopicSetting::new("segment.jitter.ms", "0", Domain::Time(0, LONG_MAX))
+    TopicSetting::of_kafka("segment.jitter.ms", "0")
         .about("Maximum jitter subtracted from segment.ms so that segments do not all roll at once, in milliseconds.")
         .of_broker("log.roll.jitter.ms")
         .does(|rules, value| rules.segment_jitter_ms = value.count()),
-    TopicSetting::new("segment.ms", "604800000", Domain::Time(1, LONG_MAX))
+    TopicSetting::of_kafka("segment.ms", "604800000")
         .about("Age at which a segment is rolled, full or not, so that retention can delete it, in milliseconds.")
         .of_broker("log.roll.ms")
         .does(|rules, value| rules.segment_ms = value.count()),
-    TopicSetting::new("unclean.leader.election.enable", "false", Domain::Switch)
+    TopicSetting::of_kafka("unclean.leader.election.enable", "false")
         .about("Whether a replica that is missing acknowledged records may become the leader.")
-        .of_broker("unclean.leader.election.enable")
-        .without_effect("acknowledged records are never discarded; a partition waits for a majority of its replicas"),
+        .of_broker("unclean.leader.election.enable"),
 ];

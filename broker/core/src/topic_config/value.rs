@@ -32,6 +32,8 @@ pub(crate) enum Domain {
     Bytes(i64, i64),
     /// From 0 to 1.
     Ratio,
+    /// A floating-point number. It is only stored, so its `Value` has no number.
+    Double(f64, f64),
     Switch,
     Word(&'static [&'static str]),
     /// None or more of these words.
@@ -70,7 +72,7 @@ impl Domain {
                 ConfigKind::Int
             }
             Self::Number(..) | Self::Time(..) | Self::Bytes(..) => ConfigKind::Long,
-            Self::Ratio => ConfigKind::Double,
+            Self::Ratio | Self::Double(..) => ConfigKind::Double,
             Self::Switch => ConfigKind::Boolean,
             Self::Words(_) | Self::List => ConfigKind::List,
             Self::Word(_) | Self::Text | Self::Checked(..) => ConfigKind::Word,
@@ -84,6 +86,7 @@ impl Domain {
             Self::Time(least, most) => format!("milliseconds from {least} to {most}, or a time like 90s, 12h or 7d"),
             Self::Bytes(least, most) => format!("bytes from {least} to {most}, or a size like 64MiB"),
             Self::Ratio => "a number from 0 to 1".to_owned(),
+            Self::Double(least, most) => format!("a number from {least:?} to {most:?}"),
             Self::Switch => "true or false".to_owned(),
             Self::Word(words) => words.join(" or "),
             Self::Words(words) => format!("a list of {}, which may be empty", words.join(" and ")),
@@ -112,6 +115,7 @@ impl Domain {
                 within(text.parse().ok().or_else(|| with_unit(parse_bytes(text)))?, (least, most))
             }
             Self::Ratio => Some(Value { text: text.to_owned(), number: (ratio(text)? * 1e6).round() as i64 }),
+            Self::Double(least, most) => (least..=most).contains(&double(text)?).then(|| word(text)),
             Self::Switch => {
                 let is_on = text.to_ascii_lowercase().parse::<bool>().ok()?;
                 Some(Value { text: is_on.to_string(), number: i64::from(is_on) })
@@ -140,12 +144,15 @@ fn trimmed(text: &str) -> &str {
     text.trim_matches(|letter: char| letter <= ' ' || letter.is_whitespace())
 }
 
-/// Parses a number from 0 to 1, which may have the suffix of a Java literal. Kafka also takes `NaN`. No ratio is above
-/// that, so it acts as 1.
+/// Parses a number from 0 to 1. Kafka also takes `NaN`. No ratio is above that, so it acts as 1.
 fn ratio(text: &str) -> Option<f64> {
     if text == "NaN" {
         return Some(1.0);
     }
-    let number = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
-    number.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
+    double(text).filter(|ratio| (0.0..=1.0).contains(ratio))
+}
+
+/// Parses a floating-point number, which may have the suffix of a Java literal.
+fn double(text: &str) -> Option<f64> {
+    text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text).parse().ok()
 }

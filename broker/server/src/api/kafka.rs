@@ -10,6 +10,7 @@ mod acls;
 mod alter_configs;
 mod api_versions;
 mod authentication_state;
+mod broker_loggers;
 mod cluster;
 mod config_keys;
 mod config_resources;

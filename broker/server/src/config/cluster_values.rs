@@ -11,7 +11,8 @@ const MINUTE_MS: u64 = 60_000;
 /// Returns the current configuration of the group coordinators.
 pub(crate) fn group_config(image: &MetadataImage) -> GroupConfig {
     let mut config = GroupConfig {
-        session_timeout_ms_min: setting_u32(image, ClusterKey::SessionMsMin),
+        // A minimum of 0 is legal, but a session of 0 ms would expire as it begins.
+        session_timeout_ms_min: setting_u32(image, ClusterKey::SessionMsMin).max(1),
         session_timeout_ms_max: setting_u32(image, ClusterKey::SessionMsMax),
         initial_rebalance_delay_ms: setting_u32(image, ClusterKey::RebalanceDelayMs),
         member_count_max: setting_u32(image, ClusterKey::GroupSizeMax) as usize,

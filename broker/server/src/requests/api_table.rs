@@ -49,7 +49,11 @@ pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
         }
         ApiKey::Produce | ApiKey::Fetch => (RequiredPermission::Rows, Class::Records),
         ApiKey::InitProducerId => (RequiredPermission::Rows, Class::Immediate),
-        ApiKey::DescribeCluster => (RequiredPermission::Login, Class::Description),
+        ApiKey::DescribeCluster
+        | ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => (RequiredPermission::Login, Class::Description),
         ApiKey::Metadata
         | ApiKey::ListOffsets
         | ApiKey::OffsetForLeaderEpoch
@@ -88,7 +92,9 @@ pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
         ApiKey::DescribeLogDirs | ApiKey::DescribeQuorum | ApiKey::ListPartitionReassignments => {
             (RequiredPermission::Cluster(Describe), Class::Description)
         }
-        ApiKey::UpdateFeatures => (RequiredPermission::Cluster(Alter), Class::Description),
+        ApiKey::UpdateFeatures | ApiKey::AlterReplicaLogDirs => {
+            (RequiredPermission::Cluster(Alter), Class::Description)
+        }
         ApiKey::AlterPartitionReassignments | ApiKey::ElectLeaders | ApiKey::UnregisterBroker => {
             (RequiredPermission::Cluster(Alter), Class::Change)
         }

@@ -127,9 +127,8 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
         Command::SetDecommission { node, departure: None } => format!("keep node {node}"),
         Command::SetMaintenance { node, is_on: true } => format!("start maintenance on node {node}"),
         Command::SetMaintenance { node, is_on: false } => format!("end maintenance on node {node}"),
-        Command::SetThrottle { node, sending, receiving } => {
-            let rate = |rate: &Option<u64>| rate.map_or("no limit".to_owned(), |rate| format!("{rate} B/s"));
-            format!("throttle moves on node {node} to {} outbound and {} inbound", rate(sending), rate(receiving))
+        Command::AlterNode { node, configs } => {
+            format!("alter node {node}{}", settings(configs.iter().map(|(key, value)| (key, value.as_ref()))))
         }
         Command::QueueMoves { cause, targets } => {
             format!("move {}; cause: {cause}", partitions_in_words(image, targets.iter().map(|(id, _)| *id)))

@@ -193,7 +193,9 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
         MetadataError::UnknownConfig { .. }
         | MetadataError::InvalidConfig { .. }
-        | MetadataError::FixedSetting { .. } => ErrorCode::InvalidConfig,
+        | MetadataError::FixedSetting { .. }
+        | MetadataError::UnsafeSetting { .. } => ErrorCode::InvalidConfig,
+        MetadataError::DeletionDisabled => ErrorCode::TopicDeletionDisabled,
         MetadataError::InvalidAssignment { .. } => ErrorCode::InvalidReplicaAssignment,
         MetadataError::InvalidUser { .. } => ErrorCode::UnacceptableCredential,
         MetadataError::UnknownUser { .. } => ErrorCode::ResourceNotFound,
@@ -341,6 +343,8 @@ mod tests {
             E::InvalidReplicationFactor { .. } => E::InvalidReplicationFactor { got: 3, nodes: 1 }, false;
             E::InvalidGroupId { .. } => E::InvalidGroupId { got: 0 }, false;
             E::FixedSetting { .. } => E::FixedSetting { key: name() }, false;
+            E::UnsafeSetting { .. } => E::UnsafeSetting { key: "x", why: "y" }, false;
+            E::DeletionDisabled => E::DeletionDisabled, false;
             E::UnknownConfig { .. } => E::UnknownConfig { subject: "topic", key: name(), known: name() }, false;
             E::InvalidConfig { .. } => E::InvalidConfig { key: "x", value: name(), expected: name() }, false;
             E::LimitReached { .. } => E::LimitReached { what: "topics", limit: 1 }, false;

@@ -49,7 +49,7 @@ impl Buckets {
                 accounts.refusals += 1;
                 // The name of no other account has a default in it.
                 let user = Some(QuotaName::Named(holder.to_string()));
-                name.2 = QuotaEntity { user, client_id: Some(QuotaName::Default) };
+                name.2 = QuotaEntity { user, client_id: Some(QuotaName::Default), ip: None };
             }
         }
 
@@ -97,7 +97,8 @@ mod tests {
         let now = Instant::from_nanos(100_000_000_000);
         let buckets = Buckets::default();
         let pay = |user: &str, id: u64| {
-            let sharers = QuotaEntity { user: None, client_id: Some(QuotaName::Named(format!("{user}-{id}"))) };
+            let sharers =
+                QuotaEntity { user: None, client_id: Some(QuotaName::Named(format!("{user}-{id}"))), ip: None };
             let quota = Quota { bytes_per_second: 1_000, sharers };
             BucketUser::new(buckets.of(QuotaKey::ProducerByteRate, quota, &Holder::user(user), now)).try_pay(3_000, now)
         };

@@ -1,8 +1,11 @@
-//! Logs a warning for settings that do not have the effect that an operator would expect: topic settings that ouzel
-//! accepts but does not honor as written, and values in the node's configuration that the cluster overrides. Shard 0 of
-//! every node logs them at startup and whenever they change.
+//! Logs a warning for settings that do not have the effect that an operator would expect: settings and quotas that
+//! ouzel accepts but does not honor as written, and values in the node's configuration that the cluster overrides.
+//! Shard 0 of every node logs them at startup and whenever they change.
 
-use ouzel_broker_core::{MetadataImage, Record, Topic};
+use std::collections::BTreeSet;
+
+use ouzel_broker_core::access::AccessChange;
+use ouzel_broker_core::{ClusterSettings, KafkaKey, MetadataImage, Record, Topic};
 
 /// Largest number of topics whose warnings a start logs.
 const TOPIC_COUNT_MAX: usize = 10;
@@ -31,6 +34,12 @@ pub(super) fn log_changes(records: &[Record], image: &MetadataImage) {
             log_differences(image);
         } else if let Some(topic) = record.topic_id().and_then(|topic_id| image.topic(topic_id)) {
             log_topic(topic);
+        } else if let Record::AccessAltered { change: AccessChange::SetQuotas { entity, stored, .. } } = record {
+            for (name, text) in stored {
+                if let Some(warning) = KafkaKey::quota(entity, name).and_then(|key| key.warning(text.as_ref()?)) {
+                    tracing::warn!(%entity, "{name} {warning}");
+                }
+            }
         }
     }
 }
@@ -41,9 +50,16 @@ fn log_topic(topic: &Topic) {
     }
 }
 
-/// Logs the warnings for the changed defaults of topics. The start logs those for this node's configuration.
+/// Logs the warnings for the broker settings that were changed at run time. The start logs those for this node's
+/// configuration.
 fn log_defaults(image: &MetadataImage) {
-    let changed = image.changed_settings().entries();
+    let of_nodes = image.nodes().filter_map(|(node, _)| image.node_overrides(node));
+    let stored = of_nodes.chain([image.changed_settings()]).flat_map(ClusterSettings::stored_warnings);
+    for warning in BTreeSet::from_iter(stored.map(|(_, warning)| warning)) {
+        tracing::warn!("{warning}");
+    }
+
+    let changed = image.changes_in_force().entries();
     for warning in image.topic_defaults().warnings_as_defaults() {
         if changed.contains_key(warning.key) {
             tracing::warn!("{}", warning.message);

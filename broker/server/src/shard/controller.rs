@@ -368,7 +368,9 @@ fn record_in_words(record: &Record) -> String {
         Record::BatchLimitsSet { node, limits } => format!("node {node} has room for {limits}"),
         Record::SetsCreated { sets } => format!("{} replica sets created", sets.len()),
         Record::ClusterNamed { cluster_id } => format!("the cluster id is {cluster_id}"),
-        Record::ClusterConfigured { settings } => format!("settings of the cluster changed; all changes: {settings}"),
+        Record::ClusterConfigured { settings, overrides } => {
+            format!("settings of the cluster changed; all changes: {settings}{overrides}")
+        }
         Record::SettingsBootstrapped { settings } => format!("settings of the bootstrap node recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered, {} added", counted(added.len(), "partition"))

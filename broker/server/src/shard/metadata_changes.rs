@@ -73,8 +73,9 @@ async fn propose_all(state: &ShardState, commands: Vec<Command>) -> Vec<Outcome>
 
 /// Checks a command before it leaves this node.
 fn check(state: &ShardState, command: &Command) -> Result<(), (ErrorCode, String)> {
-    // During a rolling upgrade, the leader may not be able to decode a command of a higher level.
-    state.topics.image().check_level(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
+    // During a rolling upgrade, the leader may not be able to decode a command of a higher level. It also does not know
+    // whether this node's configuration forbids deleting topics.
+    state.topics.image().check_enabled(command).map_err(|error| code_and_message(&ProposeError::Refused(error)))?;
     forming::check(state, command)
 }
 

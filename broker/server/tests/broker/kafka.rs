@@ -43,7 +43,7 @@ fn every_version_of_api_versions_gets_a_response() {
         assert_eq!(
             features,
             if version >= 3 {
-                vec![("group.version", 1), ("transaction.version", 2), ("share.version", 2)]
+                vec![("group.version", 1), ("transaction.version", 2), ("share.version", 2), ("metadata.version", 33)]
             } else {
                 vec![]
             }

@@ -5,25 +5,29 @@ use ouzel_broker::RunningBroker;
 use ouzel_protocol::kafka::{
     AclCreation, AclFilter, AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest,
     AlterConfigsResponse, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterUserScramCredentialsRequest,
-    AlterUserScramCredentialsResponse, ApiKey, CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsRequest,
-    CreateAclsResponse, CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic, DeleteAclsRequest,
-    DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, AlterShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsResponse, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiKey,
+    CreatableAssignment, CreatableConfig, CreatableTopic, CreateAclsRequest, CreateAclsResponse,
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, CreatePartitionsAssignment, CreatePartitionsRequest,
+    CreatePartitionsResponse, CreatePartitionsTopic, CreateTopicsRequest, CreateTopicsResponse, DeletableTopic,
+    DeleteAclsRequest, DeleteAclsResponse, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
+    DeleteRecordsTopic, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
+    DescribeConfigsResponse, DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse, DescribeQuorumRequest,
+    DescribeQuorumResponse, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, KafkaError, ListConfigResourcesRequest, ListConfigResourcesResponse,
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest,
-    ListPartitionReassignmentsResponse, MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest,
-    OffsetForLeaderEpochResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
-    ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
-    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse, config_source,
+    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, KafkaError,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ListOffsetsPartition, ListOffsetsRequest,
+    ListOffsetsResponse, ListOffsetsTopic, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    MetadataRequest, MetadataResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    RenewDelegationTokenRequest, RenewDelegationTokenResponse, SaslAuthenticateRequest, SaslAuthenticateResponse,
+    SaslHandshakeRequest, SaslHandshakeResponse, ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest,
+    ShareFetchResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse, config_source,
 };
 use ouzel_protocol::{Codec, TopicId};
 
@@ -248,6 +252,11 @@ fn every_offered_version_gets_a_response_in_that_version() {
         ListPartitionReassignmentsRequest<'_> => ListPartitionReassignmentsResponse<'_>;
         AlterPartitionReassignmentsRequest<'_> => AlterPartitionReassignmentsResponse<'_>;
         ElectLeadersRequest<'_> => ElectLeadersResponse<'_>;
+        AlterReplicaLogDirsRequest<'_> => AlterReplicaLogDirsResponse<'_>;
+        CreateDelegationTokenRequest<'_> => CreateDelegationTokenResponse<'_>;
+        RenewDelegationTokenRequest<'_> => RenewDelegationTokenResponse;
+        ExpireDelegationTokenRequest<'_> => ExpireDelegationTokenResponse;
+        DescribeDelegationTokenRequest<'_> => DescribeDelegationTokenResponse<'_>;
         UnregisterBrokerRequest => UnregisterBrokerResponse<'_>;
         DescribeClusterRequest => DescribeClusterResponse<'_>;
         DescribeQuorumRequest<'_> => DescribeQuorumResponse<'_>;

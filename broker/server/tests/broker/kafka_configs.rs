@@ -8,9 +8,10 @@ use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::Codec;
 use ouzel_protocol::kafka::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResponse, AlterableConfig, CreatableConfig, CreatableTopic,
-    CreateTopicsRequest, CreateTopicsResponse, DescribeConfigsRequest, DescribeConfigsResource,
-    DescribeConfigsResponse, DescribedConfig, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    IncrementalConfig, IncrementalResource, KafkaError, config_operation, config_source, config_type, resource_type,
+    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, DescribeConfigsRequest,
+    DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, IncrementalConfig, IncrementalResource,
+    KafkaError, config_operation, config_source, config_type, resource_type,
 };
 
 use crate::support;
@@ -310,9 +311,9 @@ fn the_broker_describes_its_own_settings() {
     let changeable = |key: &str| !all[key].read_only;
     assert!(changeable("log.retention.ms") && changeable("num.partitions") && !changeable("node.id"));
     assert_eq!(setting_of("node.id"), ("0", config_source::STATIC_BROKER, config_type::INT));
+    assert_eq!(setting_of("inter.broker.protocol.version").0, "4.4-IV2");
     assert_eq!(create_default(&mut client), 3, "as it says");
     let set = [("num.partitions", config_operation::SET, Some("5"))];
-    assert_eq!(change_of(&mut client, (resource_type::BROKER_LOGGER, "0"), &set, false), KafkaError::INVALID_REQUEST);
     assert_eq!(change_of(&mut client, (resource_type::BROKER, "1"), &set, false), KafkaError::INVALID_REQUEST);
 }
 
@@ -356,41 +357,74 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
 }
 
 #[test]
-fn a_request_for_one_broker_removes_no_default_and_shortens_no_retention() {
+fn a_value_for_one_broker_hides_the_cluster_default_until_it_is_deleted() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = KafkaClient::connect(&broker);
     let kind = resource_type::BROKER;
-    let defaults = [
-        ("log.retention.ms", Some("-1")),
-        ("log.cleanup.policy", Some("")),
-        ("log.cleaner.min.compaction.lag.ms", Some("1000")),
-    ];
-    assert_eq!(replace(&mut client, &[(kind, "", &defaults)], false), [KafkaError::NONE]);
-    let before = describe(&mut client, kind, "");
-
-    let removal = [("log.retention.ms", config_operation::DELETE, None)];
-    assert_eq!(change_of(&mut client, (kind, "0"), &removal, false), KafkaError::INVALID_CONFIG);
-    for (key, value) in [
-        ("log.retention.ms", "9999999999"),
-        ("log.retention.bytes", "1000000"),
-        ("log.message.timestamp.type", "LogAppendTime"),
-        ("log.cleanup.policy", "delete"),
-        ("log.cleanup.policy", "compact"),
-        ("log.cleaner.min.compaction.lag.ms", "0"),
-        ("log.cleaner.delete.retention.ms", "1"),
+    let value_of = |client: &mut KafkaClient, name, key: &str| {
+        describe(client, kind, name).expect("a broker").remove(key).map(|setting| (setting.value, setting.source))
+    };
+    for key in [
+        "num.io.threads",
+        "log.retention.ms",
+        "leader.replication.throttled.rate",
+        "listener.name.internal.max.connections",
     ] {
-        let set = [(key, config_operation::SET, Some(value))];
-        assert_eq!(change_of(&mut client, (kind, "0"), &set, false), KafkaError::INVALID_CONFIG, "{key}");
-        assert_eq!(replace(&mut client, &[(kind, "0", &[(key, Some(value))])], false), [KafkaError::INVALID_CONFIG]);
-    }
+        let before = value_of(&mut client, "0", key);
+        for (name, value) in [("", "16"), ("0", "12")] {
+            let set = [(key, config_operation::SET, Some(value))];
+            assert_eq!(change_of(&mut client, (kind, name), &set, false), KafkaError::NONE, "{key}");
+        }
+        let default = Some(("16".to_owned(), config_source::BROKER_DEFAULT));
+        assert_eq!(value_of(&mut client, "0", key), Some(("12".to_owned(), config_source::BROKER)));
+        assert_eq!(value_of(&mut client, "", key), default);
 
-    let larger = ("message.max.bytes", Some("2000000"));
-    assert_eq!(replace(&mut client, &[(kind, "0", &[larger, larger])], false), [KafkaError::INVALID_REQUEST]);
-    assert_eq!(replace(&mut client, &[(kind, "0", &[larger])], false), [KafkaError::NONE]);
-    let mut after = describe(&mut client, kind, "").expect("all brokers");
-    assert_eq!(after.remove(larger.0).expect("it was set").value, "2000000");
-    assert_eq!(Ok(after), before);
+        let delete = [(key, config_operation::DELETE, None)];
+        assert_eq!(change_of(&mut client, (kind, "0"), &delete, false), KafkaError::NONE);
+        assert_eq!(value_of(&mut client, "0", key), default);
+        assert_eq!(replace(&mut client, &[(kind, "", &[])], false), [KafkaError::NONE]);
+        assert_eq!(value_of(&mut client, "0", key), before);
+    }
+}
+
+#[test]
+fn an_internal_topic_takes_replication_throttles() {
+    const OFFSETS: &str = "__consumer_offsets";
+    const THROTTLED: &str = "leader.replication.throttled.replicas";
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    client.ask(2, &FindCoordinatorRequest { key: "group", ..Default::default() });
+
+    assert_eq!(change(&mut client, OFFSETS, &[(THROTTLED, config_operation::SET, Some("0:0"))]), KafkaError::NONE);
+    assert_eq!(setting(&mut client, OFFSETS, THROTTLED), ("0:0".to_owned(), config_source::TOPIC));
+    assert_eq!(change(&mut client, OFFSETS, &[(THROTTLED, config_operation::DELETE, None)]), KafkaError::NONE);
+    let unsafe_change = [("cleanup.policy", config_operation::SET, Some("delete"))];
+    assert_eq!(change(&mut client, OFFSETS, &unsafe_change), KafkaError::INVALID_TOPIC_EXCEPTION);
+}
+
+#[test]
+fn topic_deletion_can_be_disabled() {
+    let dir = directory();
+    let mut config = support::config(dir.path(), 1);
+    config.kafka = Some(std::net::SocketAddr::from(([127, 0, 0, 1], 0)));
+    config.cluster_settings.set_number(ClusterKey::DeleteTopics, 0);
+    let broker = support::try_start(config).expect("the broker starts");
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, "orders", &[]);
+
+    for (version, expected) in [(2, KafkaError::INVALID_REQUEST), (5, KafkaError::TOPIC_DELETION_DISABLED)] {
+        let request = DeleteTopicsRequest { topic_names: ["orders"].into_iter().collect(), ..Default::default() };
+        let response = client.ask(version, &request);
+        let result = response.decode::<DeleteTopicsResponse<'_>>().responses.iter().next().expect("one topic");
+        assert_eq!(result.error_code, expected);
+    }
+    assert!(describe(&mut client, resource_type::TOPIC, "orders").is_ok());
+    assert_eq!(
+        describe(&mut client, resource_type::BROKER, "0").expect("this node")["delete.topic.enable"].value,
+        "false"
+    );
 }
 
 /// Creates a topic with the default counts of the broker. Returns its number of partitions.

@@ -209,8 +209,9 @@ fn the_configurable_resources_are_listed() {
     };
     let orders = (resource_type::TOPIC, "orders".to_owned());
     let node = (resource_type::BROKER, "0".to_owned());
+    let loggers = (resource_type::BROKER_LOGGER, "0".to_owned());
     assert_eq!(list(0, &[]), (KafkaError::NONE, vec![]), "only telemetry, and there is none");
-    assert_eq!(list(1, &[]), (KafkaError::NONE, vec![orders.clone(), node]));
+    assert_eq!(list(1, &[]), (KafkaError::NONE, vec![orders.clone(), node, loggers]));
     assert_eq!(list(1, &[resource_type::TOPIC, resource_type::GROUP]), (KafkaError::NONE, vec![orders]));
     assert_eq!(list(1, &[resource_type::TOPIC, 77]), (KafkaError::UNSUPPORTED_VERSION, vec![]));
 }

@@ -147,7 +147,8 @@ async fn users_acls_and_quotas_are_listed_as_they_were_set() {
     assert_eq!(admin.acls(&AclBindingFilter::default()).await.unwrap(), acls);
     assert_eq!(admin.delete_acls(&[acls[0].clone().into()]).await.unwrap(), acls);
 
-    let entity = QuotaEntity { user: Some(QuotaName::Named("bob".into())), client_id: Some(QuotaName::Default) };
+    let entity =
+        QuotaEntity { user: Some(QuotaName::Named("bob".into())), client_id: Some(QuotaName::Default), ip: None };
     admin.set_quota(&entity, QuotaKey::ProducerByteRate, Some(1000)).await.unwrap();
     assert_eq!(admin.quotas().await.unwrap(), [(entity.clone(), [(QuotaKey::ProducerByteRate, 1000)].into())]);
     admin.set_quota(&entity, QuotaKey::ProducerByteRate, None).await.unwrap();

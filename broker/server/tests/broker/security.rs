@@ -109,7 +109,9 @@ fn every_api_refuses_a_user_without_rights() {
     let denials = [29, 30, 31, 53].map(|code| format!("{:?}", KafkaError(code)));
     // These have no refusal, as in Kafka. The lists are empty instead.
     let open = [ApiKey::DescribeCluster, ApiKey::ListGroups, ApiKey::ListTransactions];
-    let is_refused = |api| !BEFORE_LOGIN.contains(&api) && !open.contains(&api);
+    // These fail in the same way for everyone.
+    let tokens = ApiKey::CreateDelegationToken..=ApiKey::DescribeDelegationToken;
+    let is_refused = |api| !BEFORE_LOGIN.contains(&api) && !open.contains(&api) && !tokens.contains(&api);
     for (api, versions) in ApiKey::offered().filter(|(api, _)| is_refused(*api)) {
         // Some samples name their topics by ids that do not exist, or name none.
         let samples = versions.flat_map(|version| (0..4).map(move |seed| (version, seed)));

@@ -175,7 +175,7 @@ async fn a_cluster_takes_every_value_that_kafka_takes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_even_replication_factor_is_rounded_up_and_warnings_follow_the_real_factor() {
+async fn the_native_client_and_the_warnings_see_the_extra_replica_of_an_even_replication_factor() {
     let nodes = Nodes::new([1; 3]);
     let admin = connect(&nodes, 0).await.admin();
     let topic = |name, factor| {

@@ -92,7 +92,7 @@ fn unknown_apis_and_versions_end_their_connection() {
     let request = |key: i16, version: i16| {
         framed(&[&key.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 1, 255, 255], &[0; 32]].concat())
     };
-    for key in [-1, 4, 5, 6, 7, 38, 56, 9999, i16::MAX, i16::MIN] {
+    for key in [-1, 4, 5, 6, 7, 52, 56, 9999, i16::MAX, i16::MIN] {
         is_refused(&fixture, &format!("api {key}"), &request(key, 0), false, &format!("unknown api key {key}"));
     }
     for &api in ApiKey::ALL.iter().filter(|api| **api != ApiKey::ApiVersions) {

@@ -115,6 +115,7 @@ fn entity(clients: &QuotaClients) -> QuotaEntity {
     QuotaEntity {
         user: part(&clients.user, clients.each_user),
         client_id: part(&clients.client_id, clients.each_client_id),
+        ip: None,
     }
 }
 

@@ -121,7 +121,7 @@ impl EffectiveSettings {
 
     /// Returns the cluster settings and topic defaults that the user has set.
     fn cluster_settings(&self) -> Result<ClusterSettings> {
-        let mut settings = ClusterSettings::default();
+        let mut settings = self.stored.clone();
         for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Node) {
             let Value { text, source, .. } = self.value(setting.key);
             if source != DEFAULT {

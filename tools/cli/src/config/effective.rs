@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use ouzel_broker::{Concessions, Setting};
+use ouzel_broker_core::ClusterSettings;
 use ouzel_security::SecurityError;
 
 use super::kafka::Remarks;
@@ -52,6 +53,8 @@ pub(crate) struct EffectiveSettings {
     pub(crate) remarks: Remarks,
     /// The exceptions from security that Kafka's settings ask for.
     pub(super) concessions: Concessions,
+    /// Kafka's settings that have no effect, but are reported back to Kafka's tools.
+    pub(super) stored: ClusterSettings,
 }
 
 impl EffectiveSettings {

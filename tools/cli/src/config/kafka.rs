@@ -23,7 +23,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use anyhow::Result;
-use ouzel_broker::{Kind, Scope, Setting};
+use ouzel_broker::{Scope, Setting};
 
 use self::given::{KafkaSetting, first_directory, items};
 pub(crate) use self::jaas::{client_option, client_section};
@@ -34,6 +34,7 @@ pub(crate) use self::properties::read_properties;
 pub(crate) use self::remarks::Remarks;
 use self::remarks::Verdict;
 pub(crate) use self::sources::is_variable_of_kafka;
+use self::translation::OF_NODES;
 pub(super) use self::translation::Translation;
 pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka};
 use super::effective::{EffectiveSettings, Layer};
@@ -47,19 +48,6 @@ const TIMES: [(&str, &[(&str, i64)]); 3] = [
     ("log.roll.ms", &[("log.roll.hours", HOUR_MS)]),
     ("log.roll.jitter.ms", &[("log.roll.jitter.hours", HOUR_MS)]),
 ];
-
-/// Settings of a node: Kafka's key, and the key here.
-const OF_NODES: [(&str, &str); 5] = [
-    ("broker.rack", "rack"),
-    ("connections.max.idle.ms", "connections.max.idle.ms"),
-    ("create.topics", "topics"),
-    ("max.connections", "connections.max"),
-    ("max.connections.per.ip", "connections.per.source.max"),
-];
-
-/// Limits for which Kafka takes a larger number than ouzel, to mean no limit.
-const LIMITS: [&str; 4] =
-    ["connections.max", "connections.max.idle.ms", "connections.per.source.max", "group.max.size"];
 
 impl<'a> Translation<'a> {
     /// Applies Kafka's settings to `settings`, which has all other sources already. `secure` applies the remaining
@@ -76,9 +64,11 @@ impl<'a> Translation<'a> {
         let node = translation.node_id();
         translation.data_dir();
         translation.times();
+        let default_factor = translation.given.get("default.replication.factor").cloned();
         translation.single_keys();
         let listeners = Listeners::read(&mut translation);
         let own_addresses = translation.quorum(node, &listeners);
+        translation.check_default_factor(default_factor.as_ref());
         listeners.apply(&mut translation, own_addresses);
         secure(translation.settings)?;
         translation.security(&listeners);
@@ -172,26 +162,17 @@ impl<'a> Translation<'a> {
         };
         for (key, given) in std::mem::take(&mut self.given) {
             match key_here(&key, &given) {
-                Some(here) => self.offer(here, normalized(here, &given.text), &given),
+                Some(here) => self.offer(here, normalized(&given.text), &given),
                 None => drop(self.given.insert(key, given)),
             }
         }
     }
 }
 
-/// Returns a value of Kafka's as the setting `key` takes it.
-fn normalized(key: &str, text: &str) -> String {
-    if ["true", "false"].iter().any(|switch| text.eq_ignore_ascii_case(switch)) {
-        return text.to_ascii_lowercase();
-    }
-    match (Setting::find(key).map(|setting| setting.kind), text.parse::<i64>()) {
-        (Some(Kind::Number { most, .. }), Ok(number))
-            if LIMITS.contains(&key) && (number == -1 || number >= i32::MAX.into()) =>
-        {
-            most.to_string()
-        }
-        _ => text.to_owned(),
-    }
+/// Returns a value of Kafka's in the form that ouzel takes it. Kafka's switches ignore the case.
+fn normalized(text: &str) -> String {
+    let is_switch = ["true", "false"].iter().any(|switch| text.eq_ignore_ascii_case(switch));
+    if is_switch { text.to_ascii_lowercase() } else { text.to_owned() }
 }
 
 #[cfg(test)]

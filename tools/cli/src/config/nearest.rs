@@ -1,6 +1,6 @@
 //! Suggestions for an unknown key: the nearest known key, or the name here of one of Kafka's settings. Pure.
 
-use ouzel_broker_core::TopicConfig;
+use ouzel_broker_core::{KafkaKey, TopicConfig, Treatment};
 
 /// Largest edit distance at which a known key is suggested.
 const DISTANCE_MAX: usize = 3;
@@ -20,6 +20,8 @@ const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("advertised.listeners", "advertise", ", with a value like \"broker.example:9092\""),
     ("broker.id", "node.id", ""),
     ("broker.rack", "rack", ""),
+    ("controller.quorum.bootstrap.servers", "join", ""),
+    ("controller.quorum.voters", "join", ""),
     ("listeners", "kafka", ", with a value like \"0.0.0.0:9092\""),
     ("log.dir", "data_dir", ""),
     ("log.dirs", "data_dir", ""),
@@ -32,49 +34,9 @@ const OF_KAFKA: &[(&str, &str, &str)] = &[
     ("ssl.client.auth", "tls.client.ca.file", ", which lets clients authenticate with a certificate"),
     ("ssl.keystore.certificate.chain", "tls.cert.file", ", with a PEM file"),
     ("ssl.keystore.key", "tls.key.file", ", with a PEM file"),
-    ("ssl.keystore.location", "tls.cert.file", ", with a PEM file"),
+    ("ssl.keystore.location", "tls.cert.file", ""),
     ("ssl.truststore.certificates", "tls.client.ca.file", ", with a PEM file"),
-    ("ssl.truststore.location", "tls.client.ca.file", ", with a PEM file"),
-];
-
-/// Families of Kafka's settings that have no counterpart: parts of their names, and the reason.
-const NOT_NEEDED: &[(&[&str], &str)] = &[
-    (
-        &["security.inter.broker.", "inter.broker.listener"],
-        "nodes authenticate to each other with the token in `token.file`",
-    ),
-    (&["zookeeper.", "controller.", "process.roles", "inter.broker."], "nodes find each other with `peer` and `join`"),
-    (&[".threads", ".fetchers"], "`shards` sets the number of threads"),
-    (
-        &["share.coordinator.", "share.fetch.purgatory.", "share.assignment.interval.", "share.assignor.offload."],
-        "share groups need no tuning",
-    ),
-    (&["replication.factor"], "internal topics get three replicas once there are three nodes"),
-    (
-        &["transaction.", "transactional.id."],
-        "the only transaction settings are `transaction.max.timeout.ms` and `transactional.id.expiration.ms`",
-    ),
-    (&["ssl.keystore.", "ssl.truststore.", "ssl.key."], "certificates and keys are unencrypted PEM files"),
-    (&["kerberos", "delegation.token."], "ouzel does not support Kerberos or delegation tokens"),
-    (&["jaas."], "users are created with `ouzel user create`"),
-    (&["allow.everyone."], "a request without an ACL is denied; `security.mode=permissive` only lists denials"),
-    (
-        &["ssl.", "sasl.", "security.protocol", "authorizer.", "principal.builder."],
-        "`token.file` turns on TLS, authentication and ACLs on all listeners",
-    ),
-    (&["socket."], "the kernel sizes socket buffers, and `memory.bytes.max` limits requests"),
-];
-
-/// Kafka's `group.share.*` settings whose absence clients can notice: the prefixes of their names, and what ouzel does
-/// instead. The others are cluster settings here too.
-const IGNORED_BY_SHARE_GROUPS: &[(&[&str], &str)] = &[
-    (
-        &["min.", "max.record.", "max.delivery.", "max.partition.", "max.session.", "max.heartbeat."],
-        "the allowed ranges of group settings are fixed, so a group may set a value outside this bound",
-    ),
-    (&["max.share.sessions", "max.groups"], "share groups and their sessions are limited by memory, not by count"),
-    (&["assignors"], "ouzel always uses its own assignor for share groups"),
-    (&["persister."], "the state of share groups is always stored in `__consumer_offsets`"),
+    ("ssl.truststore.location", "tls.client.ca.file", ""),
 ];
 
 /// Returns `; use ...` for one of Kafka's settings that has another name here, or the reason to remove it.
@@ -82,8 +44,15 @@ pub(super) fn of_kafka(word: &str) -> Option<String> {
     if let Some((_, name, hint)) = OF_KAFKA.iter().find(|(known, ..)| *known == word) {
         return Some(format!("; use `{name}`{hint}"));
     }
-    of_topics(word)
-        .or_else(|| Some(format!("; remove it: {}", ignored_by_share_groups(word).or_else(|| not_needed(word))?)))
+    let Some(known) = KafkaKey::broker(word) else { return of_topics(word) };
+    let reason = match known.treatment {
+        Treatment::NoEffect { why, .. } | Treatment::Rejected(why) => why,
+        Treatment::Honoured if known.protects.is_some() => {
+            "`token.file` turns on TLS, authentication and ACLs on all listeners"
+        }
+        Treatment::Honoured => return None,
+    };
+    Some(format!("; remove it: {reason}"))
 }
 
 /// Returns the advice for a key that is the name of a topic setting.
@@ -91,18 +60,6 @@ pub(super) fn of_topics(word: &str) -> Option<String> {
     let setting = TopicConfig::settings().iter().find(|setting| setting.name == word)?;
     let of_topic = || "; set it per topic with `ouzel topic alter`".to_owned();
     Some(setting.broker_name.map_or_else(of_topic, |name| format!("; use `{name}`")))
-}
-
-/// Returns the reason why one of Kafka's settings has no counterpart.
-pub(super) fn not_needed(word: &str) -> Option<&'static str> {
-    NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| word.contains(part))).map(|(_, reason)| *reason)
-}
-
-/// Returns the reason why one of Kafka's `group.share.*` settings has no effect.
-pub(super) fn ignored_by_share_groups(word: &str) -> Option<&'static str> {
-    let name = word.strip_prefix("group.share.")?;
-    let family = IGNORED_BY_SHARE_GROUPS.iter().find(|(prefixes, _)| prefixes.iter().any(|p| name.starts_with(p)));
-    family.map(|(_, reason)| *reason)
 }
 
 /// Returns the number of letters to insert, drop or replace to turn one word into the other.

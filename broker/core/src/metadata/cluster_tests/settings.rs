@@ -80,6 +80,64 @@ fn a_change_that_cannot_work_is_refused() {
     }
 }
 
+fn alter_node(node: u32, key: &str, value: Option<&str>) -> Command {
+    Command::AlterNode { node: NodeId(node), configs: vec![(key.to_owned(), value.map(str::to_owned))] }
+}
+
+#[test]
+fn one_node_can_lengthen_the_retention_but_it_takes_all_of_them_to_shorten_it() {
+    const WEEK_MS: Option<u64> = Some(604_800_000);
+    let mut image = cluster(3);
+    for (node, value, expected) in [
+        (0, Some("-1"), None),
+        (0, Some("1000"), WEEK_MS),
+        (1, Some("3000"), WEEK_MS),
+        (2, Some("2000"), Some(3_000)),
+        (1, None, WEEK_MS),
+    ] {
+        run(&mut image, alter_node(node, "log.retention.ms", value));
+        assert_eq!(image.topic_defaults().rules().retention_ms, expected, "{value:?} on node {node}");
+    }
+    assert!(image.broker_warnings(NodeId(0))["log.retention.ms"].ends_with("they all use 604800000"));
+    assert_eq!(image.changed_settings(), &ClusterSettings::default());
+}
+
+#[test]
+fn one_node_cannot_lower_the_minimum_isr_for_the_others() {
+    let mut image = cluster(3);
+    run(&mut image, alter_node(1, "min.insync.replicas", Some("1")));
+    run(&mut image, alter("min.insync.replicas", Some("3")));
+    assert!(image.broker_warnings(NodeId(1))["min.insync.replicas"].ends_with("they all use 3"));
+}
+
+#[test]
+fn a_throttle_applies_to_its_node_and_falls_back_to_the_cluster_default() {
+    let mut image = cluster(3);
+    run(&mut image, alter("leader.replication.throttled.rate", Some("500")));
+    run(&mut image, alter_node(1, "leader.replication.throttled.rate", Some("0")));
+    assert_eq!([0, 1].map(|node| image.sending_rate(NodeId(node))), [Some(500), Some(1)]);
+    assert_eq!(image.receiving_rate(NodeId(1)), None);
+}
+
+#[test]
+fn either_the_cluster_or_the_node_itself_can_disable_topic_deletion() {
+    let mut image = cluster(3);
+    run(&mut image, found(0, &[]));
+    run(&mut image, create(0, 1, 3));
+    let protected_node = on_node(&image, &[("delete.topic.enable", "false")]);
+    let warning = protected_node.differing_settings()[0].to_string();
+    assert!(warning.contains("does not stop other nodes"), "{warning}");
+    run(&mut image, alter("delete.topic.enable", Some("false")));
+    run(&mut image, alter_node(1, "delete.topic.enable", Some("true")));
+
+    let topic_id = image.topic_named("t0").unwrap().topic_id;
+    for image in [&image, &protected_node] {
+        for command in [Command::DeleteTopic { name: "t0".to_owned() }, Command::DeleteTopicById { topic_id }] {
+            assert_eq!(image.propose(command), Err(MetadataError::DeletionDisabled));
+        }
+    }
+}
+
 #[test]
 fn the_bytes_of_settings_are_the_golden_ones() {
     let mut image = cluster(1);
@@ -88,7 +146,7 @@ fn the_bytes_of_settings_are_the_golden_ones() {
     assert_golden(&encode(&command), &format!("0c 00000000 {pairs}"));
     assert_golden(&image.propose(command.clone()).unwrap().encode(), &format!("0200 0c 00000000 {pairs}"));
     let changed = image.propose(alter("num.partitions", Some("6"))).unwrap();
-    assert_golden(&changed.encode(), &format!("0200 0d 00000000 {pairs}"));
+    assert_golden(&changed.encode(), &format!("0200 0d 00000000 {pairs} 00000000 00000000 00000000"));
     run(&mut image, command);
     let snapshot = image.encode_snapshot();
     assert_golden(&snapshot[33..69], &format!("00000000 00000000 01 00000000 {pairs}"));

@@ -1,5 +1,5 @@
-//! Handles AlterConfigs, which replaces all overrides of a topic, a group or the cluster, and IncrementalAlterConfigs,
-//! which changes individual settings.
+//! Handles AlterConfigs, which replaces all overrides of a topic, a group, a broker or the cluster, and
+//! IncrementalAlterConfigs, which changes individual settings.
 //!
 //! The change to each resource is atomic, and all resources of a request are proposed together. Settings that a broker
 //! only reads at startup cannot be changed this way.
@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 
 use ouzel_broker_core::limits::CONFIG_ENTRY_COUNT_MAX;
-use ouzel_broker_core::{ClusterSettings, Command, ConfigKind, GroupSetting, TopicConfig, TopicSetting};
+use ouzel_broker_core::{
+    ClusterSettings, Command, ConfigKind, ConfigOrigin, GroupSetting, GroupSettings, KafkaKey, TopicConfig,
+};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::kafka::{
@@ -19,17 +21,14 @@ use ouzel_protocol::kafka::{
 use super::refusal::{
     ApiError, change_all, check_count, error_code, error_message, known_topic, repeated, repeated_paced,
 };
-use super::{config_resources, metadata};
+use super::{broker_loggers, config_resources};
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
+use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
-use crate::shard::state::ShardState;
 
 /// The key that changes the replication factor of a topic, as in Redpanda. It must be the only one.
 const FACTOR: &str = "replication.factor";
-/// The throttles of moves, which belong to one broker.
-const SENDING_RATE: &str = "leader.replication.throttled.rate";
-const RECEIVING_RATE: &str = "follower.replication.throttled.rate";
 
 /// Keys with their new values. `None` returns a key to its default.
 type Changes = Vec<(String, Option<String>)>;
@@ -74,14 +73,25 @@ pub(super) async fn incremental(
     refresh(state).await;
     let repeated =
         repeated_paced(body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name))).await;
-    let commands = body.resources.iter().map(|resource| {
+    // Log levels are not in the metadata.
+    let in_metadata = body.resources.iter().filter(|resource| resource.resource_type != resource_type::BROKER_LOGGER);
+    let commands = in_metadata.map(|resource| {
         let named = (resource.resource_type, resource.resource_name);
         to_alter(connection, named, &repeated, |subject| one_by_one(subject, &resource.configs))
             .map(|command| ((), command))
     });
-    let outcomes = change_all(state, request.requester(connection), commands, body.validate_only).await;
-    let named = body.resources.iter().map(|resource| (resource.resource_type, resource.resource_name));
-    let outcomes: Vec<_> = named.zip(outcomes).collect();
+    let mut proposed = change_all(state, request.requester(connection), commands, body.validate_only).await.into_iter();
+    let outcomes = body.resources.iter().map(|resource| {
+        let named = (resource.resource_type, resource.resource_name);
+        if resource.resource_type != resource_type::BROKER_LOGGER {
+            return (named, proposed.next().expect("each command has an outcome"));
+        }
+        let outcome = check_resource(connection, named, &repeated)
+            .and_then(|()| check_distinct(resource.configs.iter().map(|config| config.name)))
+            .and_then(|()| broker_loggers::alter(connection, request, &resource, body.validate_only));
+        (named, outcome)
+    });
+    let outcomes: Vec<_> = outcomes.collect_paced().await;
     permit
         .respond_paced(connection, responses(&outcomes), |responses| IncrementalAlterConfigsResponse {
             responses,
@@ -99,44 +109,72 @@ fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> impl ExactSizeIterator<Item
     })
 }
 
-/// The settings that a request changes: those of a topic, a group or one broker, or the cluster-wide defaults.
-struct Subject {
-    config: TopicConfig,
-    /// Finds a topic setting by its name for this kind of resource. No other setting is a list.
-    find: fn(&str) -> Option<&'static TopicSetting>,
-    /// The settings that the resource can override.
-    names: Vec<&'static str>,
+/// The settings that a request changes, as they are before the change.
+enum Subject<'a> {
+    Topic(&'a TopicConfig),
+    Group(&'a GroupSettings),
+    /// The values of one broker or the cluster-wide ones, followed by the topic defaults that are in force.
+    Broker(&'a ClusterSettings, &'a TopicConfig),
 }
 
-impl Subject {
-    fn of_groups() -> Self {
-        let names = GroupSetting::ALL.iter().map(|setting| setting.name).collect();
-        Self { config: TopicConfig::default(), find: |_| None, names }
+impl Subject<'_> {
+    /// Returns the keys that AlterConfigs has to reset.
+    fn names(&self) -> Vec<String> {
+        match self {
+            Self::Topic(_) => TopicConfig::settings().iter().map(|setting| setting.name.to_owned()).collect(),
+            Self::Group(settings) => {
+                let honoured = GroupSetting::ALL.iter().map(|setting| setting.name);
+                let names: BTreeSet<_> = honoured.chain(settings.values().map(|(name, _)| name)).collect();
+                names.into_iter().map(str::to_owned).collect()
+            }
+            // There are too many broker keys to reset them all.
+            Self::Broker(settings, _) => settings.declared().into_keys().collect(),
+        }
     }
 
-    fn of_brokers(state: &ShardState, names: Vec<&'static str>) -> Self {
-        let config = TopicConfig::clone(state.topics.image().topic_defaults());
-        Self { config, find: TopicConfig::setting_of_broker, names }
+    /// Returns the current value of a key, or `None` if it is not a list.
+    fn list(&self, name: &str) -> Option<String> {
+        let of_topics =
+            |config: &TopicConfig, setting| Some(config.values(setting, ConfigOrigin::Topic).next()?.0.to_owned());
+        let (kind, current) = match self {
+            Self::Topic(config) => {
+                let setting = TopicConfig::setting(name)?;
+                (setting.kind(), of_topics(config, setting))
+            }
+            Self::Group(settings) => (KafkaKey::group(name)?.kind(), settings.get(name).map(str::to_owned)),
+            Self::Broker(settings, defaults) => {
+                let inherited = || of_topics(defaults, TopicConfig::setting_of_broker(name)?);
+                (KafkaKey::broker(name)?.kind(), settings.declared().remove(name).or_else(inherited))
+            }
+        };
+        (kind == ConfigKind::List).then(|| current.unwrap_or_default())
     }
+}
+
+fn check_resource(
+    connection: &KafkaConnection,
+    (kind, name): Resource<'_>,
+    repeated: &BTreeSet<Resource<'_>>,
+) -> Result<(), ApiError> {
+    if repeated.contains(&(kind, name)) {
+        return Err(ApiError::new(KafkaError::INVALID_REQUEST, "Each resource must appear at most once."));
+    }
+    Ok(config_resources::authorize(connection, Operation::AlterConfigs, kind, name)?)
 }
 
 fn to_alter(
     connection: &KafkaConnection,
     (kind, name): Resource<'_>,
     repeated: &BTreeSet<Resource<'_>>,
-    changes: impl FnOnce(&Subject) -> Result<Changes, ApiError>,
+    changes: impl FnOnce(&Subject<'_>) -> Result<Changes, ApiError>,
 ) -> Result<Command, ApiError> {
     let invalid = |message: String| Err(ApiError::new(KafkaError::INVALID_REQUEST, message));
-    if repeated.contains(&(kind, name)) {
-        return invalid("Each resource must appear at most once.".to_owned());
-    }
-    config_resources::authorize(connection, Operation::AlterConfigs, kind, name)?;
+    check_resource(connection, (kind, name), repeated)?;
     let state = &connection.state;
+    let image = state.topics.image();
     match kind {
         resource_type::TOPIC => {
-            let config = known_topic(state, name)?.config.clone();
-            let names = TopicConfig::settings().iter().map(|setting| setting.name).collect();
-            let configs = changes(&Subject { config, find: TopicConfig::setting, names })?;
+            let configs = changes(&Subject::Topic(&known_topic(state, name)?.config))?;
             match &configs[..] {
                 [(key, Some(text))] if key == FACTOR => {
                     Ok(Command::SetFactor { name: name.to_owned(), factor: positive(key, text)? })
@@ -145,68 +183,23 @@ fn to_alter(
             }
         }
         resource_type::GROUP => {
-            let changes = changes(&Subject::of_groups())?;
+            let changes = changes(&Subject::Group(image.group_settings(name)))?;
             connection.gate.authorizer().check_group_settings(&changes)?;
             Ok(Command::AlterGroupSettings { group: name.to_owned(), changes, holder: Holder::UNKNOWN })
         }
         resource_type::BROKER if name.is_empty() => {
-            let names = ClusterSettings::defaults().map(|(name, _)| name).collect();
-            Ok(Command::AlterCluster { configs: changes(&Subject::of_brokers(state, names))? })
-        }
-        resource_type::BROKER if name.parse() == Ok(metadata::node(state.node)) => {
-            of_this_broker(state, changes(&Subject::of_brokers(state, vec![SENDING_RATE, RECEIVING_RATE]))?)
+            let configs = changes(&Subject::Broker(image.changed_settings(), image.topic_defaults()))?;
+            Ok(Command::AlterCluster { configs })
         }
         resource_type::BROKER => {
-            let this_node = metadata::node(state.node);
-            invalid(format!("Unexpected broker id, expected {this_node} or empty string, but received {name}"))
+            config_resources::check_this_node(state, name)?;
+            let own = image.node_overrides(state.node).cloned().unwrap_or_default();
+            let configs = changes(&Subject::Broker(&own, image.topic_defaults()))?;
+            Ok(Command::AlterNode { node: state.node, configs })
         }
-        resource_type::BROKER_LOGGER => invalid("This broker's log levels can only be set at startup.".to_owned()),
+        resource_type::BROKER_LOGGER => invalid("Use IncrementalAlterConfigs to change log levels.".to_owned()),
         other => invalid(format!("Unsupported resource type: {other}")),
     }
-}
-
-/// Returns the command for changes that name this broker. Only the throttles are set per broker. Any other value is
-/// applied to the whole cluster, unless that could lose data (`docs/design/kafka-compatibility.md`).
-fn of_this_broker(state: &ShardState, changes: Changes) -> Result<Command, ApiError> {
-    let image = state.topics.image();
-    let before = image.traits(state.node);
-    let (mut sending, mut receiving) = (before.sending_rate, before.receiving_rate);
-    let defaults = image.changed_settings().entries();
-    let mut configs = Changes::new();
-    for (key, text) in changes {
-        let rate = || text.as_deref().map(|text| positive(&key, text)).transpose();
-        match (key.as_str(), text.as_deref()) {
-            (SENDING_RATE, _) => sending = rate()?,
-            (RECEIVING_RATE, _) => receiving = rate()?,
-            (_, None) if defaults.contains_key(key.as_str()) => {
-                let message = format!(
-                    "All brokers share {key}. Remove it for the cluster: with --entity-default, or with `ouzel cluster \
-                     config {key}=`."
-                );
-                return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
-            }
-            // A node has one data directory, and no other override to remove.
-            ("replica.alter.log.dirs.io.max.bytes.per.second", _) | (_, None) => {}
-            (_, Some(value)) if image.shortens_retention(&key, value) => {
-                let message = format!(
-                    "All brokers share {key}, and this value could delete data on all of them. Set it for the cluster: \
-                     with --entity-default, or with `ouzel cluster config`."
-                );
-                return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
-            }
-            _ => configs.push((key, text)),
-        }
-    }
-
-    // A single node moves nothing.
-    if (sending, receiving) == (before.sending_rate, before.receiving_rate) || image.members().is_empty() {
-        return Ok(Command::AlterCluster { configs });
-    }
-    if !configs.is_empty() {
-        let message = "A request that sets or removes a broker throttle cannot change other settings.";
-        return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
-    }
-    Ok(Command::SetThrottle { node: state.node, sending, receiving })
 }
 
 fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, ApiError> {
@@ -217,9 +210,9 @@ fn positive<T: TryFrom<u64>>(key: &str, text: &str) -> Result<T, ApiError> {
 }
 
 /// Returns the changes of AlterConfigs: it removes every override that the request does not contain.
-fn whole(subject: &Subject, resource: &AlterConfigsResource<'_>) -> Result<Changes, ApiError> {
+fn whole(subject: &Subject<'_>, resource: &AlterConfigsResource<'_>) -> Result<Changes, ApiError> {
     check_distinct(resource.configs.iter().map(|config| config.name))?;
-    let mut changes: Changes = subject.names.iter().map(|name| ((*name).to_owned(), None)).collect();
+    let mut changes: Changes = subject.names().into_iter().map(|name| (name, None)).collect();
     for config in &resource.configs {
         let Some(value) = config.value else { return Err(null_value(config.name)) };
         changes.push((config.name.to_owned(), Some(value.to_owned())));
@@ -240,13 +233,13 @@ fn null_value(key: &str) -> ApiError {
 }
 
 /// Returns the changes of IncrementalAlterConfigs.
-fn one_by_one(subject: &Subject, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, ApiError> {
+fn one_by_one(subject: &Subject<'_>, requested: &Array<'_, IncrementalConfig<'_>>) -> Result<Changes, ApiError> {
     check_distinct(requested.iter().map(|config| config.name))?;
     requested.iter().map(|config| Ok((config.name.to_owned(), operation(subject, &config)?))).collect()
 }
 
 /// Returns the new value of one setting.
-fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option<String>, ApiError> {
+fn operation(subject: &Subject<'_>, config: &IncrementalConfig<'_>) -> Result<Option<String>, ApiError> {
     let value = match config.config_operation {
         config_operation::DELETE => return Ok(None),
         config_operation::SET | config_operation::APPEND | config_operation::SUBTRACT => {
@@ -260,17 +253,11 @@ fn operation(subject: &Subject, config: &IncrementalConfig<'_>) -> Result<Option
         return Ok(Some(value.to_owned()));
     }
     let appends = config.config_operation == config_operation::APPEND;
-    if !subject.names.contains(&config.name) && (subject.find)(config.name).is_none() {
-        // The metadata refuses the unknown key and lists the valid ones.
-        return Ok(Some(value.to_owned()));
-    }
-    let Some(setting) = (subject.find)(config.name).filter(|setting| setting.kind() == ConfigKind::List) else {
+    let Some(current) = subject.list(config.name) else {
         let operation = if appends { "APPEND" } else { "SUBTRACT" };
         let message = format!("Can't {operation} to key {} because its type is not LIST.", config.name);
         return Err(ApiError::new(KafkaError::INVALID_CONFIG, message));
     };
-    let current = subject.config.describe().into_iter().find(|entry| entry.key == setting.name);
-    let current = current.map(|entry| entry.value).unwrap_or_default();
     Ok(Some(changed_list(&current, value, appends)))
 }
 

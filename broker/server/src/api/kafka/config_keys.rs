@@ -4,11 +4,12 @@
 
 use std::borrow::Cow;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ouzel_broker_core::metadata::internal::INTERNAL_PARTITION_COUNT;
 use ouzel_broker_core::{
-    ClusterKey, ConfigKind, ConfigOrigin, ConfigWarning, GroupSetting, ListenerProtocol, MetadataImage, Topic,
-    TopicConfig, TopicSetting,
+    ClusterKey, ClusterSettings, ConfigKind, ConfigOrigin, ConfigWarning, GroupSetting, KAFKA_VERSION, KafkaKey,
+    ListenerProtocol, MetadataImage, Topic, TopicConfig, TopicSetting, UpdateMode,
 };
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
@@ -21,18 +22,37 @@ use crate::net::addresses::BoundListener;
 use crate::security::concessions::WithoutTls;
 use crate::shard::state::ShardState;
 
+/// The name of a setting. Only those of loggers and of a single listener's settings are not known at compile time.
+pub(super) type Name = Cow<'static, str>;
+
 /// A setting with its value, as DescribeConfigs returns it.
 #[derive(Debug)]
 pub(super) struct ConfigEntry {
-    pub(super) name: &'static str,
+    pub(super) name: Name,
     pub(super) value: String,
     pub(super) read_only: bool,
     pub(super) source: i8,
     pub(super) kind: i8,
     pub(super) about: Cow<'static, str>,
     /// Name, value and source of the value in use, then of each value that would be used without it.
-    pub(super) synonyms: Vec<(&'static str, String, i8)>,
+    pub(super) synonyms: Vec<(Name, String, i8)>,
 }
+
+impl ConfigEntry {
+    /// Creates a setting that has a value from only one source.
+    pub(super) fn new(name: impl Into<Name>, value: String, source: i8, kind: i8, about: &'static str) -> Self {
+        let name = name.into();
+        let synonyms = vec![(name.clone(), value.clone(), source)];
+        Self { name, value, read_only: false, source, kind, about: about.into(), synonyms }
+    }
+
+    fn warn(&mut self, message: &str) {
+        self.about = format!("{}{CONFIG_WARNING_MARK}{message}.", self.about).into();
+    }
+}
+
+/// The documentation of a key that ouzel only knows from the table of Kafka's keys.
+const KAFKA_KEY: &str = "See Apache Kafka's documentation for this setting.";
 
 /// Returns Kafka's number for the source of a value.
 pub(super) fn source(origin: ConfigOrigin) -> i8 {
@@ -65,23 +85,28 @@ pub(super) fn group_entries(image: &MetadataImage, group: &str) -> Vec<ConfigEnt
     let settings = image.group_settings(group);
     let entries = GroupSetting::ALL.iter().map(|setting| {
         let GroupSetting { name, default, cluster_key, about, .. } = *setting;
-        let own = settings.get(name).map(|text| (name, text.to_owned(), config_source::GROUP));
+        let own = settings.get(name).map(|text| (Name::from(name), text.to_owned(), config_source::GROUP));
         let defaults = match cluster_key {
             Some(key) => cluster_entry(image, key).synonyms,
-            None => vec![(name, default.to_owned(), config_source::DEFAULT)],
+            None => vec![(name.into(), default.to_owned(), config_source::DEFAULT)],
         };
         let synonyms: Vec<_> = own.into_iter().chain(defaults).collect();
         let (_, value, source) = synonyms.first().expect("there is a default").clone();
-        ConfigEntry { name, value, read_only: false, source, kind: kind(setting.kind()), about: about.into(), synonyms }
+        ConfigEntry { synonyms, ..ConfigEntry::new(name, value, source, kind(setting.kind()), about) }
     });
-    with_warnings(entries.collect(), image.group_warnings(group))
+    let stored =
+        settings.values().filter(|(name, _)| GroupSetting::named(name).is_none()).filter_map(|(name, text)| {
+            let kind = kind(KafkaKey::group(name)?.kind());
+            Some(ConfigEntry::new(name, text.to_owned(), config_source::GROUP, kind, KAFKA_KEY))
+        });
+    with_warnings(entries.chain(stored).collect(), image.group_warnings(group))
 }
 
 /// Appends each warning to the documentation of its setting. Kafka's protocol has no other place for a warning.
 fn with_warnings(mut entries: Vec<ConfigEntry>, warnings: Vec<ConfigWarning>) -> Vec<ConfigEntry> {
     for ConfigWarning { key, message } in warnings {
         let entry = entries.iter_mut().find(|entry| entry.name == key).expect("a setting with a warning is listed");
-        entry.about = format!("{}{CONFIG_WARNING_MARK}{message}.", entry.about).into();
+        entry.warn(&message);
     }
     entries
 }
@@ -96,30 +121,54 @@ fn topic_entry(
     let synonyms = config.values(setting, own).map(|(value, origin)| {
         let name =
             if origin == ConfigOrigin::Topic { setting.name } else { setting.broker_name.unwrap_or(setting.name) };
-        (name, value.to_owned(), source(origin))
+        (Name::from(name), value.to_owned(), source(origin))
     });
     let synonyms: Vec<_> = synonyms.collect();
     let (_, value, source) = synonyms.first().expect("there is a built-in default").clone();
-    ConfigEntry {
-        name,
-        value,
-        read_only: false,
-        source,
-        kind: kind(setting.kind()),
-        about: setting.about.into(),
-        synonyms,
+    ConfigEntry { synonyms, ..ConfigEntry::new(name, value, source, kind(setting.kind()), setting.about) }
+}
+
+/// Returns the cluster-wide defaults that somebody has set at run time.
+pub(super) fn default_entries(state: &ShardState) -> Vec<ConfigEntry> {
+    let image = state.topics.image();
+    let mut entries = cluster_entries(&image);
+    overlay(&mut entries, image.changed_settings().stored(), config_source::BROKER_DEFAULT);
+    entries.retain(|entry| entry.source == config_source::BROKER_DEFAULT);
+    warn_all(&mut entries, image.changed_settings().stored_warnings());
+    entries
+}
+
+/// Returns the settings that the nodes of a cluster share, without the values of individual brokers.
+fn cluster_entries(image: &MetadataImage) -> Vec<ConfigEntry> {
+    let configured = Arc::new(image.configured_settings().topics().clone());
+    let defaults = image.changed_settings().topics().clone().following(&configured);
+    let of_topics = TopicConfig::settings()
+        .iter()
+        .filter_map(|setting| Some(topic_entry(setting.broker_name?, setting, &defaults, ConfigOrigin::Cluster)));
+    let mut entries = with_warnings(of_topics.collect(), image.topic_defaults().warnings_as_defaults());
+    entries.extend(ClusterKey::ALL.iter().map(|key| cluster_entry(image, *key)));
+    entries
+}
+
+/// Puts the values of a stronger source on top of the entries. A key without an effect is only listed once it is set.
+fn overlay<'a>(entries: &mut Vec<ConfigEntry>, values: impl Iterator<Item = (&'a str, &'a str)>, source: i8) {
+    for (name, text) in values {
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
+            entry.synonyms.retain(|(.., other)| *other != source);
+            entry.synonyms.insert(0, (entry.name.clone(), text.to_owned(), source));
+            entry.value = text.to_owned();
+            entry.source = source;
+        } else if let Some(key) = KafkaKey::broker(name) {
+            let entry = ConfigEntry::new(name.to_owned(), text.to_owned(), source, kind(key.kind()), KAFKA_KEY);
+            entries.push(ConfigEntry { read_only: key.update_mode == UpdateMode::ReadOnly, ..entry });
+        }
     }
 }
 
-/// Returns the settings that the nodes of a cluster share.
-pub(super) fn cluster_entries(state: &ShardState) -> Vec<ConfigEntry> {
-    let image = state.topics.image();
-    let of_topics = TopicConfig::settings().iter().filter_map(|setting| {
-        Some(topic_entry(setting.broker_name?, setting, image.topic_defaults(), ConfigOrigin::Cluster))
-    });
-    let mut entries = with_warnings(of_topics.collect(), image.topic_defaults().warnings_as_defaults());
-    entries.extend(ClusterKey::ALL.iter().map(|key| cluster_entry(&image, *key)));
-    entries
+fn warn_all(entries: &mut [ConfigEntry], warnings: impl IntoIterator<Item = (impl AsRef<str>, String)>) {
+    for (name, message) in warnings {
+        entries.iter_mut().filter(|entry| entry.name == name.as_ref()).for_each(|entry| entry.warn(&message));
+    }
 }
 
 fn cluster_entry(image: &MetadataImage, key: ClusterKey) -> ConfigEntry {
@@ -128,13 +177,16 @@ fn cluster_entry(image: &MetadataImage, key: ClusterKey) -> ConfigEntry {
         (ClusterKey::ReplicationFactor, 0) => image.replication_factor_default().to_string(),
         _ => key.text(value),
     };
+    if key == ClusterKey::DeleteTopics && image.node_settings().value(key) == 0 {
+        return ConfigEntry { read_only: !image.is_changeable(key), ..setting(key.name(), BOOLEAN, false, false) };
+    }
     let configured = image.configured_settings().value(key);
     let kind = if key == ClusterKey::RetentionCheckMs { LONG } else { kind(key.kind()) };
     let mut entry = setting(key.name(), kind, text(configured), configured == key.default_value());
     entry.read_only = !image.is_changeable(key);
     if let Some(changed) = image.changed_settings().get(key) {
         (entry.value, entry.source) = (text(changed), config_source::BROKER_DEFAULT);
-        entry.synonyms.insert(0, (entry.name, entry.value.clone(), entry.source));
+        entry.synonyms.insert(0, (entry.name.clone(), entry.value.clone(), entry.source));
     }
     entry
 }
@@ -144,12 +196,16 @@ fn with_differences(mut entries: Vec<ConfigEntry>, image: &MetadataImage) -> Vec
     let mut warnings = Vec::new();
     for differing in image.differing_settings() {
         let key = differing.key;
+        warnings.push(ConfigWarning { key, message: differing.to_string() });
+        if differing.is_used_by_node() {
+            continue;
+        }
+
         let entry = entries.iter_mut().find(|entry| entry.name == key).expect("every cluster setting has an entry");
         entry.source = config_source::BROKER_DEFAULT;
         entry.synonyms.retain(|(.., source)| *source == config_source::DEFAULT);
         let values = [(entry.value.clone(), entry.source), (differing.of_node.clone(), config_source::STATIC_BROKER)];
-        entry.synonyms.splice(..0, values.map(|(value, source)| (key, value, source)));
-        warnings.push(ConfigWarning { key, message: differing.to_string() });
+        entry.synonyms.splice(..0, values.map(|(value, source)| (key.into(), value, source)));
     }
     with_warnings(entries, warnings)
 }
@@ -162,10 +218,8 @@ fn fixed(
     is_default: bool,
     about: impl Into<Cow<'static, str>>,
 ) -> ConfigEntry {
-    let value = value.to_string();
     let source = if is_default { config_source::DEFAULT } else { config_source::STATIC_BROKER };
-    let synonyms = vec![(name, value.clone(), source)];
-    ConfigEntry { name, value, read_only: true, source, kind, about: about.into(), synonyms }
+    ConfigEntry { read_only: true, about: about.into(), ..ConfigEntry::new(name, value.to_string(), source, kind, "") }
 }
 
 /// Returns such a setting with the explanation from the table of settings.
@@ -185,7 +239,10 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
     let mut entries = vec![
         setting("connections.max.idle.ms", LONG, idle_ms, idle_ms == ClientLimits::default().idle_ms),
         fixed("advertised.listeners", LIST, advertised, false, "Advertised address of each listener."),
-        fixed("delete.topic.enable", BOOLEAN, true, true, "Whether topics can be deleted."),
+        fixed("broker.id", INT, metadata::node(state.node), false, "The older name of node.id."),
+        // Kafka 4 has dropped this key, but tools such as Kafbat UI look here first, and may not know our feature
+        // level.
+        fixed("inter.broker.protocol.version", STRING, KAFKA_VERSION, true, "The Kafka version that ouzel matches."),
         fixed(
             "listener.security.protocol.map",
             STRING,
@@ -207,30 +264,19 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
     ];
     let rack = state.topics.image().members().get(&state.node).and_then(|member| member.registration.rack.clone());
     entries.extend(rack.map(|rack| fixed("broker.rack", STRING, rack, false, "The rack of this node.")));
-    let traits = state.topics.image().traits(state.node);
-    let throttles = [
-        (
-            "leader.replication.throttled.rate",
-            traits.sending_rate,
-            "Throttle for reassignment traffic from this node, in bytes/s.",
-        ),
-        (
-            "follower.replication.throttled.rate",
-            traits.receiving_rate,
-            "Throttle for reassignment traffic to this node, in bytes/s.",
-        ),
-    ];
-    entries.extend(throttles.into_iter().filter_map(|(name, rate, about)| Some(throttle(name, rate?, about))));
-    entries.extend(with_differences(cluster_entries(state), &state.topics.image()));
-    entries.sort_by_key(|entry| entry.name);
-    entries
-}
 
-/// Returns a limit that somebody has set for this broker.
-fn throttle(name: &'static str, rate: u64, about: &'static str) -> ConfigEntry {
-    let source = config_source::BROKER;
-    let synonyms = vec![(name, rate.to_string(), source)];
-    ConfigEntry { read_only: false, source, synonyms, ..fixed(name, LONG, rate, false, about) }
+    let image = state.topics.image();
+    entries.extend(with_differences(cluster_entries(&image), &image));
+    // Where we have already listed what the node really uses, a value without effect from its file must not hide that.
+    let mut from_file: Vec<_> = image.node_settings().stored().collect();
+    from_file.retain(|(name, _)| entries.iter().all(|entry| entry.name != *name));
+    overlay(&mut entries, from_file.into_iter(), config_source::STATIC_BROKER);
+    overlay(&mut entries, image.changed_settings().stored(), config_source::BROKER_DEFAULT);
+    let own = image.node_overrides(state.node).map(ClusterSettings::declared).unwrap_or_default();
+    overlay(&mut entries, own.iter().map(|(name, text)| (name.as_str(), text.as_str())), config_source::BROKER);
+    warn_all(&mut entries, image.broker_warnings(state.node));
+    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    entries
 }
 
 /// Kafka's name for a listener that neither encrypts nor authenticates, and for the first listener.

@@ -7,6 +7,7 @@ use ouzel_protocol::kafka::{
 };
 
 use super::metadata;
+use super::refusal::ApiError;
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::refused_response::refuse;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
@@ -15,11 +16,12 @@ use crate::limits::TEXT_COPY_COUNT;
 use crate::requests::paced::Paced;
 use crate::security::authorizer::Denial;
 use crate::shard::metadata_changes::refresh;
+use crate::shard::state::ShardState;
 
 /// First version that lists resources of all types. Version 0 lists only telemetry subscriptions, which this broker
 /// does not have.
 const TYPES_FROM: i16 = 1;
-/// Types that Kafka lists. This broker has no loggers and no telemetry subscriptions.
+/// Types that Kafka lists. This broker has no telemetry subscriptions.
 const TYPES: [i8; 5] = [
     resource_type::TOPIC,
     resource_type::BROKER,
@@ -58,8 +60,10 @@ pub(super) async fn handle(
     if is_wanted(resource_type::TOPIC) {
         rows = image.topics().map(|topic| resource(resource_type::TOPIC, &topic.name)).collect_paced().await;
     }
-    if is_wanted(resource_type::BROKER) {
-        rows.extend(nodes.iter().map(|node| resource(resource_type::BROKER, node)));
+    for kind in [resource_type::BROKER, resource_type::BROKER_LOGGER] {
+        if is_wanted(kind) {
+            rows.extend(nodes.iter().map(|node| resource(kind, node)));
+        }
     }
     if is_wanted(resource_type::GROUP) {
         groups().for_each_paced(|group| rows.push(resource(resource_type::GROUP, group))).await;
@@ -70,6 +74,16 @@ pub(super) async fn handle(
             ..Default::default()
         })
         .await
+}
+
+/// Checks that the name of a broker or broker-logger resource is this node's id. Clients send those to the node itself.
+pub(super) fn check_this_node(state: &ShardState, name: &str) -> Result<(), ApiError> {
+    let this_node = metadata::node(state.node);
+    if name == this_node.to_string() {
+        return Ok(());
+    }
+    let message = format!("Unexpected broker id, expected {this_node}, but received {name}");
+    Err(ApiError::new(KafkaError::INVALID_REQUEST, message))
 }
 
 /// Checks an operation on the settings of a resource. Those of brokers belong to the cluster.

@@ -15,6 +15,8 @@ use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
+/// First version whose clients know TOPIC_DELETION_DISABLED.
+const DISABLED_FROM: i16 = 3;
 /// First version with the field `topics` instead of `topic_names`.
 const TOPIC_IDS_FROM: i16 = 6;
 
@@ -52,7 +54,10 @@ pub(super) async fn handle(
     let responses = results.iter().map(|DeleteResult { name, topic_id, outcome }| DeletedTopic {
         name: *name,
         topic_id: *topic_id,
-        error_code: error_code(outcome),
+        error_code: match error_code(outcome) {
+            KafkaError::TOPIC_DELETION_DISABLED if request.version < DISABLED_FROM => KafkaError::INVALID_REQUEST,
+            other => other,
+        },
         error_message: error_message(outcome),
     });
     permit

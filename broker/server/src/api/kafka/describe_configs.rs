@@ -1,17 +1,17 @@
-//! Handles DescribeConfigs, which returns the settings of topics, groups and this broker, along with their sources and
-//! documentation.
+//! Handles DescribeConfigs, which returns the settings of topics, groups, this broker and its loggers, along with their
+//! sources and documentation.
 
 use std::collections::BTreeSet;
 
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::kafka::{
     ConfigSynonym, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribedConfig,
-    DescribedResource, KafkaError, config_source, resource_type,
+    DescribedResource, KafkaError, resource_type,
 };
 
-use super::config_keys::{ConfigEntry, broker_entries, cluster_entries, group_entries, topic_entries};
+use super::config_keys::{ConfigEntry, Name, broker_entries, default_entries, group_entries, topic_entries};
 use super::refusal::{ApiError, error_code, error_message, known_topic, repeated_paced};
-use super::{config_resources, metadata};
+use super::{broker_loggers, config_resources};
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::api::kafka::row_response::RowResponse;
@@ -65,25 +65,21 @@ async fn describe(
             return refused(KafkaError::INVALID_REQUEST, "The group id is empty.".to_owned());
         }
         resource_type::GROUP => group_entries(&state.topics.image(), name),
-        // Only the cluster-wide defaults that somebody has set.
-        resource_type::BROKER if name.is_empty() => {
-            cluster_entries(state).into_iter().filter(|entry| entry.source == config_source::BROKER_DEFAULT).collect()
-        }
+        resource_type::BROKER if name.is_empty() => default_entries(state),
         resource_type::BROKER => {
-            let this_node = metadata::node(state.node);
-            if name.parse() != Ok(this_node) {
-                let message =
-                    format!("Unexpected broker id, expected {this_node} or empty string, but received {name}");
-                return refused(KafkaError::INVALID_REQUEST, message);
-            }
+            config_resources::check_this_node(state, name)?;
             broker_entries(state, connection.peer)
+        }
+        resource_type::BROKER_LOGGER => {
+            config_resources::check_this_node(state, name)?;
+            broker_loggers::entries()?
         }
         other => return refused(KafkaError::INVALID_REQUEST, format!("Unsupported resource type: {other}")),
     };
     if let Some(keys) = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty()) {
-        let mut unwanted: BTreeSet<&str> = entries.iter().map(|entry| entry.name).collect();
+        let mut unwanted: BTreeSet<Name> = entries.iter().map(|entry| entry.name.clone()).collect();
         keys.iter().for_each_paced(|key| _ = unwanted.remove(key)).await;
-        entries.retain(|entry| !unwanted.contains(entry.name));
+        entries.retain(|entry| !unwanted.contains(&entry.name));
     }
     Ok(entries)
 }
@@ -91,7 +87,7 @@ async fn describe(
 fn config<'a>(request: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> DescribedConfig<'a> {
     let synonyms = entry.synonyms.iter().filter(|_| request.include_synonyms);
     DescribedConfig {
-        name: entry.name,
+        name: &entry.name,
         value: Some(&entry.value),
         read_only: entry.read_only,
         config_source: entry.source,

@@ -3,6 +3,7 @@
 //! Clients adapt their behaviour to this list, so it must only contain features that the broker really supports. For
 //! example, a producer switches to the transaction protocol of KIP-890 when `transaction.version` is 2.
 
+use ouzel_broker_core::KAFKA_METADATA_LEVEL;
 use ouzel_protocol::kafka::{
     ApiVersionsResponse, FinalizedFeature, KafkaError, SupportedFeature, UpdateFeaturesRequest, UpdateFeaturesResponse,
     UpdatedFeature,
@@ -12,13 +13,15 @@ use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 
 /// A feature and the only version that this broker has of it.
-const FEATURES: [(&str, i16); 3] = [
+const FEATURES: [(&str, i16); 4] = [
     // Groups whose broker assigns partitions (KIP-848).
     ("group.version", 1),
     // Transactions whose writes add their partitions, and whose ends raise the epoch (KIP-890).
     ("transaction.version", 2),
     // Share groups (KIP-932) with dead letters (KIP-1191).
     ("share.version", 2),
+    // Tools show this as the Kafka version. It is unrelated to the feature level of our own metadata.
+    ("metadata.version", KAFKA_METADATA_LEVEL),
 ];
 
 /// Adds the features to the API versions that are offered. Their epoch rises only with their number.

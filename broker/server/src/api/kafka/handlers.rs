@@ -6,7 +6,7 @@ use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::Operation;
-use ouzel_protocol::kafka::ApiKey;
+use ouzel_protocol::kafka::{ApiKey, KafkaError};
 
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::groups::{
@@ -110,6 +110,15 @@ async fn call_handler(connection: &KafkaConnection, request: &KafkaRequest, perm
         ApiKey::AlterClientQuotas => quotas::alter(connection, request, permit).await,
         ApiKey::UpdateFeatures => features::update(connection, request, permit),
         ApiKey::DescribeCluster => cluster::describe(connection, request, permit),
+        ApiKey::AlterReplicaLogDirs => log_dirs::alter(connection, request, permit).await,
+        // Kafka offers these even when tokens are turned off, and tools that guess its version rely on that.
+        ApiKey::CreateDelegationToken
+        | ApiKey::RenewDelegationToken
+        | ApiKey::ExpireDelegationToken
+        | ApiKey::DescribeDelegationToken => {
+            let error = KafkaError::DELEGATION_TOKEN_AUTH_DISABLED;
+            refused_response::refuse_with(connection, request, permit, error, "").await
+        }
         ApiKey::DescribeLogDirs => log_dirs::handle(connection, request, permit).await,
         ApiKey::ListPartitionReassignments => reassignments::list(connection, request, permit).await,
         ApiKey::AlterPartitionReassignments => reassignments::alter(connection, request, permit).await,

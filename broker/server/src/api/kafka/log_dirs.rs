@@ -1,5 +1,6 @@
 //! Handles DescribeLogDirs, which reports the data directory and the size of each replica in it, whether leader or
-//! follower. As in Kafka, unknown topics and partitions are omitted.
+//! follower. As in Kafka, unknown topics and partitions are omitted. Also handles AlterReplicaLogDirs, which has
+//! nothing to move, because a node has only one directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +8,8 @@ use std::sync::Arc;
 use ouzel_broker_core::Topic;
 use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::kafka::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse, KafkaError, LogDir, LogDirPartition, LogDirTopic,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest, DescribeLogDirsResponse,
+    KafkaError, LogDir, LogDirPartition, LogDirTopic, ReplicaLogDirResult, ReplicaLogDirTopicResult,
 };
 use ouzel_runtime::pace;
 
@@ -112,4 +114,42 @@ fn partition_response(at: PartitionRef, status: PartitionStatus) -> Option<LogDi
         offset_lag: 0,
         is_future_key: false,
     })
+}
+
+/// Responds as a Kafka broker with one log directory does, so it only succeeds for replicas that are already there.
+pub(super) async fn alter(
+    connection: &KafkaConnection,
+    request: &KafkaRequest,
+    permit: ResponsePermit,
+) -> HandlerResult {
+    let body: AlterReplicaLogDirsRequest<'_> = request.message_paced().await?;
+    let state = &connection.state;
+    refresh(state).await;
+    let image = state.topics.image();
+    let log_dir = state.log_dir();
+
+    let mut results = Vec::new();
+    for dir in &body.dirs {
+        for topic in &dir.topics {
+            let known = image.topic_named(topic.name);
+            let result = |partition_index: i32| {
+                let partition =
+                    known.and_then(|known| known.partition(PartitionIndex(partition_index.cast_unsigned())));
+                let error_code = if dir.path != log_dir {
+                    KafkaError::LOG_DIR_NOT_FOUND
+                } else if partition.is_some_and(|partition| image.replicas(partition).contains(&state.node)) {
+                    KafkaError::NONE
+                } else {
+                    KafkaError::REPLICA_NOT_AVAILABLE
+                };
+                ReplicaLogDirResult { partition_index, error_code }
+            };
+            let partitions: Vec<_> = topic.partitions.iter().map(result).collect_paced().await;
+            results.push(ReplicaLogDirTopicResult { topic_name: topic.name, partitions: partitions.into() });
+            request.pace().await;
+        }
+        request.pace().await;
+    }
+    let head = |results| AlterReplicaLogDirsResponse { results, throttle_time_ms: 0 };
+    permit.respond_paced(connection, results.into_iter(), head).await
 }

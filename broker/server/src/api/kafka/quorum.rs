@@ -63,7 +63,8 @@ fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionRespons
     let leaders = state.topics.leaders();
     let (leader, term, in_sync) = match leaders.leader(SetId::METADATA).zip(leaders.statuses.get(&SetId::METADATA)) {
         Some((leader, status)) => (leader, status.term, status.in_sync.as_slice()),
-        None if image.members().is_empty() => (state.node, 0, voters),
+        // A single node holds no elections, but in Kafka a leader's epoch is never 0.
+        None if image.members().is_empty() => (state.node, 1, voters),
         None => return refused(0, KafkaError::NOT_LEADER_OR_FOLLOWER),
     };
     let high_watermark = i64::try_from(image.version().0).unwrap_or(i64::MAX);

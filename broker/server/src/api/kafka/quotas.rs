@@ -1,6 +1,7 @@
 //! Handles DescribeClientQuotas and AlterClientQuotas. `handlers.rs` has already checked the client's permission on the
 //! cluster.
 
+use ouzel_broker_core::KafkaKey;
 use ouzel_broker_core::access::AccessChange;
 use ouzel_protocol::access::{QuotaEntity, QuotaKey, QuotaName};
 use ouzel_protocol::kafka::{
@@ -19,7 +20,7 @@ use crate::requests::paced::Paced;
 use crate::shard::metadata_changes::refresh;
 
 /// Work memory of the quotas of one entity without its names, in bytes.
-const ENTITY_BYTES: usize = 512;
+const ENTITY_BYTES: usize = 640;
 
 pub(super) async fn describe(
     connection: &KafkaConnection,
@@ -49,7 +50,9 @@ pub(super) async fn describe(
         entity: entity.parts().map(|(kind, name)| EntityPart::from((kind, name))).collect(),
         values: rates
             .iter()
-            .map(|(key, rate)| QuotaValue { key: <&str>::from(key), value: Float64(*rate as f64) })
+            .map(|(key, rate)| (<&str>::from(key), *rate as f64))
+            .chain(image.access().stored_quotas(entity).filter_map(|(key, text)| Some((key, text.parse().ok()?))))
+            .map(|(key, value)| QuotaValue { key, value: Float64(value) })
             .collect(),
     });
     let response = DescribeClientQuotasResponse {
@@ -100,51 +103,50 @@ pub(super) async fn alter(
     permit: ResponsePermit,
 ) -> HandlerResult {
     let body: AlterClientQuotasRequest<'_> = request.message_paced().await?;
-    let effective = body.entries.iter().filter(|entry| !removes_address_quotas(entry));
-    let changes = effective.map(|entry| command(change_of(&entry)?));
+    let changes = body.entries.iter().map(|entry| command(change_of(&entry)?));
     let outcomes = change_all(&connection.state, request.requester(connection), changes, body.validate_only).await;
-    let mut outcomes = outcomes.iter();
-    let entries = body.entries.iter().map(|entry| {
-        let outcome = if removes_address_quotas(&entry) { None } else { outcomes.next() };
-        AlteredQuotas {
-            error_code: outcome.map_or(KafkaError::NONE, error_code),
-            error_message: outcome.and_then(error_message),
-            entity: entry.entity,
-        }
+    let entries = body.entries.iter().zip(&outcomes).map(|(entry, outcome)| AlteredQuotas {
+        error_code: error_code(outcome),
+        error_message: error_message(outcome),
+        entity: entry.entity,
     });
     permit
         .respond_paced(connection, entries, |entries| AlterClientQuotasResponse { entries, ..Default::default() })
         .await
 }
 
-/// Returns whether an entry only removes quotas of an address, which this broker never has.
-fn removes_address_quotas(entry: &QuotaAlteration<'_>) -> bool {
-    entry.entity.iter().map(|part| part.entity_type).eq(["ip"]) && entry.ops.iter().all(|change| change.remove)
-}
-
 fn change_of(entry: &QuotaAlteration<'_>) -> Result<AccessChange, ApiError> {
     let entity = QuotaEntity::from_parts(entry.entity.iter().map(|part| (part.entity_type, part.entity_name)));
-    let entity = entity.ok_or_else(|| {
-        invalid("Quotas are for a user, a client-id, or both. Limit addresses with connections.per.source.max.")
-    })?;
+    let entity = entity.ok_or_else(|| invalid("Quotas are for a user, a client-id, both of them, or an ip."))?;
     if !repeated(entry.ops.iter().map(|change| change.key)).is_empty() {
         return Err(invalid("A quota must appear at most once."));
     }
-    // Strimzi removes each of Kafka's quotas that a user shall not have.
-    let effective = entry.ops.iter().filter(|change| !change.remove || change.key.parse::<QuotaKey>().is_ok());
-    Ok(AccessChange::SetQuotas { entity, rates: effective.map(rate).collect::<Result<_, _>>()? })
+
+    let mut rates = Vec::new();
+    let mut stored = Vec::new();
+    for QuotaChange { key, value: Float64(value), remove } in &entry.ops {
+        let value = (!remove).then_some(value);
+        match (KafkaKey::quota(&entity, key), key.parse::<QuotaKey>()) {
+            // As in Kafka, removing a quota that cannot exist succeeds.
+            (None, _) if remove => {}
+            (None, _) => return Err(invalid(&format!("{key} is not a quota for this kind of entity."))),
+            (Some(_), Ok(key)) => rates.push((key, value.map(byte_rate).transpose()?)),
+            (Some(_), Err(_)) => stored.push((key.to_owned(), value.map(as_text))),
+        }
+    }
+    Ok(AccessChange::SetQuotas { entity, rates, stored })
 }
 
-fn rate(
-    QuotaChange { key, value: Float64(value), remove }: QuotaChange<'_>,
-) -> Result<(QuotaKey, Option<u64>), ApiError> {
-    let key = key
-        .parse()
-        .map_err(|_| invalid("This broker only supports the producer_byte_rate and consumer_byte_rate quotas."))?;
-    if remove || ((1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0) {
-        return Ok((key, (!remove).then_some(value as u64)));
+fn byte_rate(value: f64) -> Result<u64, ApiError> {
+    if (1.0..=i64::MAX as f64).contains(&value) && value.fract() == 0.0 {
+        return Ok(value as u64);
     }
-    Err(invalid("A quota must be a whole number from 1 to 2^63."))
+    Err(invalid("A byte rate must be a whole number from 1 to 2^63."))
+}
+
+/// Formats a number so that it parses back exactly. Whole numbers have no fraction, and extreme ones have an exponent.
+fn as_text(value: f64) -> String {
+    format!("{value:?}").trim_end_matches(".0").to_owned()
 }
 
 fn invalid(message: &str) -> ApiError {

@@ -125,6 +125,11 @@ impl<'a> Refused<'a> {
             ApiKey::AlterClientQuotas => self.alter_quotas(),
             ApiKey::DescribeConfigs => self.describe_configs(),
             ApiKey::AlterConfigs => self.alter_configs(),
+            ApiKey::AlterReplicaLogDirs => self.replica_log_dirs(),
+            ApiKey::CreateDelegationToken => self.whole(refused!(self, CreateDelegationTokenResponse)),
+            ApiKey::RenewDelegationToken => self.whole(refused!(self, RenewDelegationTokenResponse)),
+            ApiKey::ExpireDelegationToken => self.whole(refused!(self, ExpireDelegationTokenResponse)),
+            ApiKey::DescribeDelegationToken => self.whole(refused!(self, DescribeDelegationTokenResponse)),
             ApiKey::DescribeLogDirs => self.log_dirs(),
             ApiKey::CreatePartitions => self.create_partitions(),
             ApiKey::DeleteGroups => self.delete_groups(),
@@ -386,6 +391,19 @@ impl<'a> Refused<'a> {
         let body: DescribeTopicPartitionsRequest<'a> = self.request.message()?;
         let rows = body.topics.iter().map(|topic| refused!(self, DescribedTopic { name: Some(topic.name) }));
         self.rows(around!(DescribeTopicPartitionsResponse.topics), rows)
+    }
+
+    fn replica_log_dirs(&self) -> RefusalResult {
+        let body: AlterReplicaLogDirsRequest<'a> = self.request.message()?;
+        let mut topics = Vec::new();
+        for dir in &body.dirs {
+            topics.extend(dir.topics.iter());
+        }
+        self.write(around!(AlterReplicaLogDirsResponse.results), topics.into_iter(), |writer, topic| {
+            let rows =
+                topic.partitions.iter().map(|partition_index| refused!(self, ReplicaLogDirResult { partition_index }));
+            writer.push_nested(around!(ReplicaLogDirTopicResult.partitions, topic_name: topic.name), rows)
+        })
     }
 
     fn log_dirs(&self) -> RefusalResult {

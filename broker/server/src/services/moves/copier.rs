@@ -219,7 +219,7 @@ impl Copier<'_> {
 
         let is_balancing = image.move_of(ids[0]).is_some_and(|moving| moving.cause.is_balancing());
         let balance_rate = is_balancing.then(|| image.setting(ClusterKey::BalanceRate));
-        let limits = [balance_rate, image.traits(source).sending_rate, image.traits(self.state.node).receiving_rate];
+        let limits = [balance_rate, image.sending_rate(source), image.receiving_rate(self.state.node)];
         limits.into_iter().flatten().min()
     }
 
@@ -279,7 +279,6 @@ pub(crate) fn connect_to_holder(
 
 /// Returns all rate limits in the cluster.
 fn rate_limits(image: &MetadataImage) -> impl Iterator<Item = Option<u64>> {
-    let nodes = image.members().keys().map(|node| image.traits(*node));
-    let node_limits = nodes.flat_map(|traits| [traits.sending_rate, traits.receiving_rate]);
+    let node_limits = image.members().keys().flat_map(|node| [image.sending_rate(*node), image.receiving_rate(*node)]);
     node_limits.chain([Some(image.setting(ClusterKey::BalanceRate))])
 }

@@ -1,9 +1,11 @@
 //! Tests that users are isolated from each other, so that one who exceeds a quota or holds a lot of memory does not
 //! make the others wait. The actual rates are measured in `ci/tests/security`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ouzel_broker::ClientLimits;
+use ouzel_protocol::kafka::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
 use super::*;
 
@@ -23,6 +25,17 @@ fn alter(node: &Node, (entity_type, name): (&str, &str), keys: &[&str], rate: Op
     let entries = [QuotaAlteration { entity, ops: ops.collect() }].into();
     let response = node.admin().ask(1, &AlterClientQuotasRequest { entries, validate_only: false });
     response.decode::<AlterClientQuotasResponse<'_>>().entries.iter().next().expect("one entry").error_code
+}
+
+/// Returns the quotas of all entities, by key.
+fn described(node: &Node) -> BTreeMap<String, f64> {
+    let response = node.admin().ask(1, &DescribeClientQuotasRequest::default());
+    let entries = response.decode::<DescribeClientQuotasResponse<'_>>().entries.expect("no error");
+    let mut quotas = BTreeMap::new();
+    for entry in &entries {
+        quotas.extend(entry.values.iter().map(|quota| (quota.key.to_owned(), quota.value.0)));
+    }
+    quotas
 }
 
 fn produce(client: &mut TlsClient, bytes: usize) -> i64 {
@@ -63,7 +76,7 @@ fn requests_wait_for_a_debt_until_the_quota_is_raised_or_removed() {
 }
 
 #[test]
-fn a_quota_that_the_broker_lacks_can_be_removed_but_not_set() {
+fn a_quota_that_the_broker_does_not_enforce_reads_back_and_can_be_removed() {
     let directory = directory();
     let node = patient_node(directory.path());
     let of_strimzi = ["producer_byte_rate", "consumer_byte_rate", "request_percentage", "controller_mutation_rate"];
@@ -72,8 +85,13 @@ fn a_quota_that_the_broker_lacks_can_be_removed_but_not_set() {
         (("user", "alice"), &["request_percentage"]),
         (("ip", "10.0.0.1"), &["connection_creation_rate"]),
     ] {
+        assert_eq!(alter(&node, entity, keys, Some(50.0)), KafkaError::NONE, "{keys:?}");
+        assert_eq!(described(&node), keys.iter().map(|key| ((*key).to_owned(), 50.0)).collect());
         assert_eq!(alter(&node, entity, keys, None), KafkaError::NONE, "{keys:?}");
-        assert_eq!(alter(&node, entity, keys, Some(50.0)), KafkaError::INVALID_REQUEST, "{keys:?}");
+        assert!(described(&node).is_empty());
+    }
+    for (entity, key) in [(("user", "alice"), "connection_creation_rate"), (("ip", "10.0.0.1"), "producer_byte_rate")] {
+        assert_eq!(alter(&node, entity, &[key], Some(50.0)), KafkaError::INVALID_REQUEST, "{key}");
     }
 }
 

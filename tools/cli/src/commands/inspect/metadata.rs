@@ -190,7 +190,7 @@ fn describe(record: &Record) -> String {
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster id set to {cluster_id}"),
-        Record::ClusterConfigured { settings } => format!("cluster settings changed: {settings}"),
+        Record::ClusterConfigured { settings, overrides } => format!("cluster settings changed: {settings}{overrides}"),
         Record::SettingsBootstrapped { settings } => format!("bootstrap node's settings recorded: {settings}"),
         Record::TopicAltered { topic_id, added, .. } => {
             format!("topic {topic_id} altered: {} added", counted(added.len(), "partition"))
@@ -221,7 +221,9 @@ fn describe_access(change: &AccessChange) -> String {
         }
         AccessChange::AddAcl { acl } => format!("ACL added: {acl}"),
         AccessChange::DeleteAcl { acl } => format!("ACL deleted: {acl}"),
-        AccessChange::SetQuotas { entity, rates } => format!("{} of {entity} changed", counted(rates.len(), "quota")),
+        AccessChange::SetQuotas { entity, rates, stored } => {
+            format!("{} of {entity} changed", counted(rates.len() + stored.len(), "quota"))
+        }
     }
 }
 

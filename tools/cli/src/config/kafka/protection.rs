@@ -1,10 +1,15 @@
 //! Finds out whether one of Kafka's settings asks for security, and which part of Kafka it protects. Pure.
+//!
+//! The table of Kafka's keys decides for every key that Kafka defines. Vendors and images add keys of their own, which
+//! we cannot list, so for those we look for telltale words: a false alarm is better than a node that is silently open.
+
+use ouzel_broker_core::{KafkaKey, Protects};
 
 pub(super) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 pub(super) const ALLOW_PLAINTEXT: &str = "allow.plaintext.listener";
 pub(super) const AUTHORIZER: &str = "authorizer.class.name";
 
-/// Parts of a key that make it one of security.
+/// The words that make us treat an unknown key as a security setting.
 const WORDS: &str = "acl acls auth authentication authorization authorizer certificate credentials delegation \
                      encryption jaas kerberos keystore oauth oauthbearer password passwords principal reauth sasl \
                      secret security ssl tls truststore user username users";
@@ -40,6 +45,14 @@ pub(super) enum Protection {
 impl Protection {
     /// Returns the part that a setting of security configures; `None` if the setting may turn something on itself.
     pub(super) fn of(key: &str, text: &str) -> Option<Self> {
+        if let Some(known) = KafkaKey::broker(key) {
+            return match known.protects? {
+                Protects::Tls => Some(Self::Tls),
+                Protects::Sasl => Some(Self::Sasl),
+                Protects::Acls => Some(Self::Acls),
+                Protects::Node => None,
+            };
+        }
         let has = |words: &[&str]| key.split('.').any(|part| words.contains(&part));
         if is_command_line(key) {
             let part = if text.contains("java.security.") { Self::Sasl } else { Self::Tls };
@@ -47,7 +60,6 @@ impl Protection {
         }
         match key {
             _ if key.starts_with("confluent.") => None,
-            "super.users" => Some(Self::Acls),
             _ if has(&["jaas"]) => Some(Self::Sasl),
             _ if key.starts_with("listener.name.") => Self::of(key.splitn(4, '.').nth(3)?, text),
             _ if has(&["sasl"]) => Some(Self::Sasl),
@@ -64,12 +76,12 @@ pub(super) fn is_command_line(key: &str) -> bool {
 
 /// Returns whether Kafka uses a setting to log in to another service.
 pub(super) fn is_outgoing(key: &str) -> bool {
-    // Brokers check each other's host names with the last one.
-    OF_OUTGOING.iter().any(|start| key.starts_with(start)) || key == "ssl.endpoint.identification.algorithm"
+    OF_OUTGOING.iter().any(|start| key.starts_with(start))
 }
 
 pub(super) fn asks_for_security(key: &str, text: &str) -> bool {
-    if OF_ABSENT_PARTS.iter().any(|part| key.starts_with(part)) {
+    let is_harmless = KafkaKey::broker(key).is_some_and(|known| known.protects.is_none() || known.is_built_in(text));
+    if is_harmless || OF_ABSENT_PARTS.iter().any(|part| key.starts_with(part)) {
         return false;
     }
     if is_command_line(key) {
@@ -98,5 +110,15 @@ pub(super) fn asks_for_security(key: &str, text: &str) -> bool {
         "default" => key.ends_with("mapping.rules"),
         _ => false,
     };
-    !asks_nothing && key.split(['.', '_', '-']).any(|part| WORDS.split(' ').any(|word| word == part))
+    !asks_nothing && is_about_security(&key)
+}
+
+/// Returns whether a key configures security, whatever its value is.
+pub(super) fn is_about_security(key: &str) -> bool {
+    match KafkaKey::broker(key) {
+        Some(known) => known.protects.is_some(),
+        None => {
+            key == ALLOW_PLAINTEXT || key.split(['.', '_', '-']).any(|part| WORDS.split(' ').any(|word| word == part))
+        }
+    }
 }

@@ -72,6 +72,19 @@ impl Translation<'_> {
         Some(([host].into_iter().chain(peer).collect(), given))
     }
 
+    /// Warns about a default replication factor above 1 with two voters. Kafka can provide 2, but ouzel cannot.
+    pub(super) fn check_default_factor(&mut self, given: Option<&KafkaSetting>) {
+        let is_pair = items(&self.settings.value("join").text).count() == 2;
+        if let Some(given) = given
+            && is_pair
+            && self.settings.value("default.replication.factor").text.parse().is_ok_and(|factor: u16| factor > 1)
+        {
+            let reason = "writes are committed by a majority, so two replicas would not survive a restart of either \
+                          node; add a third node or remove this setting, or topics that use it will be rejected";
+            self.remarks.add(Verdict::NotObeyed, given, reason);
+        }
+    }
+
     /// Refuses a node that is only a controller. Returns whether the node is one at all.
     fn roles(&mut self) -> bool {
         let Some(given) = self.take("process.roles") else { return false };

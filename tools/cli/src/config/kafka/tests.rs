@@ -1,5 +1,7 @@
 //! Tests of the translation, from variables and files to settings and remarks.
 
+use ouzel_broker_core::{KafkaKey, Treatment};
+
 use super::*;
 use crate::config::args::SettingArgs;
 
@@ -168,7 +170,7 @@ fn a_broker_with_a_zookeeper_and_signs_of_siblings_stops_with_the_line_to_add() 
 
 #[test]
 fn every_variable_is_named_once_and_without_its_value() {
-    let variables = "KAFKA_HEAP_OPTS=hunter2 KAFKA_ZOOKEEPER_PASSWORD=hunter2 KAFKA_DELETE_TOPIC_ENABLE=false \
+    let variables = "KAFKA_HEAP_OPTS=hunter2 KAFKA_ZOOKEEPER_PASSWORD=hunter2 KAFKA_LOG_CLEANER_ENABLE=false \
                      KAFKA_NUM_PARTITONS=3 KAFKA_BROKER_RACK= KAFKA_MESSAGE_MAX_BYTES=5 CLUSTER_ID=hunter2 \
                      KAFKA_SSL_CLIENT_AUTH=none KAFKA_LISTENERS=PLAINTEXT://a.invalid:1 OUZEL_KAFKA=127.0.0.1:2";
     let said = remarks(&load(variables, None).expect("possible"));
@@ -186,6 +188,61 @@ fn differences_that_an_operator_may_notice_get_a_warning() {
         let said = remarks(&load(variable, None).expect("possible"));
         assert!(said.contains("not applied as written") && said.contains(advice), "{said}");
     }
+}
+
+#[test]
+fn a_node_starts_with_each_harmless_key_at_both_ends_of_kafkas_range() {
+    // These contradict the default of another setting, or would be unsafe to change into a value that we support.
+    let impossible = [
+        "default.replication.factor=-2147483648",
+        "group.consumer.heartbeat.interval.ms=2147483647",
+        "group.consumer.session.timeout.ms=1",
+        "group.max.session.timeout.ms=-2147483648",
+        "group.min.session.timeout.ms=2147483647",
+        "group.share.heartbeat.interval.ms=2147483647",
+        "group.share.session.timeout.ms=1",
+        "max.connections=0",
+        "max.connections.per.ip=0",
+    ];
+    for key in KafkaKey::of_brokers().iter().filter(|key| key.protects.is_none()) {
+        for value in key.extremes() {
+            let line = format!("{}={value}", key.name);
+            let outcome = load("", Some(&line));
+            assert_eq!(outcome.is_err(), impossible.contains(&&*line), "{line}: {:?}", outcome.as_ref().err());
+            let Ok(settings) = outcome else { continue };
+
+            assert!(!remarks(&settings).contains("does not recognize"), "{line}");
+            if matches!(key.treatment, Treatment::NoEffect { .. }) {
+                let declared = settings.broker_config().expect("possible").cluster_settings.declared();
+                assert_eq!(declared.get(key.name), Some(&value), "{line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_number_outside_our_range_becomes_the_nearest_one_with_a_warning() {
+    for (variable, key, expected, is_applied) in [
+        ("KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS=0", "group.min.session.timeout.ms", "0", true),
+        ("KAFKA_GROUP_MAX_SIZE=2147483647", "group.max.size", "10000", true),
+        ("KAFKA_GROUP_MAX_SIZE=20000", "group.max.size", "10000", false),
+        ("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=-1", "group.initial.rebalance.delay.ms", "0", false),
+        ("KAFKA_DELETE_TOPIC_ENABLE=False", "delete.topic.enable", "false", true),
+    ] {
+        let settings = load(variable, None).expect(variable);
+        assert_eq!(settings.value(key).text, expected);
+        assert_eq!(remarks(&settings).starts_with("Kafka settings applied"), is_applied, "{variable}");
+    }
+    load("KAFKA_NUM_PARTITIONS=0", None).expect_err("Kafka rejects it too");
+}
+
+#[test]
+fn kafkas_keys_are_judged_by_the_table_and_not_by_the_words_in_their_names() {
+    load("KAFKA_CONNECTION_FAILED_AUTHENTICATION_DELAY_MS=5 KAFKA_DELEGATION_TOKEN_EXPIRY_TIME_MS=5", None)
+        .expect("neither protects anything");
+    load("KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME=a.B", None).expect_err("the policy would be bypassed");
+    let said = remarks(&load("KAFKA_NUM_IO_THREADS_MAX=1", None).expect("possible"));
+    assert!(said.contains("does not recognize"), "{said}");
 }
 
 #[test]
@@ -225,5 +282,16 @@ fn all_refusals_come_at_once() {
     let error = load("", Some(file)).expect_err("impossible").to_string();
     for line in [1, 2, 3, 4, 5, 6, 8, 9] {
         assert!(error.contains(&format!("server.properties:{line})")), "{line}: {error}");
+    }
+}
+
+#[test]
+fn a_default_replication_factor_of_two_is_only_applied_with_more_than_two_voters() {
+    for (voters, is_applied) in [("1@a:9093,2@b:9093", false), ("1@a:9093,2@b:9093,3@c:9093", true)] {
+        let variables =
+            format!("KAFKA_NODE_ID=1 KAFKA_CONTROLLER_QUORUM_VOTERS={voters} KAFKA_DEFAULT_REPLICATION_FACTOR=2");
+        let remarks = remarks(&load(&variables, None).unwrap());
+        let line = remarks.lines().find(|line| line.contains("KAFKA_DEFAULT_REPLICATION_FACTOR")).unwrap();
+        assert_eq!(line.starts_with("Kafka settings applied"), is_applied, "{remarks}");
     }
 }

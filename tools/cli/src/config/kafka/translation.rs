@@ -2,9 +2,25 @@
 
 use std::collections::BTreeMap;
 
+use ouzel_broker::{Kind, Setting};
+use ouzel_broker_core::KafkaKey;
+
 use super::given::KafkaSetting;
 use super::remarks::{Remarks, Verdict};
 use crate::config::effective::{EffectiveSettings, Layer};
+
+/// Settings of a node: Kafka's key, and the key here.
+pub(super) const OF_NODES: [(&str, &str); 5] = [
+    ("broker.rack", "rack"),
+    ("connections.max.idle.ms", "connections.max.idle.ms"),
+    ("create.topics", "topics"),
+    ("max.connections", "connections.max"),
+    ("max.connections.per.ip", "connections.per.source.max"),
+];
+
+/// Limits for which -1 or a huge number is Kafka's way to say that there is no limit.
+const LIMITS: [&str; 4] =
+    ["connections.max", "connections.max.idle.ms", "connections.per.source.max", "group.max.size"];
 
 /// Kafka's settings on their way into ouzel's.
 pub(in crate::config) struct Translation<'a> {
@@ -48,9 +64,34 @@ impl Translation<'_> {
         if text.contains(char::REPLACEMENT_CHARACTER) {
             return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; check its encoding");
         }
+        let nearest = nearest_supported(key, &text);
+        let is_unlimited = LIMITS.contains(&key) && matches!(text.parse::<i64>(), Ok(-1 | 2_147_483_647..));
+        let text = nearest.map_or(text, |number| number.to_string());
         match self.settings.try_set(key, text, Layer::Kafka, given.source.clone()) {
+            Ok(()) if nearest.is_some() && !is_unlimited => {
+                let used = &self.settings.value(key).text;
+                let reason = format!("the value is outside the range that ouzel supports, so it uses {used}");
+                self.remarks.add(Verdict::NotObeyed, given, reason);
+            }
             Ok(()) => self.remarks.obeyed(given),
             Err(why) => self.remarks.add(Verdict::Refused, given, why),
         }
+    }
+}
+
+/// Returns the number to use instead of one that Kafka accepts, but that is outside the range of our setting `key`.
+fn nearest_supported(key: &str, text: &str) -> Option<u64> {
+    let Kind::Number { least, most, .. } = Setting::find(key)?.kind else { return None };
+    let number: i64 = text.parse().ok()?;
+    let of_kafka = OF_NODES.iter().find(|(_, here)| *here == key).map_or(key, |(of_kafka, _)| *of_kafka);
+    let is_accepted = KafkaKey::broker(of_kafka)?.accepts(text);
+    match (u64::try_from(number), key) {
+        (Ok(number), _) if (least..=most).contains(&number) => None,
+        // In Kafka, a limit of 0 locks clients out, so raising it would be unsafe.
+        (Ok(0), "connections.max" | "connections.per.source.max") => None,
+        (Err(_), _) if LIMITS.contains(&key) && (is_accepted || number == -1) => Some(most),
+        // Kafka cannot create a topic with such a factor either, and a guess could cost durability.
+        (Ok(0) | Err(_), "default.replication.factor") => None,
+        (number, _) => is_accepted.then(|| number.unwrap_or(0).clamp(least, most)),
     }
 }

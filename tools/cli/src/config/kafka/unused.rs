@@ -1,73 +1,80 @@
-//! Gives a remark to each of Kafka's settings that has no counterpart here.
+//! Gives a remark to each of Kafka's settings that no other step has taken, based on the table of Kafka's keys.
 
 use ouzel_broker::{SETTINGS, Scope};
+use ouzel_broker_core::{KafkaKey, Treatment, UpdateMode};
 
+use super::protection::is_about_security;
 use super::remarks::Verdict;
 use super::translation::Translation;
 use crate::config::nearest;
 
-/// Families of settings that nobody misses: parts of their keys, and the reason.
-const NOT_NEEDED: &[(&[&str], &str)] = &[
-    (&["log4j", "loglevel"], "use OUZEL_LOG to set the log level"),
-    (&["jmx", "metric"], "Prometheus metrics are served on the admin port"),
-    (&["opts", "heap", "jvm", "daemon."], "ouzel has no JVM"),
-    (&["zookeeper", "kraft.storage", "enable.kraft", "initial.controllers"], "ouzel manages its own metadata"),
-    (&["cluster.id"], "a cluster chooses its own id"),
-    (
-        &["allow.plaintext", "allow.everyone", "security.", "ssl.", "tls.", "reauth"],
-        "this value does not turn on any security",
-    ),
+/// Variables and keys that are not Kafka's own, but are common in its container images. A name that ends with a dot
+/// stands for a whole namespace.
+const OF_IMAGES: &[(&[&str], &str)] = &[
+    (&["log4j.", "tools.log4j.loglevel"], "use OUZEL_LOG to set the log level"),
+    (&["jmx."], "Prometheus metrics are served on the admin port"),
+    (&["opts", "heap.opts", "gc.log.opts", "jvm.performance.opts", "daemon."], "ouzel has no JVM"),
+    (&["zookeeper.", "enable.kraft", "initial.controllers"], "ouzel manages its own metadata"),
+    (&["cluster.id", "kraft.cluster.id"], "a cluster chooses its own id"),
     (&["confluent."], "only Confluent Server has these features"),
-    (
-        &["offsets.topic.", "transaction.state.log."],
-        "ouzel sizes its internal topics itself, and gives them three replicas once there are three nodes",
-    ),
-    (&["replica.", "controller.", "leader.", "controlled.shutdown", "inter.broker."], "replication needs no tuning"),
-    (
-        &["log.cleaner.threads", "log.cleaner.backoff", "log.cleaner.dedupe", "log.cleaner.io"],
-        "compaction needs no tuning",
-    ),
     (&["max.request.size", "max.partition.fetch.bytes", "bootstrap.servers"], "this is a client setting"),
 ];
 
-/// Features that are always on.
-const ALWAYS_ON: [(&str, &str); 4] = [
-    ("auto.leader.rebalance.enable", "the cluster still moves leaders; see `balance.enable`"),
-    ("delete.topic.enable", "topic deletion is always enabled; use ACLs to restrict it"),
-    ("group.share.enable", "share groups are always enabled; use ACLs to restrict them"),
-    ("log.cleaner.enable", "topics with the cleanup policy `compact` are always compacted"),
-];
-
-/// Addresses in the form of Kafka 2. Some are left if there is a list of listeners, or no advertised host.
-const OLD_ADDRESS: [&str; 4] = ["advertised.host.name", "advertised.port", "host.name", "port"];
+const NO_SECURITY: &str = "this value does not turn on any security";
 
 impl Translation<'_> {
     /// Takes all settings that are left.
     pub(super) fn unused(&mut self) {
         for (key, given) in std::mem::take(&mut self.given) {
-            let (verdict, reason) = verdict_on(&key, &given.text);
+            let (verdict, reason) = match KafkaKey::broker(&key) {
+                Some(known) => {
+                    self.store(&key, known, &given.text);
+                    let (verdict, reason) = verdict_on_known(&key, known, &given.text);
+                    (verdict, reason.to_owned())
+                }
+                None => verdict_on_unknown(&key),
+            };
             self.remarks.add(verdict, &given, reason);
+        }
+    }
+
+    /// Keeps a value that has no effect, so that DescribeConfigs can report it. Free text is left out, because it may
+    /// contain a secret.
+    fn store(&mut self, key: &str, known: &KafkaKey, text: &str) {
+        let is_free_text = known.extremes().is_empty();
+        if matches!(known.treatment, Treatment::NoEffect { .. }) && !is_free_text && known.accepts(text) {
+            self.settings.stored.set(key, Some(text)).expect("the table accepts the value");
         }
     }
 }
 
-fn verdict_on(key: &str, text: &str) -> (Verdict, String) {
-    if let Some((_, reason)) = ALWAYS_ON.iter().find(|(known, _)| *known == key) {
-        let is_on = text.eq_ignore_ascii_case("true");
-        return if is_on { (Verdict::Obeyed, String::new()) } else { (Verdict::NotObeyed, (*reason).to_owned()) };
+fn verdict_on_known(key: &str, known: &KafkaKey, text: &str) -> (Verdict, &'static str) {
+    match known.treatment {
+        _ if known.is_built_in(text) => (Verdict::Obeyed, ""),
+        // The security step has taken every value that asks for something.
+        _ if known.protects.is_some() => (Verdict::NotNeeded, NO_SECURITY),
+        Treatment::NoEffect { why, is_noticeable: true } => (Verdict::NotObeyed, why),
+        Treatment::NoEffect { why, is_noticeable: false } => (Verdict::NotNeeded, why),
+        Treatment::Rejected(why) => (Verdict::Refused, why),
+        Treatment::Honoured if key != known.name => (Verdict::NotObeyed, "ouzel cannot set this for a single listener"),
+        Treatment::Honoured if known.update_mode == UpdateMode::ReadOnly => {
+            (Verdict::NotNeeded, "nothing in the other settings uses it")
+        }
+        Treatment::Honoured => (Verdict::NotObeyed, "this can only be set at run time, with `kafka-configs`"),
     }
-    if OLD_ADDRESS.contains(&key) {
-        return (Verdict::NotObeyed, "set the address in `listeners` and `advertised.listeners`".to_owned());
+}
+
+fn verdict_on_unknown(key: &str) -> (Verdict, String) {
+    let matches = |name: &&str| *name == key || (name.ends_with('.') && key.starts_with(name));
+    if let Some((_, reason)) = OF_IMAGES.iter().find(|(names, _)| names.iter().any(matches)) {
+        return (Verdict::NotNeeded, (*reason).to_owned());
     }
-    if let Some(reason) = nearest::ignored_by_share_groups(key) {
-        return (Verdict::NotObeyed, reason.to_owned());
+    if is_about_security(key) {
+        return (Verdict::NotNeeded, NO_SECURITY.to_owned());
     }
-    let family = NOT_NEEDED.iter().find(|(parts, _)| parts.iter().any(|part| key.contains(part)));
-    if let Some(reason) = family.map(|(_, reason)| *reason).or_else(|| nearest::not_needed(key)) {
-        return (Verdict::NotNeeded, reason.to_owned());
-    }
+
     let shared = SETTINGS.iter().filter(|setting| setting.scope != Scope::Node).map(|setting| setting.key);
-    let others = ["listeners", "advertised.listeners", "log.dirs", "log.retention.hours", "log.retention.minutes"];
-    let hint = nearest::of_topics(key).unwrap_or_else(|| nearest::suggestion(key, shared.chain(others)));
+    let known = shared.chain(KafkaKey::of_brokers().iter().map(|known| known.name));
+    let hint = nearest::of_topics(key).unwrap_or_else(|| nearest::suggestion(key, known));
     (Verdict::NotObeyed, format!("ouzel does not recognize this setting{hint}"))
 }

@@ -222,7 +222,8 @@ fn accept_loss(fixture: &mut Fixture) {
 }
 
 fn throttle(fixture: &mut Fixture, node: u32, bytes_per_second: u64) {
-    fixture.change(Command::SetThrottle { node: NodeId(node), sending: None, receiving: Some(bytes_per_second) });
+    let configs = vec![("follower.replication.throttled.rate".to_owned(), Some(bytes_per_second.to_string()))];
+    fixture.change(Command::AlterNode { node: NodeId(node), configs });
 }
 
 fn depart(fixture: &mut Fixture, node: u32, departure: Decommission) {

@@ -154,9 +154,7 @@ pub(in crate::api::kafka) async fn describe(
     let messages: Vec<String> = body
         .group_ids
         .iter()
-        .map(|group_id| {
-            format!("Group {group_id:.GROUP_ID_BYTES_MAX$} does not use the consumer protocol, or does not exist.")
-        })
+        .map(|group_id| format!("Group {group_id:.GROUP_ID_BYTES_MAX$} not found."))
         .collect_paced()
         .await;
     let image = state.topics.image();
