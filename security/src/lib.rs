@@ -1,11 +1,12 @@
-//! The cluster token, and the broker's side of TLS and SASL. Re-exports the client's side from `ouzel-protocol`. All
-//! cryptography is that of rustls and aws-lc-rs. Never touches a socket: the callers move the bytes. Any thread.
+//! The cluster token, and the broker's side of TLS and SASL. Re-exports the client's side from `ouzel-protocol`. The
+//! cryptography comes from rustls and aws-lc-rs, and from p12-keystore for reading PKCS12 files. Never touches a
+//! socket: the callers move the bytes. Any thread.
 //!
 //! | Module | Job |
 //! |---|---|
 //! | `token` | Reads and writes cluster tokens, and derives one key for each purpose. |
 //! | `encryption` | Encrypts the secrets in a backup. |
-//! | `server` | Issues certificates, checks authentications, and proves the token on links. Needs the feature `server`. |
+//! | `server` | Issues certificates, reads keystores, checks authentications, and proves the token on links. Needs the feature `server`. |
 
 #![forbid(unsafe_code)]
 

@@ -5,6 +5,7 @@ pub mod bearer;
 pub mod ca;
 pub mod certificate;
 mod client_verifier;
+pub mod keystore;
 pub mod link;
 pub mod listener;
 pub mod login;

@@ -3,6 +3,7 @@ import functools
 import os
 import shutil
 import socket
+import ssl
 import tempfile
 from pathlib import Path
 
@@ -26,6 +27,7 @@ log.dirs=/records
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 JAAS_OPTION = "-Djava.security.auth.login.config="
 USER_LISTS = {"KAFKA_CLIENT_USERS": "bob,alice", "KAFKA_CLIENT_PASSWORDS": "bob-secret,alice-secret"}
+STORES = Path(command.ROOT, "security/testdata")
 DENIED, NO_LOGIN = "TOPIC_AUTHORIZATION_FAILED", "_AUTHENTICATION"
 
 
@@ -94,6 +96,47 @@ def test_variables_declare_users(testbed, binary, users):
     assert [produce(9092, "alice"), produce(9092, "alice", password="bob-secret")] == [None, NO_LOGIN]
 
 
+@pytest.mark.parametrize(("point", "files", "variables"), [
+    ("/etc/kafka/secrets", {"keys": "broker.jks", "trust": "trust.p12"},
+     {"KAFKA_LISTENERS": "SSL://:9092", "KAFKA_SSL_CLIENT_AUTH": "required", "KAFKA_SSL_KEYSTORE_FILENAME": "keys", "KAFKA_SSL_TRUSTSTORE_FILENAME": "trust",
+      "KAFKA_SSL_KEYSTORE_CREDENTIALS": "store.pass", "KAFKA_SSL_KEY_CREDENTIALS": "key.pass", "KAFKA_SSL_TRUSTSTORE_CREDENTIALS": "trust.pass"}),
+    ("/bitnami/kafka/config/certs", {"kafka.keystore.jks": "keytool.p12", "kafka.truststore.jks": "trust.jks"},
+     {"KAFKA_CFG_LISTENERS": "SSL://:9092", "KAFKA_CERTIFICATE_PASSWORD": "store-secret", "KAFKA_CFG_SSL_TRUSTSTORE_PASSWORD": "trust-secret"}),
+], ids=["confluent", "bitnami"])
+@isolated
+def test_the_stores_of_an_image_admit_only_clients_with_a_certificate(testbed, binary, point, files, variables):
+    secrets = directory(testbed)
+    for name, store in files.items():
+        shutil.copy(STORES / store, secrets / name)
+    for name, password in {"store": "store-secret", "key": "key-sécret", "trust": "trust-secret"}.items():
+        (secrets / f"{name}.pass").write_text(f"{password}\n", encoding="utf-8")
+    node = Node(testbed, binary, {point: secrets}, **variables).ready()
+
+    client = directory(testbed) / "client.pem"
+    execute("openssl", "pkcs12", "-in", STORES / "client.p12", "-passin", "pass:store-secret", "-nodes", "-out", client)
+    assert produce(9092, settings={"security.protocol": "SSL", "ssl.ca.location": str(client), "ssl.certificate.location": str(client),
+                                   "ssl.key.location": str(client)}) is None
+    tls = ssl.create_default_context(cafile=client)
+    with pytest.raises(ssl.SSLError, match="(?i)certificate.required"), socket.create_connection(("127.0.0.1", 9092), 10) as plain:
+        tls.wrap_socket(plain, server_hostname="localhost").recv(1)
+    assert "-secret" not in node.output() + node.run("config")
+
+
+@isolated
+def test_an_ssl_listener_that_asks_for_no_certificate_admits_anonymous_clients(testbed, binary):
+    secrets = directory(testbed)
+    shutil.copy(STORES / "version-1.p12", secrets / "keys")
+    node = Node(testbed, binary, {"/etc/kafka/secrets": secrets}, KAFKA_LISTENERS="SSL://:9092,PLAINTEXT://:9094",
+                KAFKA_SSL_KEYSTORE_FILENAME="keys", KAFKA_SSL_KEYSTORE_PASSWORD="store-secret").ready()
+
+    ca = directory(testbed) / "ca.pem"
+    execute("openssl", "pkcs12", "-in", secrets / "keys", "-passin", "pass:store-secret", "-nokeys", "-cacerts", "-out", ca)
+    with_tls = {"security.protocol": "SSL", "ssl.ca.location": str(ca), "ssl.endpoint.identification.algorithm": "none"}
+    assert [produce(9092, settings=with_tls), produce(9094)] == [None, None]
+    assert produce(9092) is not None
+    assert "does not require authentication" in node.output()
+
+
 @isolated
 def test_a_mounted_file_never_loses_its_protection(testbed, binary):
     file = {"/bitnami/kafka/config": directory(testbed, "listeners=SASL_SSL://:9092")}
@@ -151,12 +194,13 @@ def directory(testbed, text=None, name="server.properties"):
     return path
 
 
-def produce(port, user=None, mechanism="PLAIN", password=None):
+def produce(port, user=None, mechanism="PLAIN", password=None, settings=None):
     """Writes a record. Returns the name of the first error, or None."""
     outcomes = []
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": mechanism, "sasl.username": user,
              "sasl.password": password or f"{user}-secret"} if user else {}
-    producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{port}", "message.timeout.ms": 20000, "error_cb": outcomes.append, **login})
+    producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{port}", "message.timeout.ms": 20000, "error_cb": outcomes.append, **login,
+                                         **(settings or {})})
     producer.produce("orders", b"record", on_delivery=lambda error, _: outcomes.append(error))
     while not outcomes:
         producer.poll(0.1)

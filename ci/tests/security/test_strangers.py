@@ -4,8 +4,10 @@ another broker has had. The tests share one node. The last test stops it, and se
 import base64
 import concurrent.futures
 import contextlib
+import os
 import random
 import resource
+import shutil
 import socket
 import ssl
 import struct
@@ -179,9 +181,11 @@ def test_a_bad_file_stops_the_start_and_is_explained(deployment, ca):
     store = deployment.path("store.jks")
     subprocess.run(["keytool", "-importcert", "-noprompt", "-storetype", "JKS", "-storepass", "changeit", "-keystore", store, "-file", ca.file],
                    check=True, capture_output=True)
+    damaged = shutil.copy(store, deployment.path("damaged.jks"))
+    os.truncate(damaged, 100)
     good, ancient, token = ca.issue("broker"), ca.issue("ancient-broker", is_version_1=True), {"token.file": deployment.token_file}
-    rows = [("a JKS file", {**token, "tls.cert.file": store, "tls.key.file": store}, "keytool -importkeystore"),
-            ("a JKS file of CAs", {**token, "tls.client.ca.file": store}, "keytool -importkeystore"),
+    rows = [("a truststore in place of a keystore", {**token, "tls.cert.file": store, "tls.key.file": store}, "no alias with a private key"),
+            ("a damaged truststore", {**token, "tls.client.ca.file": damaged}, "damaged JKS file"),
             ("a certificate of version 1", {**token, "tls.cert.file": ancient, "tls.key.file": ancient}, "version 1"),
             ("the key of another certificate", {**token, "tls.cert.file": good, "tls.key.file": ca.key}, "does not match the first certificate"),
             ("a file without a token", {"token.file": good}, "ouzel token create"),

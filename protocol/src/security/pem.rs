@@ -35,6 +35,20 @@ pub fn read_identity(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey,
     let chain = read_certificates(chain_path)?;
     let bytes = read(key_path)?;
     let key = PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| unreadable(key_path, &bytes, "private key"))?;
+    certified_key(chain, key, chain_path, key_path)
+        .map_err(|error| if is_encrypted(&bytes) { unreadable(key_path, &bytes, "private key") } else { error })
+}
+
+/// Pairs a certificate chain with its key. The paths only appear in errors.
+///
+/// # Errors
+/// rustls cannot use the certificate or the key, or they do not belong together.
+pub fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+    chain_path: &Path,
+    key_path: &Path,
+) -> Result<CertifiedKey, SecurityError> {
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => SecurityError::file(
             key_path,
@@ -44,7 +58,6 @@ pub fn read_identity(chain_path: &Path, key_path: &Path) -> Result<CertifiedKey,
             SecurityError::file(chain_path, format!("has a certificate {VERSION_1}"))
         }
         Error::InvalidCertificate(error) => SecurityError::file(chain_path, format!("has a bad certificate: {error}")),
-        _ if is_encrypted(&bytes) => unreadable(key_path, &bytes, "private key"),
         _ => SecurityError::file(key_path, "has an unusable key; use RSA with 2048 bits or more, ECDSA or Ed25519"),
     })
 }
@@ -69,13 +82,13 @@ fn unreadable(path: &Path, bytes: &[u8], wanted: &str) -> SecurityError {
     let file = path.display();
     let problem = if JAVA_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
         format!(
-            "is a Java key store, but ouzel needs PEM; convert it: keytool -importkeystore -srckeystore {file} \
+            "is a Java key store, but this file must be PEM; convert it: keytool -importkeystore -srckeystore {file} \
              -destkeystore store.p12 -deststoretype PKCS12 && openssl pkcs12 -in store.p12 -nodes -out store.pem"
         )
     } else if bytes.first() == Some(&SEQUENCE) {
         format!(
-            "is PKCS #12 or DER, but ouzel needs PEM; convert it: openssl pkcs12 -in {file} -nodes -out store.pem, \
-             or openssl x509 -inform DER -in {file} -out certificate.pem"
+            "is PKCS #12 or DER, but this file must be PEM; convert it: openssl pkcs12 -in {file} -nodes -out \
+             store.pem, or openssl x509 -inform DER -in {file} -out certificate.pem"
         )
     } else if is_encrypted(bytes) {
         format!("has an encrypted key; decrypt it: openssl pkey -in {file} -out key.pem")

@@ -69,6 +69,9 @@ pub fn explain_at_client(error: &Error) -> String {
              certificate"
         ),
         Error::InvalidCertificate(problem) => format!("the broker's certificate {}", flaw(problem)),
+        Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "the broker requires a client certificate on this port".to_owned()
+        }
         Error::AlertReceived(alert) if is_about_certificate(*alert) => {
             format!("the broker rejected this client's certificate ({alert:?}); the broker's log has the reason")
         }
@@ -89,6 +92,9 @@ pub fn explain_at_broker(error: &Error) -> String {
                 .to_owned()
         }
         Error::InvalidCertificate(problem) => format!("the client's certificate {}", flaw(problem)),
+        Error::NoCertificatesPresented => {
+            "the client did not present a certificate, but this listener has ssl.client.auth=required".to_owned()
+        }
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
             "the client reports that this node's certificate has expired; replace tls.cert.file, or check the clocks"
                 .to_owned()

@@ -49,6 +49,12 @@ pub(super) fn is_ca(certificate: &[u8]) -> bool {
     parse_x509_certificate(certificate).is_ok_and(|(_, parsed)| parsed.is_ca() || parsed.version() == X509Version::V1)
 }
 
+/// Returns the public key of an X.509 version 1 certificate as a DER `SubjectPublicKeyInfo`, or `None` for any other.
+pub(super) fn version_1_key(certificate: &[u8]) -> Option<&[u8]> {
+    let (_, parsed) = parse_x509_certificate(certificate).ok()?;
+    (parsed.version() == X509Version::V1).then_some(parsed.tbs_certificate.subject_pki.raw)
+}
+
 /// Returns whether clients accept the certificate for this name or address.
 #[must_use]
 pub fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {

@@ -21,13 +21,15 @@ struct ClientVerifier {
     of_all: Arc<dyn ClientCertVerifier>,
     /// `None` if no trusted certificate is a CA.
     of_cas: Option<Arc<dyn ClientCertVerifier>>,
+    is_mandatory: bool,
 }
 
-/// Returns a verifier that also admits clients without a certificate. It asks for none if nothing is `trusted`.
-pub(super) fn verifier(trusted: Vec<CertificateDer<'static>>) -> Arc<dyn ClientCertVerifier> {
+/// Returns a verifier that admits clients without a certificate, unless one `is_mandatory`. It asks for none if nothing
+/// is `trusted`.
+pub(super) fn verifier(trusted: Vec<CertificateDer<'static>>, is_mandatory: bool) -> Arc<dyn ClientCertVerifier> {
     let Some(of_all) = with_anchors(trusted.iter()) else { return WebPkiClientVerifier::no_client_auth() };
     let of_cas = with_anchors(trusted.iter().filter(|one| certificate::is_ca(one)));
-    Arc::new(ClientVerifier { trusted, of_all, of_cas })
+    Arc::new(ClientVerifier { trusted, of_all, of_cas, is_mandatory })
 }
 
 fn with_anchors<'a>(anchors: impl Iterator<Item = &'a CertificateDer<'static>>) -> Option<Arc<dyn ClientCertVerifier>> {
@@ -49,7 +51,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        false
+        self.is_mandatory
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use ouzel_protocol::security::tls::{NODE_NAME, provider};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 
 use crate::server::client_verifier::verifier;
@@ -26,13 +27,54 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// Returns the settings of a listener. If there are `client_cas`, a client may show a certificate of these.
-#[must_use]
-pub fn config(certificates: Certificates, client_cas: Vec<CertificateDer<'static>>) -> Arc<ServerConfig> {
+/// Whether a listener asks its clients for a certificate, as in Kafka's `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// It never asks.
+    None,
+    /// It asks if any CA is trusted, but also admits clients without a certificate.
+    #[default]
+    Requested,
+    /// It rejects clients without a certificate.
+    Required,
+}
+
+/// The TLS settings of the client listeners, which only differ in their [`ClientAuth`].
+#[derive(Debug)]
+pub struct ClientListenerTls {
+    none: Arc<ServerConfig>,
+    requested: Arc<ServerConfig>,
+    required: Arc<ServerConfig>,
+}
+
+impl ClientListenerTls {
+    /// Creates settings that accept client certificates from `client_cas`. Without any, no certificate is asked for.
+    #[must_use]
+    pub fn new(certificates: &Certificates, client_cas: &[CertificateDer<'static>]) -> Self {
+        let asking = |is_mandatory| with_verifier(certificates.clone(), verifier(client_cas.to_vec(), is_mandatory));
+        Self {
+            none: with_verifier(certificates.clone(), WebPkiClientVerifier::no_client_auth()),
+            requested: asking(false),
+            required: asking(true),
+        }
+    }
+
+    /// Returns the settings for one listener.
+    #[must_use]
+    pub fn config(&self, client_auth: ClientAuth) -> Arc<ServerConfig> {
+        Arc::clone(match client_auth {
+            ClientAuth::None => &self.none,
+            ClientAuth::Requested => &self.requested,
+            ClientAuth::Required => &self.required,
+        })
+    }
+}
+
+fn with_verifier(certificates: Certificates, verifier: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let mut config = builder
         .expect("the provider has these versions")
-        .with_client_cert_verifier(verifier(client_cas))
+        .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(certificates));
     config.ignore_client_order = true;
     // Connections live long, and a resumed session would skip the check of the client's certificate.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::bearer::{ExpectedClaims, KeySet};
 use super::link::{ChannelBinding, LinkTls};
-use super::listener::{self, Certificates};
+use super::listener::{Certificates, ClientAuth, ClientListenerTls};
 use super::login::{AuthenticationError, BuiltInUsers, Directory, Exchange, Identity, Progress};
 use super::mapping::MappingRules;
 use super::{ca, certificate};
@@ -207,7 +207,8 @@ fn clients_trust_only_fresh_certificates_of_their_cluster() {
         let issued = Arc::new(
             ca::issue(&token.ca(), &["a.lan", "c.lan.", "::1"].map(str::to_owned), SystemTime::now() - age).unwrap(),
         );
-        let server = ServerConnection::new(listener::config(Certificates { issued, own: None }, Vec::new())).unwrap();
+        let listener = ClientListenerTls::new(&Certificates { issued, own: None }, &[]);
+        let server = ServerConnection::new(listener.config(ClientAuth::None)).unwrap();
         let client = ClientConnection::new(ca::token_client_config(&keyring), name.try_into().unwrap()).unwrap();
         shake_hands(&mut [client.into(), server.into()]).map_err(|error| tls::explain_at_client(&error))
     };

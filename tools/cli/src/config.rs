@@ -45,6 +45,8 @@ impl EffectiveSettings {
             remarks: Remarks::default(),
             concessions: Concessions::default(),
             stored: Default::default(),
+            store_passwords: Default::default(),
+            client_auth: Default::default(),
         };
         for setting in SETTINGS.iter() {
             let value = Value { text: setting.default.to_string(), source: DEFAULT.to_owned(), layer: Layer::Default };

@@ -12,7 +12,8 @@ use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::rustls::pki_types::pem::PemObject;
 use ouzel_security::sasl::Mechanism;
 use ouzel_security::server::ca;
-use ouzel_security::{Keyring, Secret, pem, tls};
+use ouzel_security::server::keystore::{self, StorePasswords};
+use ouzel_security::{Keyring, Secret, tls};
 use serde::{Deserialize, Serialize};
 
 use crate::environment::variable;
@@ -65,6 +66,10 @@ pub(crate) struct LoginArgs {
     #[arg(skip)]
     #[serde(skip)]
     pub(crate) is_plaintext: bool,
+    /// The keystore and truststore passwords from the properties of a Kafka client.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) store_passwords: StorePasswords,
 }
 
 /// A password in a profile or in a variable.
@@ -98,6 +103,7 @@ impl LoginArgs {
             ca_file: path("OUZEL_CA_FILE"),
             authority: None,
             is_plaintext: false,
+            store_passwords: StorePasswords::default(),
             tls: variable("OUZEL_TLS").is_some_and(|text| text != "0" && text != "false"),
         }
     }
@@ -179,7 +185,7 @@ impl LoginArgs {
     /// Returns the CAs that are named; `None` if none are.
     pub(crate) fn ca_certificates(&self) -> Result<Option<Vec<CertificateDer<'static>>>> {
         if let Some(path) = &self.ca_file {
-            return Ok(Some(pem::read_certificates(path)?));
+            return Ok(Some(keystore::read_trusted(path, &self.store_passwords)?));
         }
         let parse = |text: &String| CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
         let parsed = self.authority.as_ref().map(parse).transpose();
@@ -202,7 +208,9 @@ impl LoginArgs {
     }
 
     fn tls(&self) -> Result<Option<Tls>> {
-        let read_identity = |chain: &PathBuf| pem::read_identity(chain, self.key_file.as_ref().unwrap_or(chain));
+        let read_identity = |chain: &PathBuf| {
+            keystore::read_identity(chain, self.key_file.as_ref().unwrap_or(chain), &self.store_passwords)
+        };
         let identity = self.cert_file.as_ref().map(read_identity).transpose()?;
         if let Some(ca_certificates) = self.ca_certificates()? {
             return Ok(Some(Tls::new(tls::client_config(ca_certificates, identity))));

@@ -313,7 +313,7 @@ const OF_SECURITY: &[Setting] = &[
         )
         .why("auto enforces security with a token, and keeps a node without one on the loopback interface"),
     Setting::of_node("tls.cert.file", Kind::File, "none")
-        .explain("PEM certificate chain presented to clients; reloaded within a second when the file changes")
+        .explain("Certificate chain (PEM) or keystore (PKCS12, JKS) for clients; reloaded when the file changes")
         .why("the node issues its own certificate, using a CA derived from the token"),
     Setting::of_node("tls.key.file", Kind::File, "auto")
         .explain("Unencrypted PEM private key for `tls.cert.file`")
@@ -322,7 +322,7 @@ const OF_SECURITY: &[Setting] = &[
         .explain("Additional names for the certificate that the node issues, such as a load balancer's")
         .why("the certificate already includes the advertised hosts, this host's name and address, and localhost"),
     Setting::of_node("tls.client.ca.file", Kind::File, "none")
-        .explain("PEM file of the CAs to trust for client certificates (mTLS)")
+        .explain("PEM file or truststore with the CAs to trust for client certificates (mTLS)")
         .why("only the operator knows whose certificates to trust"),
     Setting::of_node(
         "ssl.principal.mapping.rules",

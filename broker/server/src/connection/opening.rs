@@ -12,6 +12,7 @@ use ouzel_protocol::access::ANONYMOUS_USER;
 use ouzel_runtime::{PoolBuf, Socket, timeout_at};
 use ouzel_security::rustls::{Connection, ServerConnection};
 use ouzel_security::server::certificate;
+use ouzel_security::server::listener::ClientAuth;
 use ouzel_security::server::login::Identity;
 use ouzel_security::tls::{NODE_NAME, explain_at_broker};
 
@@ -72,11 +73,12 @@ pub(crate) async fn open(
 ) -> Option<Opening> {
     let peer = unmapped(socket.peer());
     let accepted = state.shard.now();
+    let listener = &state.addresses.listeners[came_by].endpoint.listener;
     let Negotiated { transport, first, certificate, shown_ca } = if handshake_permit.is_none() {
         Negotiated::plain(socket, None)
     } else {
         let deadline = accepted + Duration::from_millis(state.connection_limits.settings.hello_ms);
-        let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, socket)));
+        let negotiation = Box::pin(timeout_at(&state.shard, deadline, negotiate(&state.security, listener, socket)));
         let Either::Left((negotiated, _)) = select(negotiation, pin!(state.stopping.wait())).await else { return None };
         negotiated
             .ok()?
@@ -89,9 +91,11 @@ pub(crate) async fn open(
     let mut gate = Gate::new(state, peer, transport.has_tls(), handshake_permit, accepted);
     gate.shown_ca = shown_ca;
 
-    let rules = state.security.config.concessions.of_listener(&state.addresses.listeners[came_by].endpoint.listener);
+    let rules = state.security.config.concessions.of_listener(listener);
     gate.is_tls_optional = rules.without_tls != WithoutTls::Refused;
-    if rules.without_tls == WithoutTls::Anonymous && !gate.has_tls {
+    let is_anonymous =
+        if gate.has_tls { rules.is_anonymous_with_tls } else { rules.without_tls == WithoutTls::Anonymous };
+    if is_anonymous && certificate.is_none() {
         gate.log_in(Identity { user: ANONYMOUS_USER.to_owned(), credential: None, expiry: None }, None);
     }
     if let Some(ClientCertificate { identity, serial, lifetime }) = certificate {
@@ -102,14 +106,15 @@ pub(crate) async fn open(
     Some(Opening { transport, first, gate })
 }
 
-async fn negotiate(security: &Arc<Security>, socket: Socket) -> io::Result<Negotiated> {
+async fn negotiate(security: &Arc<Security>, listener: &str, socket: Socket) -> io::Result<Negotiated> {
     let (first, is_tls) = first_bytes(&socket).await?;
     let Some(keys) = security.keys().filter(|_| is_tls) else {
         return Ok(Negotiated::plain(socket, Some(first)));
     };
     let received = first.to_vec();
     drop(first);
-    let (config, mut shown_ca) = ShownCa::choose(security, &keys, unmapped(socket.peer()).ip());
+    let client_auth = security.config.client_auth.get(listener).copied().unwrap_or_default();
+    let (config, mut shown_ca) = ShownCa::choose(security, &keys, unmapped(socket.peer()).ip(), client_auth);
     let session = ServerConnection::new(config).map_err(io::Error::other)?;
     let handshake = TlsStream::handshake(socket, session.into(), received, Some(security)).await;
     if handshake.as_ref().is_err_and(|error| tls_error(error).is_some()) {
@@ -123,6 +128,10 @@ async fn negotiate(security: &Arc<Security>, socket: Socket) -> io::Result<Negot
         unused.discard();
     }
     let certificate = certificate_of(security, &stream);
+    // The handshake lets a certificate through that maps to no user, and asks for none if no CA is usable.
+    if client_auth == ClientAuth::Required && certificate.is_none() {
+        return Err(io::Error::other("the listener requires a certificate that identifies a user"));
+    }
     Ok(Negotiated { transport: Transport::tls(stream), first: None, certificate, shown_ca })
 }
 

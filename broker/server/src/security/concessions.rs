@@ -26,6 +26,10 @@ pub struct Concessions {
 pub struct ListenerRules {
     /// The treatment of a client without TLS.
     pub without_tls: WithoutTls,
+    /// Whether a TLS client without a certificate is `User:ANONYMOUS`, as on Kafka's `SSL` listeners.
+    pub is_anonymous_with_tls: bool,
+    /// The SASL mechanisms that clients may use, or `None` for all.
+    pub mechanisms: Option<Vec<Mechanism>>,
     /// The users that are declared only for other listeners.
     pub barred_users: BTreeSet<String>,
 }
@@ -36,8 +40,8 @@ pub enum WithoutTls {
     /// The connection is closed.
     #[default]
     Refused,
-    /// The client must authenticate with one of these mechanisms: Kafka's `SASL_PLAINTEXT`.
-    Sasl(Vec<Mechanism>),
+    /// The client must authenticate: Kafka's `SASL_PLAINTEXT`.
+    Sasl,
     /// The client is `User:ANONYMOUS`: Kafka's `PLAINTEXT`.
     Anonymous,
 }
@@ -55,8 +59,11 @@ impl Concessions {
     /// Returns a sentence that names all concessions; `None` without any.
     pub fn warning(&self) -> Option<String> {
         let of_listeners = self.listeners.iter().filter_map(|(name, rules)| match rules.without_tls {
+            WithoutTls::Refused if rules.is_anonymous_with_tls => {
+                Some(format!("listener `{name}` does not require authentication"))
+            }
             WithoutTls::Refused => None,
-            WithoutTls::Sasl(_) => Some(format!("listener `{name}` does not require TLS")),
+            WithoutTls::Sasl => Some(format!("listener `{name}` does not require TLS")),
             WithoutTls::Anonymous => Some(format!("listener `{name}` does not require TLS or authentication")),
         });
         let mut all: Vec<_> = of_listeners.collect();

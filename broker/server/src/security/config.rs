@@ -1,8 +1,11 @@
 //! A node's security settings: where its token and certificates come from, and how clients can log in.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ouzel_security::server::bearer::ExpectedClaims;
+use ouzel_security::server::keystore::StorePasswords;
+use ouzel_security::server::listener::ClientAuth;
 use ouzel_security::server::mapping::MappingRules;
 
 use crate::security::concessions::Concessions;
@@ -14,12 +17,17 @@ pub struct SecurityConfig {
     pub token: Option<TokenSource>,
     /// Lets clients and nodes without TLS, login or permission pass, until the cluster enforces security.
     pub is_permissive: bool,
-    /// The operator's chain of certificates and its key, in PEM. `None` for a certificate of the cluster's CA.
+    /// The operator's chain of certificates and its key, in PEM or in a keystore. `None` for a certificate of the
+    /// cluster's CA.
     pub identity_files: Option<(PathBuf, PathBuf)>,
     /// Further names and addresses for the certificate that the node issues.
     pub names: Vec<String>,
-    /// The CAs whose certificates log clients in, in PEM.
+    /// The CAs whose certificates log clients in, in PEM or in a truststore.
     pub client_ca_file: Option<PathBuf>,
+    /// The passwords of the keystore and the truststore.
+    pub store_passwords: StorePasswords,
+    /// Whether listeners ask for a client certificate, by their names. Those that are left out request one.
+    pub client_auth: BTreeMap<String, ClientAuth>,
     /// The rules that turn the subject of such a certificate into a user.
     pub mapping_rules: MappingRules,
     /// Principals that need no ACLs, besides the two built-in ones.

@@ -12,10 +12,10 @@ use ouzel_security::rustls::ServerConfig;
 use ouzel_security::rustls::pki_types::CertificateDer;
 use ouzel_security::rustls::sign::CertifiedKey;
 use ouzel_security::server::link::LinkTls;
-use ouzel_security::server::listener::{self, Certificates};
+use ouzel_security::server::listener::{Certificates, ClientAuth, ClientListenerTls};
 use ouzel_security::server::login::BuiltInUsers;
-use ouzel_security::server::{ca, certificate};
-use ouzel_security::{CaKey, Keyring, SecurityError, Token, pem};
+use ouzel_security::server::{ca, certificate, keystore};
+use ouzel_security::{CaKey, Keyring, SecurityError, Token};
 
 use crate::security::config::SecurityConfig;
 
@@ -25,9 +25,9 @@ pub struct Keys {
     /// The cluster tokens.
     pub keyring: Keyring,
     /// TLS for Kafka's and for native clients.
-    pub(crate) clients: Arc<ServerConfig>,
+    pub(crate) clients: ClientListenerTls,
     /// TLS for those clients with the CA of the token; `None` unless they see a kept CA.
-    pub(super) clients_in_test: Option<Arc<ServerConfig>>,
+    pub(super) clients_in_test: Option<ClientListenerTls>,
     /// The fingerprint of the CA that clients see.
     pub(super) shown_ca: String,
     /// The fingerprint of the token's CA.
@@ -64,8 +64,13 @@ pub(crate) struct KeySources {
 
 impl KeySources {
     pub(crate) fn read_certificates(&self) -> Result<CertificateFiles, SecurityError> {
-        let own = self.config.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
-        let client_cas = self.config.client_ca_file.as_deref().map(pem::read_certificates).transpose()?;
+        let SecurityConfig { identity_files, client_ca_file, store_passwords, .. } = &self.config;
+        let own = identity_files
+            .as_ref()
+            .map(|(chain, key)| keystore::read_identity(chain, key, store_passwords))
+            .transpose()?;
+        let client_cas =
+            client_ca_file.as_ref().map(|file| keystore::read_trusted(file, store_passwords)).transpose()?;
         Ok(CertificateFiles { own: own.map(Arc::new), client_cas: client_cas.unwrap_or_default() })
     }
 
@@ -91,14 +96,15 @@ impl KeySources {
             )
         });
         let of_token = Certificates { issued: Arc::clone(&issued), own: None };
-        let clients_in_test = of_kept_ca.is_some().then(|| listener::config(of_token, client_cas.clone()));
+        let clients_in_test = of_kept_ca.is_some().then(|| ClientListenerTls::new(&of_token, &client_cas));
         let certificates = Certificates { issued: Arc::clone(&issued), own: own.or(of_kept_ca) };
+        let clients = ClientListenerTls::new(&certificates, &client_cas);
         Ok(Keys {
-            clients: listener::config(certificates.clone(), client_cas),
+            admin: clients.config(ClientAuth::None),
+            clients,
             clients_in_test,
             shown_ca: keyring.ca().fingerprint(),
             token_ca: keyring.oldest().fingerprint(),
-            admin: listener::config(certificates, Vec::new()),
             files,
             links: LinkTls::new(issued),
             built_in: BuiltInUsers::new(&keyring),

@@ -10,6 +10,7 @@ use std::time::Instant;
 use ouzel_protocol::access::USER_PREFIX;
 use ouzel_protocol::peer::CaClient;
 use ouzel_security::rustls::ServerConfig;
+use ouzel_security::server::listener::ClientAuth;
 
 use crate::security::authorizer::Authorizer;
 use crate::security::keys::Keys;
@@ -34,6 +35,7 @@ impl ShownCa {
         security: &Arc<Security>,
         keys: &Keys,
         host: IpAddr,
+        client_auth: ClientAuth,
     ) -> (Arc<ServerConfig>, Option<Box<Self>>) {
         let host = host.to_canonical();
         let test = security.ca_test.lock();
@@ -48,7 +50,7 @@ impl ShownCa {
             noted_generation: Cell::new(None),
             is_outdated: Cell::new(false),
         });
-        (Arc::clone(in_test.unwrap_or(&keys.clients)), shown.map(Box::new))
+        (in_test.unwrap_or(&keys.clients).config(client_auth), shown.map(Box::new))
     }
 
     /// Records that the client has accepted the certificate. Returns whether this is the first time.

@@ -7,6 +7,8 @@ use anyhow::Result;
 use ouzel_broker::{Concessions, Setting};
 use ouzel_broker_core::ClusterSettings;
 use ouzel_security::SecurityError;
+use ouzel_security::server::keystore::StorePasswords;
+use ouzel_security::server::listener::ClientAuth;
 
 use super::kafka::Remarks;
 use super::setting;
@@ -55,6 +57,10 @@ pub(crate) struct EffectiveSettings {
     pub(super) concessions: Concessions,
     /// Kafka's settings that have no effect, but are reported back to Kafka's tools.
     pub(super) stored: ClusterSettings,
+    /// The passwords in Kafka's settings. They are kept out of `values`, because those are shown and logged.
+    pub(super) store_passwords: StorePasswords,
+    /// What Kafka's `ssl.client.auth` means for each listener, by ouzel's name for it.
+    pub(super) client_auth: BTreeMap<String, ClientAuth>,
 }
 
 impl EffectiveSettings {

@@ -13,6 +13,8 @@ mod quorum;
 mod remarks;
 mod security;
 mod sources;
+mod store_variables;
+mod stores;
 mod translation;
 mod unused;
 mod volume;

@@ -123,6 +123,8 @@ impl EffectiveSettings {
             identity_files: self.identity_files()?,
             names: self.names()?,
             client_ca_file,
+            store_passwords: self.store_passwords.clone(),
+            client_auth: self.client_auth.clone(),
             mapping_rules: mapping_rules.map_err(|error| {
                 self.refusal(MAPPING_RULES, format!("{error}; expected rules like RULE:^CN=([^,]+).*$/$1/,DEFAULT"))
             })?,

@@ -283,7 +283,7 @@ fn kafka_tools_authenticate_with_the_properties_of_a_java_client() {
     for (property, named) in [
         ("sasl.jaas.config=Module required username='alice' password=wrong;", "password is wrong"),
         ("sasl.mechanism=GSSAPI", "SCRAM-SHA-256"),
-        ("ssl.keystore.location=client.jks", "ssl.keystore.type=PEM"),
+        ("ssl.keystore.location=client.jks", "cannot read client.jks"),
     ] {
         let output = secured.command(list).args(["--command-property", property]).output().expect("the binary runs");
         assert_refused(&output, &[named]);

@@ -13,6 +13,7 @@ use ouzel_broker_core::{
 };
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
+use ouzel_security::server::listener::ClientAuth;
 
 use super::metadata;
 use crate::config::settings::Setting;
@@ -293,9 +294,13 @@ fn kafka_listeners(state: &ShardState) -> impl Iterator<Item = (String, &BoundLi
 }
 
 fn protocol_of(state: &ShardState, listener: &BoundListener) -> &'static str {
-    match state.security.config.concessions.of_listener(&listener.endpoint.listener).without_tls {
+    let name = &listener.endpoint.listener;
+    let config = &state.security.config;
+    let rules = config.concessions.of_listener(name);
+    match rules.without_tls {
+        _ if rules.is_anonymous_with_tls || config.client_auth.get(name) == Some(&ClientAuth::Required) => "SSL",
         WithoutTls::Refused if state.security.keys().is_some() => "SASL_SSL",
-        WithoutTls::Sasl(_) => "SASL_PLAINTEXT",
+        WithoutTls::Sasl => "SASL_PLAINTEXT",
         WithoutTls::Refused | WithoutTls::Anonymous => PLAINTEXT,
     }
 }

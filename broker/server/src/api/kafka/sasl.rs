@@ -161,12 +161,13 @@ async fn step(
 }
 
 fn offered_mechanisms(connection: &Connection) -> Vec<Mechanism> {
-    let security = &connection.state.security;
-    match (&rules_of(connection).without_tls, connection.gate.has_tls) {
-        (WithoutTls::Anonymous, false) => Vec::new(),
-        (WithoutTls::Sasl(enabled), false) => security.mechanisms(true).filter(|one| enabled.contains(one)).collect(),
-        (_, has_tls) => security.mechanisms(has_tls).collect(),
+    let ListenerRules { without_tls, mechanisms, .. } = rules_of(connection);
+    let has_tls = connection.gate.has_tls;
+    if *without_tls == WithoutTls::Anonymous && !has_tls {
+        return Vec::new();
     }
+    let usable = connection.state.security.mechanisms(has_tls || *without_tls == WithoutTls::Sasl);
+    usable.filter(|mechanism| mechanisms.as_ref().is_none_or(|enabled| enabled.contains(mechanism))).collect()
 }
 
 fn rules_of(connection: &Connection) -> &ListenerRules {

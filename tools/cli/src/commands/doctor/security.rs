@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use ouzel_broker::{BrokerConfig, SecurityConfig, TokenSource};
-use ouzel_security::server::certificate;
-use ouzel_security::{Keyring, SecurityError, pem};
+use ouzel_security::rustls::sign::CertifiedKey;
+use ouzel_security::server::{certificate, keystore};
+use ouzel_security::{Keyring, SecurityError};
 
 use super::finding::Finding;
 use crate::commands::inspect::stored_metadata;
@@ -52,11 +53,15 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
                       cluster with `ouzel token create`";
         return Finding::blocking(CHECK, error.to_string(), remedy);
     }
-    if let Err(error) = read_certificates(&config.security) {
-        let remedy = "point tls.cert.file, tls.key.file and tls.client.ca.file at PEM files that the broker can read";
-        return Finding::blocking(CHECK, error.to_string(), remedy);
-    }
-    if config.security.identity_files.as_ref().is_some_and(|(chain, _)| has_expired(chain)) {
+    let identity = match read_certificates(&config.security) {
+        Ok(identity) => identity,
+        Err(error) => {
+            let remedy = "point tls.cert.file, tls.key.file and tls.client.ca.file at PEM, PKCS12 or JKS files that \
+                          the broker can read";
+            return Finding::blocking(CHECK, error.to_string(), remedy);
+        }
+    };
+    if identity.as_ref().is_some_and(has_expired) {
         let problem = "a certificate in tls.cert.file has expired, so clients will refuse to connect";
         return Finding::warning(CHECK, problem, "renew the certificate and replace the file");
     }
@@ -84,15 +89,16 @@ fn with_token(config: &BrokerConfig, source: &TokenSource, is_enforced: bool) ->
     Finding::good(CHECK, format!("TLS, authentication and ACLs on all listeners, with the token in {}", file.display()))
 }
 
-fn read_certificates(security: &SecurityConfig) -> Result<(), SecurityError> {
-    security.identity_files.as_ref().map(|(chain, key)| pem::read_identity(chain, key)).transpose()?;
-    security.client_ca_file.as_deref().map(pem::read_certificates).transpose().map(drop)
+/// Reads all certificate files, and returns the node's own certificate if the operator has provided one.
+fn read_certificates(security: &SecurityConfig) -> Result<Option<CertifiedKey>, SecurityError> {
+    let SecurityConfig { identity_files, client_ca_file, store_passwords, .. } = security;
+    client_ca_file.as_ref().map(|file| keystore::read_trusted(file, store_passwords)).transpose()?;
+    identity_files.as_ref().map(|(chain, key)| keystore::read_identity(chain, key, store_passwords)).transpose()
 }
 
-fn has_expired(chain: &Path) -> bool {
+fn has_expired(identity: &CertifiedKey) -> bool {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
-    let certificates = pem::read_certificates(chain).unwrap_or_default();
-    certificates.iter().filter_map(|one| certificate::expiry(one)).any(|expiry| expiry < now)
+    identity.cert.iter().filter_map(|one| certificate::expiry(one)).any(|expiry| expiry < now)
 }
 
 fn is_readable_by_all(file: &Path) -> bool {

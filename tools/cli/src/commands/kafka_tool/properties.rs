@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+use ouzel_security::Secret;
+use ouzel_security::server::keystore::StorePasswords;
 
 use crate::config::{client_option, client_section, read_properties};
 use crate::environment::variable;
@@ -56,18 +58,16 @@ impl Properties {
         };
         Ok(LoginArgs {
             tls: true,
-            ca_file: self.pem_file("ssl.truststore")?,
+            ca_file: self.get("ssl.truststore.location").map(PathBuf::from),
             authority: self.get("ssl.truststore.certificates").map(with_breaks),
-            cert_file: self.pem_file("ssl.keystore")?,
+            cert_file: self.get("ssl.keystore.location").map(PathBuf::from),
+            store_passwords: StorePasswords {
+                keystore: self.get("ssl.keystore.password").map(Secret::from),
+                key: self.get("ssl.key.password").map(Secret::from),
+                truststore: self.get("ssl.truststore.password").map(Secret::from),
+            },
             ..LoginArgs::default()
         })
-    }
-
-    fn pem_file(&self, store: &str) -> Result<Option<PathBuf>> {
-        let Some(path) = self.get(&format!("{store}.location")) else { return Ok(None) };
-        let is_pem = self.get(&format!("{store}.type")).is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
-        ensure!(is_pem, "ouzel cannot read JKS or PKCS12 files; convert {path} to PEM and set {store}.type=PEM");
-        Ok(Some(path.into()))
     }
 
     fn with_sasl(&self, login: LoginArgs) -> Result<LoginArgs> {

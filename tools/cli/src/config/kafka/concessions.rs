@@ -1,5 +1,5 @@
-//! Translates the settings by which Kafka has less security than a token gives: `SASL_PLAINTEXT`, users in the
-//! settings, and `allow.everyone.if.no.acl.found` (`docs/design/kafka-compatibility.md`).
+//! Translates the settings by which Kafka has less security than a token gives: listeners without TLS or without
+//! authentication, users in the settings, and `allow.everyone.if.no.acl.found` (`docs/design/kafka-compatibility.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,9 +9,9 @@ use ouzel_protocol::access::{ANONYMOUS_USER, TOKEN_USER, WILDCARD};
 use ouzel_security::Secret;
 use ouzel_security::sasl::Mechanism;
 
-use super::given::{KafkaSetting, items};
+use super::given::{KafkaSetting, dotted, items};
 use super::jaas::{self, Users};
-use super::listeners::{PLAINTEXT, Protocol, SASL_PLAINTEXT};
+use super::listeners::{PLAINTEXT, Protocol, SASL_PLAINTEXT, SSL};
 use super::protection::{ALLOW_EVERYONE, ALLOW_PLAINTEXT, AUTHORIZER, asks_for_security, is_command_line};
 use super::remarks::Verdict;
 use super::translation::Translation;
@@ -32,27 +32,41 @@ struct Declaration {
 }
 
 impl Translation<'_> {
-    /// Gives a single node with `SASL_PLAINTEXT` a token of its own. The token closes the native and admin ports.
-    pub(super) fn token_for_sasl(&mut self, clients: &[(String, &Protocol)]) {
-        let Some((_, asking)) = clients.iter().find(|(_, protocol)| protocol.name == SASL_PLAINTEXT) else { return };
+    /// Gives a single node a token of its own if Kafka's settings secure a listener, so that the native and admin ports
+    /// are closed too. Returns whether it has done so.
+    pub(super) fn generate_token(&mut self, clients: &[(String, &Protocol)]) -> bool {
+        let has_keystore = self.has_keystore();
+        let asking = clients
+            .iter()
+            .map(|(_, protocol)| protocol)
+            .find(|protocol| protocol.name == SASL_PLAINTEXT || (protocol.name.ends_with(SSL) && has_keystore));
+        let Some(asking) = asking else { return false };
         let is_permissive = self.settings.value("security.mode").text == "permissive";
-        if self.settings.value("token.file").text == "none" && self.is_alone() && !is_permissive {
-            for (key, text) in [("token.file", "generated"), ("security.mode", "auto")] {
-                let source = asking.given.source.clone();
-                self.settings.try_set(key, text.to_owned(), Layer::Kafka, source).expect("a legal value");
-            }
+        if self.settings.value("token.file").text != "none" || !self.is_alone() || is_permissive {
+            return false;
         }
+
+        for (key, text) in [("token.file", "generated"), ("security.mode", "auto")] {
+            let source = asking.given.source.clone();
+            self.settings.try_set(key, text.to_owned(), Layer::Kafka, source).expect("a legal value");
+        }
+        true
     }
 
-    /// Applies the concessions to a node that enforces security. Returns Kafka's names of the listeners without TLS.
-    pub(super) fn concessions(&mut self, clients: &[(String, &Protocol)]) -> Vec<String> {
+    /// Applies the concessions to a node that enforces security, and returns Kafka's names of the listeners that have
+    /// one. An operator who has supplied a token has asked for ouzel's stricter rules, unless a `SASL_PLAINTEXT`
+    /// listener contradicts that. Otherwise each listener admits the same clients as in Kafka.
+    pub(super) fn concessions(&mut self, clients: &[(String, &Protocol)], is_token_generated: bool) -> Vec<String> {
         let has_plain_sasl = clients.iter().any(|(_, protocol)| protocol.name == SASL_PLAINTEXT);
-        self.default_permission(has_plain_sasl);
+        let has_sasl = clients.iter().any(|(_, protocol)| protocol.has_sasl());
+        let follows_kafka = has_plain_sasl || is_token_generated;
+        self.default_permission(follows_kafka);
         // A flag may bind a listener more widely than Kafka's settings do.
-        let admits_anonymous = has_plain_sasl
-            && !self.is_overridden("kafka")
+        let admits_anonymous = follows_kafka && !self.is_overridden("kafka");
+        let admits_plaintext = admits_anonymous
             && !self.given.get(ALLOW_PLAINTEXT).is_some_and(|given| asks_for_security(ALLOW_PLAINTEXT, &given.text));
-        let mechanisms = if has_plain_sasl { self.mechanisms() } else { BTreeMap::new() };
+        let admits_anonymous_tls = admits_anonymous && is_token_generated && self.has_keystore();
+        let mechanisms = if follows_kafka && has_sasl { self.mechanisms() } else { BTreeMap::new() };
         let declarations = self.declarations();
         let in_force: Vec<_> = clients.iter().map(|(_, protocol)| declaration_of(&declarations, protocol)).collect();
         let users = self.declare_users(&declarations, &in_force);
@@ -65,14 +79,20 @@ impl Translation<'_> {
         for ((name, protocol), declaration) in clients.iter().zip(in_force) {
             let enabled = mechanisms.get(&dotted(&protocol.listener)).or(mechanisms.get(""));
             let without_tls = match &*protocol.name {
-                SASL_PLAINTEXT => WithoutTls::Sasl(enabled.cloned().unwrap_or_else(|| Mechanism::ALL.to_vec())),
-                PLAINTEXT if admits_anonymous => WithoutTls::Anonymous,
+                SASL_PLAINTEXT => WithoutTls::Sasl,
+                PLAINTEXT if admits_plaintext => WithoutTls::Anonymous,
                 _ => WithoutTls::Refused,
             };
-            conceded.extend((without_tls != WithoutTls::Refused).then(|| protocol.listener.clone()));
+            let is_anonymous_with_tls = protocol.name == SSL && admits_anonymous_tls;
+            if without_tls != WithoutTls::Refused || is_anonymous_with_tls {
+                conceded.push(protocol.listener.clone());
+            }
+
             let is_own = |user: &String| declaration.is_some_and(|own| own.users.iter().any(|(name, _)| name == user));
             let barred_users = users.iter().filter(|user| !is_own(user)).cloned().collect();
-            self.settings.concessions.listeners.insert(name.clone(), ListenerRules { without_tls, barred_users });
+            let mechanisms = enabled.filter(|_| protocol.has_sasl()).cloned();
+            let rules = ListenerRules { without_tls, is_anonymous_with_tls, mechanisms, barred_users };
+            self.settings.concessions.listeners.insert(name.clone(), rules);
             if is_hidden || !protocol.is_on_loopback {
                 local_users.retain(|user| !is_own(user));
             }
@@ -82,10 +102,10 @@ impl Translation<'_> {
     }
 
     /// Decides about resources without ACLs. Without an authorizer, Kafka denies nothing to a client that it admits.
-    fn default_permission(&mut self, has_plain_sasl: bool) {
+    fn default_permission(&mut self, follows_kafka: bool) {
         self.settings.concessions.allows_without_acl = match self.given.get(ALLOW_EVERYONE) {
             Some(given) => given.text.eq_ignore_ascii_case("true"),
-            None => has_plain_sasl && !self.given.contains_key(AUTHORIZER),
+            None => follows_kafka && !self.given.contains_key(AUTHORIZER),
         };
         if self.settings.concessions.allows_without_acl
             && let Some(given) = self.take(ALLOW_EVERYONE)
@@ -214,7 +234,7 @@ impl Translation<'_> {
 fn declaration_of<'a>(all: &'a [Declaration], protocol: &Protocol) -> Option<&'a Declaration> {
     let own = all.iter().find(|one| one.listener == dotted(&protocol.listener));
     let common = all.iter().find(|one| one.listener.is_empty() && !one.users.is_empty());
-    own.or(common).filter(|_| protocol.name.starts_with("SASL"))
+    own.or(common).filter(|_| protocol.has_sasl())
 }
 
 /// Returns the part of a key between `listener.name.` and `end`; an empty text if the key is `end` itself.
@@ -223,11 +243,6 @@ fn listener_of(key: &str, end: &str) -> Option<String> {
         "" => Some(String::new()),
         start => Some(dotted(start.strip_prefix("listener.name.")?.strip_suffix('.')?)),
     }
-}
-
-/// Returns the name of a listener in one spelling, because a variable turns its underscores into dots.
-fn dotted(name: &str) -> String {
-    name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
 
 /// Pairs Bitnami's lists of users and passwords.

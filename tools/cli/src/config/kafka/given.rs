@@ -19,3 +19,8 @@ pub(super) fn first_directory(list: &str) -> &str {
 pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
+
+/// Returns the name of a listener in one spelling, because a variable turns its underscores into dots.
+pub(super) fn dotted(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
+}

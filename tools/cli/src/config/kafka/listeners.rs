@@ -13,7 +13,8 @@ use crate::config::effective::Layer;
 
 pub(super) const PLAINTEXT: &str = "PLAINTEXT";
 pub(super) const SASL_PLAINTEXT: &str = "SASL_PLAINTEXT";
-const PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", SASL_PLAINTEXT, "SASL_SSL"];
+pub(super) const SSL: &str = "SSL";
+const PROTOCOLS: [&str; 4] = [PLAINTEXT, SSL, SASL_PLAINTEXT, "SASL_SSL"];
 /// The names that ouzel's own listeners have or show.
 const TAKEN: [&str; 5] = ["kafka", "native", "admin", "peer", "plaintext"];
 pub(super) const ANY: &str = "0.0.0.0";
@@ -43,6 +44,12 @@ pub(super) struct Protocol {
     pub(super) is_of_controller: bool,
     pub(super) is_on_loopback: bool,
     pub(super) given: KafkaSetting,
+}
+
+impl Protocol {
+    pub(super) fn has_sasl(&self) -> bool {
+        self.name.starts_with("SASL")
+    }
 }
 
 /// All of Kafka's settings for listeners.

@@ -1,6 +1,8 @@
 //! Judges Kafka's settings that ask for security. Each one that protects something is obeyed or stops the start, so
 //! that a node is never more open than its operator believes.
 
+use ouzel_broker_core::KafkaKey;
+
 use super::given::{KafkaSetting, items};
 use super::listeners::{Listeners, PLAINTEXT, Protocol, SASL_PLAINTEXT};
 use super::protection::{ALLOW_EVERYONE, ALLOW_PLAINTEXT, AUTHORIZER, Protection, asks_for_security, is_outgoing};
@@ -23,7 +25,6 @@ const AUTHORIZERS: [&str; 3] = [
     "kafka.security.auth.SimpleAclAuthorizer",
 ];
 const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
-const CLIENT_AUTH: &str = "ssl.client.auth";
 
 const NO_TOKEN: &str = "this asks for security, but the node would let anyone in; turn on TLS, authentication and ACLs \
                         with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the setting";
@@ -35,25 +36,26 @@ impl Translation<'_> {
     /// Takes all settings that ask for security. Call it after all other sources of the token and the mode.
     pub(super) fn security(&mut self, listeners: &Listeners) {
         let clients = listeners.of_clients(self);
-        self.token_for_sasl(&clients);
+        self.store_variables(&listeners.protocols);
+        let is_token_generated = self.generate_token(&clients);
         let lack = match (&*self.settings.value("token.file").text, &*self.settings.value("security.mode").text) {
             ("none", _) if !self.is_alone() => Some(NO_SHARED_TOKEN),
             ("none", _) => Some(NO_TOKEN),
             (_, "permissive") => Some(PERMISSIVE),
             _ => None,
         };
-        let conceded = if lack.is_none() { self.concessions(&clients) } else { Vec::new() };
+        let conceded = if lack.is_none() { self.concessions(&clients, is_token_generated) } else { Vec::new() };
         for protocol in listeners.protocols.iter().filter(|protocol| !conceded.contains(&protocol.listener)) {
             self.protocol(protocol, lack);
-        }
-        if lack.is_none() {
-            self.certificates();
         }
         let has_open_acls = lack.is_some() && self.open_authorizer();
         // With a token and no concession, all listeners have TLS and SASL.
         let follows_listeners = !clients.is_empty() && (lack.is_some() || conceded.len() == clients.len());
         let is_off =
             |word: &str| follows_listeners && !clients.iter().any(|(_, protocol)| protocol.name.contains(word));
+        if lack.is_none() && !is_off("SSL") {
+            self.stores(&listeners.protocols, &clients, is_token_generated);
+        }
         let is_idle = |key: &str, text: &str| match Protection::of(key, text) {
             Some(Protection::Tls) => is_off("SSL"),
             Some(Protection::Sasl) => is_off("SASL"),
@@ -123,50 +125,21 @@ impl Translation<'_> {
         };
         self.remarks.add(verdict, given, reason);
     }
-
-    /// Takes the stores that are files in PEM, and those that are not in use.
-    fn certificates(&mut self) {
-        let asks_clients = self.given.get(CLIENT_AUTH).is_some_and(|given| asks_for_security(CLIENT_AUTH, &given.text));
-        for (store, key) in [("ssl.keystore.", "tls.cert.file"), ("ssl.truststore.", "tls.client.ca.file")] {
-            let is_of_clients = key == "tls.client.ca.file";
-            let is_replaced = self.settings.value(key).text != "none";
-            if is_replaced || (is_of_clients && !asks_clients) {
-                let is_part = |at: &String| at.starts_with(store) || (!is_of_clients && at.starts_with("ssl.key."));
-                for (_, given) in self.given.extract_if(.., |at, _| is_part(at)) {
-                    if is_replaced {
-                        self.remarks.overridden(&given, &self.settings.value(key).source);
-                    } else {
-                        self.remarks.add(Verdict::NotNeeded, &given, "clients are not asked for certificates");
-                    }
-                }
-            } else if self.given.get(&format!("{store}type")).is_some_and(|kind| kind.text.eq_ignore_ascii_case("PEM"))
-                && let Some(location) = self.take(&format!("{store}location"))
-                && let Some(kind) = self.take(&format!("{store}type"))
-            {
-                self.offer(key, location.text.clone(), &location);
-                self.remarks.obeyed(&kind);
-            }
-        }
-        let has_ca_certificates = self.settings.value("tls.client.ca.file").text != "none";
-        if has_ca_certificates
-            && self.given.get(CLIENT_AUTH).is_some_and(|given| given.text.eq_ignore_ascii_case("requested"))
-            && let Some(given) = self.take(CLIENT_AUTH)
-        {
-            self.remarks.obeyed(&given);
-        }
-    }
 }
 
 /// Returns the verdict on a setting that asks a node with a token for security.
 fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| key.contains(part));
     let refused = |reason| (Verdict::Refused, reason);
-    match key {
+    match KafkaKey::broker(key).map_or(key, |known| known.name) {
         AUTHORIZER if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
-        "sasl.mechanism" | "security.protocol" if MECHANISMS.contains(&text) || text == SASL_PLAINTEXT => {
+        "sasl.mechanism" | "security.protocol" | "client.sasl.mechanism" | "client.sasl.mechanisms" => {
             (Verdict::NotNeeded, "this is a client setting")
         }
-        "client.sasl.mechanism" | "client.sasl.mechanisms" => (Verdict::NotNeeded, "this is a client setting"),
+        // Offering TLS 1.3 as well is no weaker, but offering 1.2 would be if the list left it out.
+        "ssl.enabled.protocols" if items(text).any(|version| version == "TLSv1.2") => {
+            (Verdict::NotObeyed, "ouzel offers TLS 1.2 and 1.3")
+        }
         ALLOW_PLAINTEXT => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Verdict::Obeyed, ""),
         ALLOW_EVERYONE => refused("the value must be true or false"),
@@ -179,13 +152,12 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
         _ if has(&["inter.broker.", "controller.protocol", "controller.user", "controller.password"]) => {
             (Verdict::NotNeeded, "nodes authenticate to each other with the cluster token, over TLS")
         }
-        _ if has(&["client.auth"]) => refused(
-            "ouzel cannot require certificates, because clients can also authenticate with a password; set \
-             ssl.client.auth=requested and use a PEM truststore",
-        ),
+        _ if has(&["client.auth"]) => {
+            refused("the node has no such listener; add it to `listeners`, or remove the setting")
+        }
         _ if has(&["keystore", "truststore", "ssl.key.", "certificate.", "tls.type"]) => refused(
-            "ouzel only reads unencrypted PEM files; point OUZEL_TLS_CERT_FILE and OUZEL_TLS_CLIENT_CA_FILE at them, \
-             or remove the setting and let the node issue its own certificate",
+            "ouzel reads certificates and keys from the files in ssl.keystore.location and ssl.truststore.location; \
+             set those, or remove the setting and let the node issue its own certificate",
         ),
         _ if has(&["jaas", "opts", "user", "password"]) => {
             refused("ouzel cannot import users from this setting; remove it, and see `ouzel user create --help`")

@@ -1,6 +1,7 @@
 //! Tests of the translation, from variables and files to settings and remarks.
 
 use ouzel_broker_core::{KafkaKey, Treatment};
+use ouzel_security::server::listener::ClientAuth;
 
 use super::*;
 use crate::config::args::SettingArgs;
@@ -32,7 +33,7 @@ fn variables_become_settings() {
                  KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093";
     let dynamic = "KAFKA_NODE_ID=2 KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,b:9093 \
                    KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://b:9092";
-    let pem = "OUZEL_TOKEN_FILE=t KAFKA_LISTENERS=SASL_SSL://:9093 KAFKA_SSL_KEYSTORE_TYPE=PEM \
+    let pem = "OUZEL_TOKEN_FILE=t KAFKA_LISTENERS=SSL://:9093 KAFKA_SSL_KEYSTORE_TYPE=PEM \
                KAFKA_SSL_KEYSTORE_LOCATION=k KAFKA_SSL_TRUSTSTORE_TYPE=PEM KAFKA_SSL_TRUSTSTORE_LOCATION=c \
                KAFKA_SSL_CLIENT_AUTH=requested KAFKA_SUPER_USERS=User:a";
     for (variables, key, expected) in [
@@ -130,6 +131,116 @@ fn sasl_plaintext_stops_the_start_if_its_protection_would_have_a_gap() {
     ] {
         let error = load(&format!("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 {more}"), None).expect_err(more).to_string();
         assert!(error.contains(words) && !error.contains(SECRET), "{error}");
+    }
+}
+
+/// An `SSL` listener, which ouzel calls `kafka`, and a `SASL_SSL` one.
+const WITH_TLS: &str = "OUZEL_TOKEN_FILE=t KAFKA_LISTENERS=A_SSL://:1,B://:2,CONTROLLER://:3 \
+                        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A_SSL:SSL,B:SASL_SSL KAFKA_SSL_KEYSTORE_LOCATION=k";
+
+#[test]
+fn client_certificates_are_required_on_the_same_listeners_as_in_kafka() {
+    for (more, trusts_clients, required) in [
+        ("", false, &[][..]),
+        ("KAFKA_SSL_CLIENT_AUTH=requested", true, &[]),
+        ("KAFKA_SSL_CLIENT_AUTH=required", true, &["kafka"]),
+        ("KAFKA_TLS_CLIENT_AUTH=required", true, &["kafka"]),
+        ("KAFKA_TLS_CLIENT_AUTH=none KAFKA_CFG_SSL_CLIENT_AUTH=required", true, &["kafka"]),
+        ("KAFKA_TLS_A_SSL_CLIENT_AUTH=required", true, &["kafka"]),
+        ("KAFKA_LISTENER_NAME_A_SSL_SSL_CLIENT_AUTH=REQUIRED", true, &["kafka"]),
+        ("KAFKA_LISTENER_NAME_A__SSL_SSL_CLIENT_AUTH=none KAFKA_SSL_CLIENT_AUTH=required", false, &[]),
+        ("KAFKA_LISTENER_NAME_CONTROLLER_SSL_CLIENT_AUTH=required", false, &[]),
+        // Bitnami's image requires them by default.
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=A_SSL:SSL,B:SASL_SSL", true, &["kafka"]),
+        ("KAFKA_CERTIFICATE_PASSWORD=p", true, &["kafka"]),
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=A_SSL:SASL_SSL,B:SASL_SSL", false, &[]),
+    ] {
+        let settings = load(&format!("{WITH_TLS} KAFKA_SSL_TRUSTSTORE_FILENAME=c {more}"), None).expect(more);
+        let security = settings.broker_config().expect(more).security;
+        assert_eq!(security.client_ca_file, trusts_clients.then(|| "/etc/kafka/secrets/c".into()), "{more}");
+        let with = |mode| security.client_auth.iter().filter(move |(_, own)| **own == mode).map(|(name, _)| name);
+        assert_eq!(Vec::from_iter(with(ClientAuth::Required)), required, "{more}");
+        assert_eq!(with(ClientAuth::None).any(|name| name == "b"), trusts_clients, "SASL_SSL never asks: {more}");
+    }
+}
+
+#[test]
+fn a_single_node_with_a_keystore_admits_the_same_clients_as_kafka_unless_it_is_given_a_token() {
+    let unchanged = "KAFKA_LISTENERS=SSL://:1,PLAINTEXT://:2 KAFKA_SSL_KEYSTORE_FILENAME=k OUZEL_INSECURE=1";
+    let required = "KAFKA_SSL_CLIENT_AUTH=required KAFKA_SSL_TRUSTSTORE_FILENAME=c";
+    let authorizer = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
+    // Whether anonymous clients get in with TLS and without it, and whether a resource without ACLs is open.
+    for (more, expected) in [
+        ("", (true, true, true)),
+        (required, (false, true, true)),
+        (authorizer, (true, true, false)),
+        ("KAFKA_ALLOW_PLAINTEXT_LISTENER=no", (true, false, true)),
+        ("OUZEL_KAFKA=0.0.0.0:1", (false, false, true)),
+        ("OUZEL_INSECURE=0 OUZEL_TOKEN_FILE=t", (false, false, false)),
+    ] {
+        let security = load(&format!("{unchanged} {more}"), None).expect(more).broker_config().expect(more).security;
+        let listeners = security.concessions.listeners.values();
+        let with_tls = listeners.clone().any(|rules| rules.is_anonymous_with_tls);
+        let without_tls = listeners.clone().any(|rules| rules.without_tls == ouzel_broker::WithoutTls::Anonymous);
+        assert!(security.token.is_some(), "{more}");
+        assert_eq!((with_tls, without_tls, security.concessions.allows_without_acl), expected, "{more}");
+    }
+}
+
+#[test]
+fn a_generated_token_keeps_the_rules_of_a_sasl_listener() {
+    let variables = WITH_TLS.replace("OUZEL_TOKEN_FILE=t", "KAFKA_SSL_CLIENT_AUTH=required")
+        + " KAFKA_SSL_TRUSTSTORE_FILENAME=c KAFKA_LISTENER_NAME_B_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512";
+    let security = load(&variables, None).expect("possible").broker_config().expect("possible").security;
+    assert_eq!([security.client_auth["b"], security.client_auth["native"]], [ClientAuth::None; 2]);
+    assert_eq!(security.concessions.listeners["b"].mechanisms.as_ref().map(Vec::len), Some(1));
+}
+
+#[test]
+fn harmless_tls_variables_do_not_stop_the_start() {
+    for more in [
+        "KAFKA_SECURITY_PROTOCOL=SSL",
+        "KAFKA_SSL_PROTOCOL=TLS",
+        "KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.2,TLSv1.1,TLSv1",
+        "KAFKA_LISTENER_NAME_B_SASL_ENABLED_MECHANISMS=PLAIN",
+    ] {
+        load(&format!("{WITH_TLS} {more}"), None).expect(more);
+    }
+}
+
+#[test]
+fn store_passwords_reach_the_broker_and_are_never_shown() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "hunter2\n").expect("written");
+    for more in [
+        "KAFKA_SSL_KEYSTORE_PASSWORD=hunter2",
+        "KAFKA_SSL_KEYSTORE_PASSWORD=hunter2 OUZEL_TLS_CERT_FILE=other KAFKA_SSL_KEY_CREDENTIALS=missing",
+        "KAFKA_LISTENER_NAME_B_SSL_KEYSTORE_PASSWORD=hunter2",
+        "KAFKA_TLS_CLIENT_AUTH=none KAFKA_CERTIFICATE_PASSWORD=hunter2",
+        &format!("KAFKA_TLS_CLIENT_AUTH=none KAFKA_CERTIFICATE_PASSWORD_FILE={}", file.path().display()),
+    ] {
+        let settings = load(&format!("{WITH_TLS} {more}"), None).expect(more);
+        let config = settings.broker_config().expect(more);
+        assert_eq!(config.security.store_passwords.keystore, Some(SECRET.into()), "{more}");
+        assert!(!format!("{settings:?} {config:?}").contains(SECRET), "{more}");
+    }
+}
+
+#[test]
+fn a_store_setting_that_cannot_be_honoured_stops_the_start() {
+    for (more, words) in [
+        ("KAFKA_SSL_CLIENT_AUTH=required", "without a truststore"),
+        ("KAFKA_CERTIFICATE_PASSWORD=hunter2", "without a truststore"),
+        ("KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.3", "does not support"),
+        ("KAFKA_SSL_CLIENT_AUTH=hunter2", "required, requested or none"),
+        ("KAFKA_LISTENER_NAME_B_SSL_CLIENT_AUTH=required", "both a certificate and SASL"),
+        ("KAFKA_LISTENER_NAME_B_SSL_KEYSTORE_LOCATION=other", "share one keystore"),
+        ("KAFKA_SSL_KEYSTORE_TYPE=BCFKS", "JKS, PKCS12 and PEM"),
+        ("KAFKA_SSL_KEYSTORE_CREDENTIALS=hunter2", "password file in /etc/kafka/secrets"),
+        ("KAFKA_SSL_KEYSTORE_KEY=hunter2", "KAFKA_SSL_KEYSTORE_KEY"),
+    ] {
+        let error = load(&format!("{WITH_TLS} {more}"), None).expect_err(more).to_string();
+        assert!(error.contains(words) && !error.contains(SECRET), "{more}: {error}");
     }
 }
 
