@@ -21,7 +21,7 @@ SCRIPTS = [
     r"printf '#!/usr/bin/env sh\nnc -z localhost 9092' >/tmp/probe; chmod +x /tmp/probe; /tmp/probe",
     "kafka-storage random-uuid | grep -Ex '[[:alnum:]_]{22}'", "! kafka-storage format --add-scram 'SCRAM-SHA-256=[name=a,password=b]'",
     "test $(stat -c %a /var/lib/ouzel) = 700",
-    "! kafka-acls --list", "kafka-configs.sh --alter 2>&1 | grep 'ouzel user'",
+    "! kafka-acls --list", "kafka-configs.sh -bootstrap-server localhost:9092 -describe -broker-defaults | grep 'Default configs'",
     # A program with the name of a command would hide that command from the entrypoint.
     r"names=$(ouzel --help | sed -nE 's/^  ([a-z]+)  .*/\1/p'); [[ $names == *top* && -z $(type -P $names) ]]",
 ]

@@ -86,7 +86,11 @@ impl Channel<'_, '_> {
             match (response.error_code, user) {
                 (KafkaError::NONE, _) => {}
                 (KafkaError::SASL_AUTHENTICATION_FAILED, Some(user)) => {
-                    return Err(self.failed(format!("user {user} does not exist or the password is wrong")));
+                    let mechanism = login.mechanism.name();
+                    return Err(self.failed(format!(
+                        "user {user} does not exist or the password is wrong, or it was set for a mechanism other \
+                         than {mechanism}"
+                    )));
                 }
                 (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
                     return Err(self.failed("the broker rejected the bearer token; see its log for the reason"));

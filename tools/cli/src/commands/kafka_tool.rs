@@ -3,13 +3,14 @@
 
 mod bootstrap;
 mod cluster;
+mod configs;
 mod consumer;
 mod producer;
 mod properties;
 mod topics;
 mod translation;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use anyhow::{Result, bail};
 use clap::Parser;
@@ -23,9 +24,8 @@ use crate::output::print_line;
 pub(crate) const COMMAND: &str = "kafka-tool";
 
 /// Tools that have no translation, and the commands that replace them.
-const UNTRANSLATED: [(&str, &str); 4] = [
+const UNTRANSLATED: [(&str, &str); 3] = [
     ("kafka-acls", "`ouzel acl`"),
-    ("kafka-configs", "`ouzel topic alter`, `ouzel user` or `ouzel quota`"),
     ("kafka-consumer-groups", "`ouzel group`"),
     ("kafka-metadata-quorum", "`ouzel health`"),
 ];
@@ -36,6 +36,8 @@ const UNTRANSLATED: [(&str, &str); 4] = [
 pub(crate) enum Tool {
     /// List, create, describe and delete topics
     KafkaTopics(topics::TopicsArgs),
+    /// Describe and change settings, quotas and SCRAM users
+    KafkaConfigs(configs::ConfigsArgs),
     /// List the brokers and their API versions
     KafkaBrokerApiVersions(bootstrap::BootstrapArgs),
     /// Print the cluster id
@@ -52,19 +54,35 @@ pub(crate) enum Tool {
 
 /// Runs a tool. The words start with [`COMMAND`].
 pub(crate) fn run(words: &[OsString]) -> Result<()> {
+    let name = words.get(1).and_then(|name| name.to_str()).unwrap_or(COMMAND);
+    // These two use argparse rather than jopt-simple, so `-cfile` is a short option with its value.
+    let is_argparse = ["cub", "kafka-cluster"].contains(&name);
+    let words = words.iter().map(|word| if is_argparse { word.clone() } else { with_two_dashes(word) });
     let tool = match Tool::try_parse_from(words) {
         Ok(tool) => tool,
-        Err(error) => return explain_usage(words.get(1).and_then(|name| name.to_str()).unwrap_or(COMMAND), &error),
+        Err(error) => return explain_usage(name, &error),
     };
     logging::install(None, LogFormat::Text, false)?;
     match tool {
         Tool::KafkaTopics(args) => block_on(topics::run(&args)),
+        Tool::KafkaConfigs(args) => block_on(configs::run(&args)),
         Tool::KafkaBrokerApiVersions(args) => block_on(cluster::print_api_versions(&args)),
         Tool::KafkaCluster(cluster::ClusterCommand::ClusterId(args)) => block_on(cluster::print_id(&args)),
         Tool::KafkaConsoleProducer(args) => producer::run(&args),
         Tool::KafkaConsoleConsumer(args) => consumer::run(&args),
         Tool::Cub(cluster::CubCommand::KafkaReady(args)) => block_on(cluster::wait_for_brokers(&args)),
     }
+}
+
+/// Turns `-topic` into `--topic`, because Kafka's option parser accepts both. Leaves negative numbers and our short
+/// options alone.
+fn with_two_dashes(word: &OsStr) -> OsString {
+    let Some(rest) = word.to_str().and_then(|text| text.strip_prefix('-')) else { return word.to_owned() };
+    let name = rest.split('=').next().unwrap_or_default();
+    let is_long_option = name.starts_with(|letter: char| letter.is_ascii_lowercase())
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || b"-._".contains(&byte))
+        && !["b", "c", "h"].contains(&name);
+    if is_long_option { format!("--{rest}").into() } else { word.to_owned() }
 }
 
 /// Prints the help or the version. For an invalid command line, fails with the name of ouzel's own command.
@@ -82,6 +100,7 @@ fn explain_usage(tool: &str, error: &clap::Error) -> Result<()> {
     let problem = problem.split_whitespace().collect::<Vec<_>>().join(" ");
     let command = match tool {
         "kafka-topics" => "`ouzel topic`",
+        "kafka-configs" => "`ouzel topic alter`, `ouzel cluster config`, `ouzel user` or `ouzel quota`",
         "kafka-broker-api-versions" | "cub" => "`ouzel health`",
         "kafka-cluster" => "`ouzel cluster`",
         "kafka-console-producer" => "`ouzel produce`",

@@ -24,6 +24,7 @@ fn an_init_container_creates_lists_describes_and_deletes_topics() {
         ("--create --topic a", 1, "Error while executing topic command : Topic 'a' already exists.\n"),
         ("--list || exit 1", 0, "a\nb\n"),
         ("--list --topic b,c", 0, "b\n"),
+        ("-create -if-not-exists -topic=a -partition 1 -replication-factor -1", 0, ""),
         ("--describe --under-replicated-partitions --unavailable-partitions", 0, ""),
         ("--delete --topic b.*", 0, ""),
         ("--delete --topic b --if-exists", 0, ""),
@@ -39,6 +40,50 @@ fn an_init_container_creates_lists_describes_and_deletes_topics() {
         "\tPartitionCount: 1\tReplicationFactor: 1\tConfigs: retention.ms=100000\n\
          \tTopic: a\tPartition: 0\tLeader: 0\tReplicas: 0\tIsr: 0\tElr: \tLastKnownElr: \n"
     );
+}
+
+#[test]
+fn kafka_configs_reads_back_the_settings_and_quotas_that_it_sets() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("topic create a"));
+    let configs = |line: &str| tool(&broker.kafka, &format!("kafka-configs {line}"), "");
+    for (entity, setting, done, described) in [
+        (
+            "--entity-type topics --entity-name a",
+            "cleanup.policy=[compact,delete]",
+            "config for topic a",
+            "  cleanup.policy=compact,delete sensitive=false synonyms={DYNAMIC_TOPIC_CONFIG:cleanup.policy=",
+        ),
+        (
+            "--broker-defaults",
+            "log.retention.ms=5000",
+            "default config for brokers in the cluster",
+            "  log.retention.ms=5000 ",
+        ),
+        ("-group g", "consumer.session.timeout.ms=50000", "config for group g", "  consumer.session.timeout.ms=50000 "),
+        (
+            "--entity-type users --entity-default --entity-type clients --entity-name c",
+            "consumer_byte_rate=1024",
+            "default config for users in the cluster",
+            "Quota configs for the default user-principal, client-id 'c' are consumer_byte_rate=1024.0\n",
+        ),
+    ] {
+        let altered = stdout_of(&configs(&format!("--alter {entity} --add-config {setting}")));
+        assert_eq!(altered, format!("Completed updating {done}.\n"));
+        let describe = || stdout_of(&configs(&format!("--describe {entity}")));
+        assert!(describe().contains(described), "{}", describe());
+
+        let key = setting.split('=').next().expect("a key");
+        stdout_of(&configs(&format!("--alter {entity} --delete-config {key}")));
+        assert!(!describe().contains(key), "{}", describe());
+    }
+
+    assert_eq!(stdout_of(&configs("--describe --entity-type topics")), "Dynamic configs for topic a are:\n");
+    assert!(stdout_of(&configs("--describe --all --broker 0")).contains("  log.retention.ms="));
+    assert_refused(&configs("--describe --broker 7"), &["broker 7"]);
+    assert_refused(&configs("--alter --topic b --add-config retention.ms=1"), &["does not exist"]);
+    assert_refused(&configs("--alter --entity-type brokers --entity-name= --add-config a=1"), &["--entity-name"]);
 }
 
 #[test]

@@ -289,3 +289,74 @@ fn kafka_tools_authenticate_with_the_properties_of_a_java_client() {
         assert_refused(&output, &[named]);
     }
 }
+
+#[test]
+fn kafka_configs_creates_describes_and_deletes_a_scram_user() {
+    let secured = Secured::start();
+    let configs = |line: &str| {
+        secured.run_with_token(&format!("kafka-tool kafka-configs --bootstrap-server {} {line}", secured.broker.kafka))
+    };
+    let login = [("OUZEL_USER", "alice"), ("OUZEL_PASSWORD", "a,b=secret"), ("OUZEL_CA_FILE", "ca.pem")];
+
+    let both = "SCRAM-SHA-256=[iterations=8192,password=a,b=secret],SCRAM-SHA-512=[password=other-secret]";
+    let created = configs(&format!("--alter --entity-type users --entity-name alice --add-config {both}"));
+    assert_eq!(stdout_of(&created), "Completed updating config for user alice.\n");
+    stdout_of(&secured.run_with("topic list", &login));
+    stdout_of(&configs("--alter --user alice --add-config producer_byte_rate=10485760"));
+    assert_eq!(
+        stdout_of(&configs("--describe --entity-type users")),
+        "Quota configs for user-principal 'alice' are producer_byte_rate=1.048576E7\n\
+         SCRAM credential configs for user-principal 'alice' are SCRAM-SHA-256=iterations=8192, \
+         SCRAM-SHA-512=iterations=4096\n"
+    );
+
+    for (value, named) in [
+        ("SCRAM-SHA-256=[iterations=1,password=secret]", "4096"),
+        ("SCRAM-SHA-256=[secret]", "password=SECRET"),
+        ("SCRAM-SHA-256=[password=secret", "--add-config"),
+        ("SCRAM-SHA-256=[password=secret],producer_byte_rate=1", "separate command"),
+    ] {
+        let output = configs(&format!("--alter --user alice --add-config {value}"));
+        assert_refused(&output, &[named]);
+        assert!(!stderr_of(&output).contains("secret"), "{value}");
+    }
+
+    stdout_of(&configs("--alter --user alice --delete-config SCRAM-SHA-256,SCRAM-SHA-512"));
+    stdout_of(&configs("--alter --user alice --delete-config producer_byte_rate"));
+    assert_eq!(stdout_of(&configs("--describe --user alice")), "");
+    assert_refused(&secured.run_with("topic list", &login), &["password is wrong"]);
+}
+
+#[test]
+fn a_listener_with_java_keystores_only_admits_clients_with_a_certificate() {
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/testdata");
+    let home = directory();
+    let file = home.path().join("server.properties");
+    let properties = format!(
+        "ssl.keystore.location={stores}/broker.jks\nssl.keystore.password=store-secret\nssl.key.password=key-sécret\n\
+         ssl.truststore.location={stores}/trust.p12\nssl.truststore.password=trust-secret\nssl.client.auth=required\n"
+    );
+    std::fs::write(&file, properties).expect("written");
+    let flags = ["--shards", "1", "--secure", "--config", file.to_str().expect("text")];
+    let broker = Broker::start(&home.path().join("data"), &flags);
+    let shown = run(&[&["config"][..], &flags].concat());
+    assert!(stdout_of(&shown).contains("broker.jks"));
+    assert!(!format!("{}{}", stdout_of(&shown), stderr_of(&shown)).contains("store-secret"));
+
+    let cluster_id = |more: &[&str]| {
+        let mut command = ouzel(&["kafka-tool", "kafka-cluster", "cluster-id", "--bootstrap-server", &broker.kafka]);
+        let truststore = format!("ssl.truststore.location={stores}/trust.jks");
+        for property in [truststore.as_str(), "default.api.timeout.ms=2000"].iter().chain(more) {
+            command.args(["--command-property", property]);
+        }
+        command.output().expect("the binary runs")
+    };
+    let keystore = format!("ssl.keystore.location={stores}/client.p12");
+    stdout_of(&cluster_id(&["security.protocol=SSL", &keystore, "ssl.keystore.password=store-secret"]));
+    assert_refused(&cluster_id(&["security.protocol=SSL", &keystore]), &["set ssl.keystore.password"]);
+
+    let keyring = ouzel_security::Keyring::read(&home.path().join("data/token")).expect("a token");
+    let password = keyring.oldest().admin_password();
+    let jaas = format!("sasl.jaas.config=Module required username='admin' password='{}';", password.expose());
+    assert_refused(&cluster_id(&["security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", &jaas]), &[]);
+}

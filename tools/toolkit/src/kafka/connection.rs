@@ -23,7 +23,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The usable versions of each API: those with batches of magic 2, with the names of topics instead of their ids, and
 /// with one group in a request. Share groups have only ids.
-const VERSIONS: [(ApiKey, RangeInclusive<i16>); 20] = [
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 23] = [
     (ApiKey::Produce, 3..=11),
     (ApiKey::Fetch, 4..=12),
     (ApiKey::Metadata, 4..=12),
@@ -38,7 +38,10 @@ const VERSIONS: [(ApiKey, RangeInclusive<i16>); 20] = [
     (ApiKey::OffsetFetch, 2..=7),
     (ApiKey::DescribeAcls, 1..=3),
     (ApiKey::DescribeUserScramCredentials, 0..=0),
+    (ApiKey::AlterUserScramCredentials, 0..=0),
     (ApiKey::DescribeClientQuotas, 0..=1),
+    (ApiKey::AlterClientQuotas, 0..=1),
+    (ApiKey::ListConfigResources, 1..=1),
     (ApiKey::IncrementalAlterConfigs, 0..=1),
     (ApiKey::DeleteGroups, 0..=2),
     (ApiKey::ShareGroupHeartbeat, 1..=1),
@@ -61,6 +64,7 @@ pub struct Requests {
     address: Address,
     writer: FrameWriter,
     offered: Vec<ApiVersion>,
+    client_id: &'static str,
     correlation_id: i32,
 }
 
@@ -87,13 +91,22 @@ pub struct Response {
 }
 
 impl Connection {
-    /// Connects, asks for the broker's versions, and logs in.
+    /// Connects as the load generator, asks for the broker's versions, and logs in.
     pub async fn open(address: &Address, security: &ClientSecurity) -> Result<Connection, RunError> {
-        let config = client_config(security).connect_timeout(CONNECT_TIMEOUT);
+        Self::open_as(CLIENT_ID, address, security).await
+    }
+
+    /// Does the same with another `client.id`, which is the name that the broker's logs show.
+    pub async fn open_as(
+        client_id: &'static str,
+        address: &Address,
+        security: &ClientSecurity,
+    ) -> Result<Connection, RunError> {
+        let config = client_config(security).name(client_id.to_owned()).connect_timeout(CONNECT_TIMEOUT);
         let OpenKafkaStream { stream, versions } = OpenKafkaStream::connect(address, &config).await?;
         let (reader, writer) = split(stream);
         Ok(Connection {
-            requests: Requests { address: address.clone(), writer, offered: versions, correlation_id: 0 },
+            requests: Requests { address: address.clone(), writer, offered: versions, client_id, correlation_id: 0 },
             responses: Responses { address: address.clone(), reader },
         })
     }
@@ -113,7 +126,7 @@ impl Requests {
             .ok_or_else(|| RunError::Version { address: self.address.clone(), api: M::API })?;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let mut frame = Vec::with_capacity(bytes);
-        append_request(&mut frame, version, self.correlation_id, Some(CLIENT_ID), request)
+        append_request(&mut frame, version, self.correlation_id, Some(self.client_id), request)
             .map_err(|error| RunError::Flags { problem: format!("{error}; check --config") })?;
         Ok((SentRequest { version, correlation_id: self.correlation_id }, frame.into()))
     }

@@ -101,13 +101,18 @@ impl Bootstrap {
     ) -> Result<T, RunError> {
         let mut last = None;
         for address in &self.addresses {
-            let attempt = async { operation(&mut Connection::open(address, &self.security).await?).await };
+            let attempt = async { operation(&mut self.connect(address).await?).await };
             match attempt.await {
                 Err(error) if error.is_retriable() => last = Some(error),
                 outcome => return outcome,
             }
         }
         Err(last.expect("the list has at least one address"))
+    }
+
+    /// Connects to one broker and logs in.
+    pub(super) async fn connect(&self, address: &Address) -> Result<Connection, RunError> {
+        Connection::open_as("ouzel-kafka-tool", address, &self.security).await
     }
 }
 
