@@ -6,6 +6,7 @@ installed, it gives its reason, and the checks that need it fail.
 import functools
 import glob
 import hashlib
+import json
 import os
 import re
 import shutil
@@ -196,6 +197,20 @@ class Installed:
         source = os.path.join(HOSTS, name)
         pins = [contents(os.path.join(source, file)) for file in sorted(os.listdir(source))]
         return os.path.join(cache.entry(name, pins, fill), "client")
+
+    @once
+    def go_program(self, kind, module):
+        """Returns the directory with the program of a public Go module, given as `path@version`."""
+        def fill(directory):
+            go, environment = self.go_compiler(), {**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": "", "CGO_ENABLED": "0"}
+            # `go install` rejects a module whose go.mod has a `replace`, so we build in the module's own directory.
+            self.run([go, "mod", "download", module], cwd=directory, env=environment)
+            found = subprocess.check_output([go, "mod", "download", "-json", module], cwd=directory, env=environment)
+            # Without optimizations and debug information, it compiles much faster.
+            self.run([go, "build", "-mod=readonly", "-buildvcs=false", "-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w",
+                      "-o", directory, "."], cwd=json.loads(found)["Dir"], env=environment)
+
+        return cache.entry(kind, [module], fill)
 
     def go_compiler(self):
         """Returns the path of the host's Go if that is new enough, and otherwise of one from conda-forge."""

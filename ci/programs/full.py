@@ -19,7 +19,7 @@ SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
 ECOSYSTEM = {
-    **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry")},
+    **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry", "terraform")},
     **{tool: f"test_counting.py -k {tool}" for tool in ("faust", "quix")},
     **{f"{tool}-once": f"test_exactly_once.py -k {tool}" for tool in ("streams", "flink", "connect")},
 }
