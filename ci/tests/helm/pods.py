@@ -184,6 +184,7 @@ class Pod(threading.Thread):
                 yield f"--publish={address}:{port['port']}:{port['targetPort']}"
             else:
                 yield f"--network-alias={name}.{NAMESPACE}.svc"
+                yield f"--network-alias={name}.{NAMESPACE}.svc.cluster.local"
 
     def volumes(self):
         """Yields the flags for the volumes. These belong to root and to the pod's group, as a kubelet leaves them."""

@@ -26,6 +26,7 @@ ACCEPTED = [
      [".svc.cluster.local,ouzel.example.com\n"]),
     ("an IPv6 address outside", {"replicas": 1, "external": {"enabled": True, "hosts": ["2001:db8::7"]}}, ["external=[2001:db8::7]:9094"]),
     ("the minimal image", {"image": {"tag": "1-minimal"}}, ['ouzel:1-minimal"\n          env:', 'ouzel:1"\n          command:']),
+    ("a Service for each pod", {"shards": 3}, ["name: events-ouzel-2\n", "port: 9195 }", "--advertise=events-ouzel-$(INDEX).shop.svc.cluster.local,"]),
     ("further arguments", {"extraArgs": ["--accept-loss"]}, ['- "--accept-loss"']),
     ("a bucket", {"security": {"enabled": False}, "serviceAccountName": "events",
                   "bucket": {"url": "s3://a/b", "endpoint": "https://s3.example.com", "existingSecret": "key"}},

@@ -25,8 +25,14 @@ labels:
   helm.sh/chart: {{ print $root.Chart.Name "-" $root.Chart.Version | replace "+" "_" }}
 {{- end }}
 
-{{/* The host name of a pod inside Kubernetes. Takes the root context and the index. */}}
+{{/* The host at which clients inside Kubernetes reach a pod: its own Service. Takes the root context and the index. */}}
 {{- define "ouzel.host" -}}
+{{- $root := first . -}}
+{{ include "ouzel.name" $root }}-{{ last . }}.{{ $root.Release.Namespace }}.svc.{{ $root.Values.clusterDomain }}
+{{- end }}
+
+{{/* The host at which the other nodes reach it, which resolves to the pod's own address. */}}
+{{- define "ouzel.peerHost" -}}
 {{- $root := first . -}}
 {{- $name := include "ouzel.name" $root -}}
 {{ $name }}-{{ last . }}.{{ $name }}-nodes.{{ $root.Release.Namespace }}.svc.{{ $root.Values.clusterDomain }}

@@ -10,7 +10,11 @@ metadata:
 data:
   {{- range $indexes }}
   {{ . }}.toml: |
-    advertise = ["{{ include "ouzel.host" (list $ .) }}", "external={{ include "ouzel.externalAddress" (list $ .) }}"]
+    advertise = [
+      "{{ include "ouzel.host" (list $ .) }}",
+      "peer={{ include "ouzel.peerHost" (list $ .) }}",
+      "external={{ include "ouzel.externalAddress" (list $ .) }}",
+    ]
   {{- end }}
 {{- range $index := $indexes }}
 ---

@@ -88,7 +88,7 @@ spec:
             # The first three nodes found the cluster. Further ones join through them.
             {{- $founders := list }}
             {{- range min 3 .Values.replicas | int | until }}
-            {{- $founders = append $founders (include "ouzel.host" (list $ .)) }}
+            {{- $founders = append $founders (include "ouzel.peerHost" (list $ .)) }}
             {{- end }}
             - --join={{ join "," $founders }}
             - --data-dir=/var/lib/ouzel
@@ -100,7 +100,7 @@ spec:
             - --config=/etc/ouzel-addresses/$(INDEX).toml
             {{- else }}
             - --kafka=[::]:9092
-            - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }}
+            - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }},peer={{ include "ouzel.peerHost" (list . "$(INDEX)") }}
             {{- end }}
             {{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
             {{- if .Values.security.enabled }}
