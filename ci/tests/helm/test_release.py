@@ -148,6 +148,22 @@ def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release):
     assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
 
 
+@pytest.mark.parametrize("mistake", [{"settings": {"num.partitons": 6}}, {"image": {"tag": "absent"}}], ids=["setting", "tag"])
+def test_a_mistake_is_rejected_before_any_pod_stops(release, mistake):
+    before = release.pod_ids()
+    assert "ouzel-check" in release.apply(**mistake, status=1)
+    assert release.pod_ids() == before
+
+
+def test_an_upgrade_can_correct_the_mistake_that_has_stalled_the_last_one(release):
+    release.apply(extraArgs=["--no-such-flag"])
+    log = lambda: Path(release.hosts.newest("ouzel-3").log)
+    assert until(True, lambda: log().exists() and "--no-such-flag" in log().read_text()), "the mistake does not reach the last pod"
+    release.apply("--wait", extraArgs=[])
+    release.settle(4)
+    release.inside().go_on()
+
+
 def test_a_removal_begins_while_the_first_pod_is_down_and_a_cancel_ends_the_upgrade(release):
     hosts, before = release.hosts, release.pod_ids()
     jobs = lambda: [pod for pod in list(hosts.pods.values()) if pod.name.startswith("ouzel-shrink")]

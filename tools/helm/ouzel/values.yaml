@@ -6,7 +6,7 @@ replicas: 3
 image:
   # If you have built the image yourself, push it to your registry, and name it here.
   repository: localhost/ouzel
-  # The default is the chart's appVersion. With VERSION-minimal, the hooks still use VERSION, because they need a shell.
+  # The default is the chart's appVersion. With VERSION-minimal, some hooks still use VERSION, because they need a shell.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -74,7 +74,7 @@ external:
   loadBalancerSourceRanges: []
 
 updates:
-  # Longest time for which `helm upgrade` waits until the cluster is whole. It then fails, and changes no pod.
+  # How long `helm upgrade` waits for the new image, and then for a healthy cluster, before it fails without any change.
   beginWaitSeconds: 120
   # Longest time for which a pod delays its stop until the cluster is whole. It then stops nevertheless.
   stopWaitSeconds: 300
@@ -100,7 +100,7 @@ serviceMonitor:
   labels: {}
 
 # The file of tools/container/seccomp.json below /var/lib/kubelet/seccomp on each host, such as ouzel.json.
-# Without it, the runtime's profile forbids io_uring, and the nodes run on epoll.
+# Without it, most runtimes block io_uring, and the nodes run on epoll.
 seccompProfile: ""
 
 podSecurityContext:
