@@ -124,8 +124,8 @@ pub(crate) fn gather<'s>(
 
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
     let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
-    let has_error = gathered.results.iter().any(|result| !result.error.is_none());
-    let may_wait = used < fetch_limits.bytes_min && !has_error && state.shard.now() < fetch_limits.deadline;
+    let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
+    let may_wait = used < fetch_limits.bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline;
     if may_wait || !suits(&gathered.pieces) {
         return None;
     }
