@@ -30,6 +30,7 @@ const NO_TOKEN: &str = "this asks for security, but the node would let anyone in
                         with OUZEL_TOKEN_FILE (or --secure on a single node), or remove the setting";
 const NO_SHARED_TOKEN: &str = "this asks for security, which needs a token that all nodes share; create one with \
                                `ouzel token create`, and point OUZEL_TOKEN_FILE at it on every node";
+const NODES_USE_TOKEN: &str = "nodes authenticate to each other with the cluster token, over TLS";
 const PERMISSIVE: &str = "this asks for security, but security.mode=permissive lets anyone in; remove one of the two";
 
 impl Translation<'_> {
@@ -131,7 +132,8 @@ impl Translation<'_> {
 fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| key.contains(part));
     let refused = |reason| (Verdict::Refused, reason);
-    match KafkaKey::broker(key).map_or(key, |known| known.name) {
+    let known = KafkaKey::broker(key);
+    match known.map_or(key, |known| known.name) {
         AUTHORIZER if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
         "sasl.mechanism" | "security.protocol" | "client.sasl.mechanism" | "client.sasl.mechanisms" => {
             (Verdict::NotNeeded, "this is a client setting")
@@ -149,9 +151,16 @@ fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
         "sasl.enabled.mechanisms" => {
             refused("the supported mechanisms are PLAIN, SCRAM and OAUTHBEARER; remove the others")
         }
-        _ if has(&["inter.broker.", "controller.protocol", "controller.user", "controller.password"]) => {
-            (Verdict::NotNeeded, "nodes authenticate to each other with the cluster token, over TLS")
+        "security.inter.broker.protocol"
+        | "sasl.mechanism.inter.broker.protocol"
+        | "sasl.mechanism.controller.protocol" => (Verdict::NotNeeded, NODES_USE_TOKEN),
+        // The images have variables of their own for this.
+        _ if known.is_none()
+            && has(&["inter.broker.", "controller.protocol", "controller.user", "controller.password"]) =>
+        {
+            (Verdict::NotNeeded, NODES_USE_TOKEN)
         }
+        // Everything else is rejected, and the words in the key only choose the advice.
         _ if has(&["client.auth"]) => {
             refused("the node has no such listener; add it to `listeners`, or remove the setting")
         }
