@@ -50,8 +50,9 @@ impl RingError {
                  kernel.io_uring_disabled=0 > /etc/sysctl.d/90-ouzel.conf`"
             }
             Self::Seccomp => {
-                "allow io_uring_setup, io_uring_enter and io_uring_register (docker: `--security-opt seccomp=<profile that allows them>`; \
-                 systemd: `SystemCallFilter=io_uring_setup io_uring_enter io_uring_register`)"
+                "allow io_uring_setup, io_uring_enter and io_uring_register (docker: `--security-opt seccomp=<profile that \
+                 allows them>`; Kubernetes: the Helm chart's `seccompProfile`; systemd: \
+                 `SystemCallFilter=io_uring_setup io_uring_enter io_uring_register`)"
             }
             Self::Forbidden => {
                 "allow io_uring_setup, io_uring_enter and io_uring_register for this user (`dmesg` and `ausearch -m \

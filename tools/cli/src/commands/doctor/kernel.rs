@@ -47,6 +47,7 @@ mod tests {
         let fallback = judge(&RingError::Seccomp, ExecutorKind::Epoll);
         assert_eq!(fallback.state, State::Warning);
         assert!(["seccomp", "epoll", "docs/getting-started/docker.md"].iter().all(|word| fallback.seen.contains(word)));
+        assert!(fallback.remedy.is_some_and(|remedy| remedy.contains("seccompProfile")));
         assert_eq!(judge(&RingError::Seccomp, ExecutorKind::IoUring).state, State::Blocking);
     }
 }
