@@ -63,6 +63,7 @@ pub use log_limit::LogLimit;
 pub use memory::size_limits::SizeLimits;
 pub use net::addresses::{Addresses, BoundListener, unmapped};
 pub use net::loopback::is_loopback;
+pub use node::identity::IN_RESTORE;
 pub use node::liveness::{LivenessError, LivenessProbe};
 pub use node::recovery::{PreviousShutdown, RecoverySummary};
 #[cfg(not(test))]

@@ -16,7 +16,7 @@ mod accept;
 mod bucket_owner;
 mod damage;
 mod declared;
-mod identity;
+pub(crate) mod identity;
 pub(crate) mod lifecycle;
 pub(crate) mod liveness;
 mod metadata_repair;

@@ -16,6 +16,7 @@ use crate::commands::doctor::DoctorArgs;
 use crate::commands::group::args::GroupCommand;
 use crate::commands::health::HealthArgs;
 use crate::commands::inspect::InspectArgs;
+use crate::commands::kubernetes::KubernetesCommand;
 use crate::commands::man::ManArgs;
 use crate::commands::migration::MigrationCommand;
 use crate::commands::produce::args::ProduceArgs;
@@ -173,6 +174,9 @@ pub(crate) enum Command {
     Completions(CompletionsArgs),
     /// Generate man pages
     Man(ManArgs),
+    /// Run one of the Helm chart's hooks
+    #[command(subcommand, hide = true, after_help = "Example:\n  ouzel kubernetes provision declarations.json")]
+    Kubernetes(KubernetesCommand),
 }
 
 /// A command with subcommands that ask a broker.

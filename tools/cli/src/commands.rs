@@ -13,6 +13,7 @@ pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod inspect;
 pub(crate) mod kafka_tool;
+pub(crate) mod kubernetes;
 pub(crate) mod man;
 pub(crate) mod migration;
 pub(crate) mod produce;

@@ -48,8 +48,8 @@ use crate::args::{Cli, Command};
 use crate::commands::cluster::args::ClusterCommand;
 use crate::commands::debug::args::DebugCommand;
 use crate::commands::{
-    acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, man,
-    migration, produce, queue, quota, security, serve, token, top, topic, transaction, user, version,
+    acl, backup, bench, cluster, completions, consume, debug, doctor, group, health, inspect, kafka_tool, kubernetes,
+    man, migration, produce, queue, quota, security, serve, token, top, topic, transaction, user, version,
 };
 use crate::logging::LogFormat;
 
@@ -132,5 +132,6 @@ fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Version => version::run(cli.global.json),
         Command::Completions(args) => completions::run(&args, Cli::command(), cli.global.json),
         Command::Man(args) => man::run(&args, Cli::command(), cli.global.json),
+        Command::Kubernetes(command) => kubernetes::run(&command),
     }
 }

@@ -28,8 +28,9 @@ use crate::startup::error::{MetadataMismatch, StartError};
 
 /// The cluster id in the node state while `ouzel cluster recover` is not complete. No cluster draws it.
 pub(super) const IN_RECOVERY: ClusterId = ClusterId(u128::MAX);
-/// The same for a restore from a bucket. All files of such a directory may be removed.
-pub(super) const IN_RESTORE: ClusterId = ClusterId(u128::MAX - 1);
+/// The placeholder cluster id of a data directory whose restore from a bucket has not finished. All files of such a
+/// directory may be removed.
+pub const IN_RESTORE: ClusterId = ClusterId(u128::MAX - 1);
 
 /// Refuses a start as another node, or with a metadata log that the last start did not leave.
 fn check(state: &NodeState, setup: &ShardSetup, image: &MetadataImage) -> Result<(), StartError> {

@@ -177,7 +177,7 @@ async fn delete(admin: &Admin, args: &AclArgs, filters: &[AclBindingFilter], jso
 }
 
 /// Returns the ACLs that the flags name in full.
-fn bindings(args: &AclArgs) -> Result<Vec<AclBinding>> {
+pub(super) fn bindings(args: &AclArgs) -> Result<Vec<AclBinding>> {
     let principal = principal(args.user.as_deref().unwrap_or(WILDCARD));
     let resources = resources(args);
     let mut acls = match args.preset {

@@ -1,7 +1,7 @@
 //! `ouzel profile`: sets, lists, chooses, deletes and exports connection profiles.
 
 pub(crate) mod export;
-mod formats;
+pub(crate) mod formats;
 
 use std::path::{Path, PathBuf};
 

@@ -14,7 +14,7 @@ use crate::login::parse_user;
 use crate::output::{print_json, print_line, table};
 use crate::units::{human_bytes, parse_bytes};
 
-const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
+pub(super) const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::ConsumerByteRate];
 
 /// `ouzel quota ...`.
 #[derive(Debug, Subcommand)]
@@ -130,7 +130,7 @@ fn print(quotas: &BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>, json: bool) ->
     print_line(&table(&["clients", "produce", "consume"], &[1, 2], rows))
 }
 
-fn parse_rate(text: &str) -> Result<u64, &'static str> {
+pub(super) fn parse_rate(text: &str) -> Result<u64, &'static str> {
     let rate = parse_bytes(text.strip_suffix("/s").unwrap_or(text)).ok();
     rate.filter(|rate| *rate > 0).ok_or("expected bytes per second above 0, like 10MiB")
 }

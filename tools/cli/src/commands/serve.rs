@@ -2,12 +2,13 @@
 //! ready line and notifies systemd; the broker is a library. Runs on the process's main thread, which only waits.
 
 mod banner;
-mod data_dir_marker;
+pub(crate) mod data_dir_marker;
 mod notify;
 mod watchdog;
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
@@ -77,6 +78,10 @@ pub(crate) struct ServeArgs {
     /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) die_with: Option<u32>,
+    /// After an orderly stop, wait this long before exiting. This keeps a Kubernetes pod's address alive, so that clients
+    /// are refused until they have found the new leaders, instead of waiting for a connection timeout
+    #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 0)]
+    pub(crate) linger: u64,
     /// Break one rule on purpose, to see a test fail; a release build does not have this flag
     #[cfg(debug_assertions)]
     #[arg(long, hide = true, value_name = "NAME")]
@@ -143,6 +148,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     );
     served.map_err(|error| with_next_step(error, &data_dir))?;
     tracing::info!("stopped");
+    std::thread::sleep(Duration::from_secs(args.linger));
     Ok(())
 }
 

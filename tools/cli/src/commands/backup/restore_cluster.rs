@@ -9,7 +9,7 @@ use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_remote::{Backup, BackupHeader, Depth, ObjectKind, PartitionFault, verify_chunks};
-use ouzel_security::Keyring;
+use ouzel_security::{Keyring, Token};
 use serde_json::json;
 
 use super::args::RestoreOptions;
@@ -32,10 +32,8 @@ pub(crate) struct ClusterRestore<'a> {
 
 impl ClusterRestore<'_> {
     pub(crate) fn run(&self, source: &Source, json: bool) -> Result<()> {
-        let keyring = self.token_file.map(Keyring::read).transpose()?;
-        let chosen = block_on(source.choose(self.options.backup, |_| true));
-        let chosen = chosen.with_context(|| format!("cannot restore from {}", source.url))?;
-        let Chosen { listed, backup, skipped: mut warnings } = chosen.expect("every intact backup is wanted");
+        let tokens = self.tokens()?;
+        let Chosen { listed, backup, skipped: mut warnings } = self.choose(source)?;
         let ObjectKind::Backup { id: backup_id, .. } = listed.name.kind else { unreachable!("it was listed as one") };
         if !json {
             print_note(&announcement(&backup.header));
@@ -50,7 +48,7 @@ impl ClusterRestore<'_> {
             node: NodeId(self.node_id.unwrap_or(0)),
             backup,
             backup_id,
-            tokens: keyring.map(|keyring| keyring.tokens().to_vec()).unwrap_or_default(),
+            tokens,
             without_users: self.options.without_users,
             accept_loss: self.accept_loss,
         };
@@ -75,6 +73,26 @@ impl ClusterRestore<'_> {
             }));
         }
         print_line(&self.in_words(source, &restore, &restored, &warnings))
+    }
+
+    /// Checks that the backup exists and that the token can decrypt it, without touching the data directory.
+    pub(crate) fn check(&self, source: &Source) -> Result<()> {
+        let backup = self.choose(source)?.backup;
+        if !self.options.without_users {
+            backup.image_with_access(&self.tokens()?)?;
+        }
+        print_line(&format!("found {} of cluster {}", name_of(backup.header.label), backup.header.cluster))
+    }
+
+    fn tokens(&self) -> Result<Vec<Token>> {
+        let keyring = self.token_file.map(Keyring::read).transpose()?;
+        Ok(keyring.map(|keyring| keyring.tokens().to_vec()).unwrap_or_default())
+    }
+
+    fn choose(&self, source: &Source) -> Result<Chosen> {
+        let chosen = block_on(source.choose(self.options.backup, |_| true));
+        let chosen = chosen.with_context(|| format!("cannot restore from {}", source.url))?;
+        Ok(chosen.expect("every intact backup is wanted"))
     }
 
     /// Returns the chunks that are missing, and with `--verify` also those that are damaged.

@@ -11,21 +11,21 @@ use crate::profile::Profile;
 
 /// The facts that a client needs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ClientSettings {
+pub(crate) struct ClientSettings {
     /// The Kafka addresses of the nodes, separated by commas.
-    pub(super) bootstrap: String,
-    pub(super) admin: Option<String>,
-    pub(super) is_tls: bool,
+    pub(crate) bootstrap: String,
+    pub(crate) admin: Option<String>,
+    pub(crate) is_tls: bool,
     /// The CAs in PEM; `None` for those of the client's host.
-    pub(super) authority: Option<String>,
+    pub(crate) authority: Option<String>,
     /// The user and its password.
-    pub(super) login: Option<(String, Secret)>,
-    pub(super) mechanism: Mechanism,
+    pub(crate) login: Option<(String, Secret)>,
+    pub(crate) mechanism: Mechanism,
 }
 
 impl ClientSettings {
     /// Returns a file for `kcat -F`. A line of that file cannot hold PEM, so the CA is in `authority_file`.
-    pub(super) fn librdkafka(&self, authority_file: Option<&Path>) -> Result<String> {
+    pub(crate) fn librdkafka(&self, authority_file: Option<&Path>) -> Result<String> {
         let mut lines = self.shared_lines();
         lines.extend(authority_file.map(|path| format!("ssl.ca.location={}", path.display())));
         if let Some((user, password)) = &self.login {
@@ -40,7 +40,7 @@ impl ClientSettings {
     }
 
     /// Returns a file of properties, as `--command-config` takes it.
-    pub(super) fn java(&self) -> String {
+    pub(crate) fn java(&self) -> String {
         let mut lines = self.shared_lines();
         if let Some((user, password)) = &self.login {
             let module = match self.mechanism {
@@ -60,7 +60,7 @@ impl ClientSettings {
     }
 
     /// Returns a profile in TOML.
-    pub(super) fn cli(&self) -> Result<String> {
+    pub(crate) fn cli(&self) -> Result<String> {
         let (user, password) = self.login.clone().unzip();
         let login = LoginArgs {
             user,

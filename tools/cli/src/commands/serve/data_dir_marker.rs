@@ -45,9 +45,13 @@ impl DataDirMarker {
     }
 
     fn directory_id(&self) -> Result<Option<String>> {
-        let slots = decode(&read_if_there(&self.data_dir.join(FILE_NAME))?);
-        Ok(NodeState::newest(&slots).map(|state| state.directory_id.to_string()))
+        Ok(node_state(&self.data_dir)?.map(|state| state.directory_id.to_string()))
     }
+}
+
+/// Returns the identity that is stored in a data directory, or `None` if no node has used it yet.
+pub(crate) fn node_state(data_dir: &Path) -> Result<Option<NodeState>> {
+    Ok(NodeState::newest(&decode(&read_if_there(&data_dir.join(FILE_NAME))?)))
 }
 
 fn read_if_there(path: &Path) -> Result<Vec<u8>> {
