@@ -6,7 +6,7 @@ replicas: 3
 image:
   # If you have built the image yourself, push it to your registry, and name it here.
   repository: localhost/ouzel
-  # The default is the chart's appVersion. With VERSION-minimal, some hooks still use VERSION, because they need a shell.
+  # The default is the chart's appVersion. VERSION-minimal works too.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
@@ -25,6 +25,35 @@ storage:
 
 # Further settings of the nodes by their keys, such as `memory.bytes.max: 4GiB`. See docs/reference/settings.md.
 settings: {}
+
+# Topics to create and keep up to date. Removing one from this list doesn't delete it.
+topics: {}
+#  orders:
+#    partitions: 6
+#    replicationFactor: 3
+#    config: { retention.ms: 30d }
+
+# Users, whose credentials are published in the Secret NAME-user-KEY. Removing one from this list deletes it.
+users: {}
+#  shop:
+#    # The keys of an ACL are the flags of `ouzel acl add`, in camel case. Give a list to repeat a flag.
+#    acls:
+#      - { preset: producer, topic: orders }
+#      - { preset: consumer, topicPrefix: [shop., web.], group: billing }
+#    # Bytes per second on each node.
+#    quota: { produce: 10MiB, consume: 50MiB }
+#    # The name to log in with, if it differs from the key. '*' stands for all users.
+#    name: shop
+#    # Set this to false for a user that authenticates with a certificate or a JWT.
+#    password: true
+#    # Change this number to generate a new password.
+#    passwordVersion: 0
+#    # A Secret with your own password under the key `password`, instead of a generated one.
+#    passwordSecret: ""
+
+provisioning:
+  # The Job that applies `topics`, `users` and cluster-wide `settings`, and publishes the Secrets. It needs a Role.
+  enabled: true
 
 security:
   # TLS, authentication and ACLs. Without them, everybody who reaches a port may do everything.
@@ -45,6 +74,18 @@ bucket:
   # A Secret whose key `credentials` has the lines aws_access_key_id=... and aws_secret_access_key=...
   # Without one, the role of `serviceAccountName` or of the host applies.
   existingSecret: ""
+
+# Restores a backup from `bucket` if the cluster has no data yet. It never overwrites a volume.
+restore:
+  enabled: false
+  # The number of a backup, or a time such as 2026-01-31T08:00:00Z. Empty means the latest.
+  backup: ""
+  # The id of the cluster that made the backup, if the bucket has backups of several.
+  cluster: ""
+  # Leave out the backup's users, ACLs and quotas, for example because its token is lost.
+  withoutUsers: false
+  # Finish without the records of any objects that are missing or damaged.
+  acceptLoss: false
 
 # The label of a pod that names its rack. Kubernetes 1.35 and newer copy this one from the pod's host.
 # A pod without the label has no rack. An empty name turns racks off.
@@ -93,7 +134,7 @@ networkPolicy:
 # Needs the Prometheus Operator.
 serviceMonitor:
   enabled: false
-  # With security: a Secret with the keys `username`, `password` and `ca.pem`.
+  # A Secret with the keys `username`, `password` and `ca.crt`. Without one, the chart declares a user called prometheus.
   secret: ""
   interval: 30s
   # The labels by which your Prometheus selects it.

@@ -15,6 +15,15 @@
 {{- if and (not .Values.bucket.url) (values .Values.bucket | compact) -}}
   {{- fail "bucket: the nodes would make no backups; set bucket.url, such as s3://BUCKET/PREFIX" -}}
 {{- end -}}
+{{- if and .Values.restore.enabled (not .Values.bucket.url) -}}
+  {{- fail "restore: set bucket.url to the bucket that has the backups" -}}
+{{- end -}}
+{{- if and .Values.users (not .Values.security.enabled) -}}
+  {{- fail "users: nobody has to log in while security is off; set security.enabled=true" -}}
+{{- end -}}
+{{- if and (or .Values.users .Values.topics) (not .Values.provisioning.enabled) -}}
+  {{- fail "provisioning: the declared users and topics would not be created; set provisioning.enabled=true" -}}
+{{- end -}}
 {{- with .Values.external -}}
   {{- if not .enabled -}}
   {{- else if not $.Values.security.enabled -}}
@@ -34,8 +43,9 @@
   {{- end -}}
 {{- end -}}
 {{- if .Values.serviceMonitor.enabled -}}
-  {{- if and .Values.security.enabled (not .Values.serviceMonitor.secret) -}}
-    {{- fail "serviceMonitor.secret: Prometheus needs credentials; see \"Metrics\" in docs/guides/kubernetes.md" -}}
+  {{- $cannotPublish := or (not .Values.provisioning.enabled) (hasKey .Values.settings "tls.cert.file") -}}
+  {{- if and .Values.security.enabled $cannotPublish (not .Values.serviceMonitor.secret) -}}
+    {{- fail "serviceMonitor.secret: Prometheus needs credentials and your CA; see \"Metrics\" in docs/guides/kubernetes.md" -}}
   {{- else if and .Values.networkPolicy.enabled (not .Values.networkPolicy.admins) -}}
     {{- fail "networkPolicy.admins: the policy would block Prometheus; name its namespace or its pods there" -}}
   {{- end -}}

@@ -25,6 +25,11 @@ labels:
   helm.sh/chart: {{ print $root.Chart.Name "-" $root.Chart.Version | replace "+" "_" }}
 {{- end }}
 
+{{/* The host of the bootstrap Service. */}}
+{{- define "ouzel.service" -}}
+{{ include "ouzel.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
 {{/* The host at which clients inside Kubernetes reach a pod: its own Service. Takes the root context and the index. */}}
 {{- define "ouzel.host" -}}
 {{- $root := first . -}}
@@ -65,7 +70,6 @@ labels:
 {{- $values := (first .).Values -}}
 # Kubernetes would set OUZEL_PORT and more, which ouzel refuses as unknown settings.
 enableServiceLinks: false
-automountServiceAccountToken: false
 securityContext:
   {{- $profile := dict "type" "RuntimeDefault" }}
   {{- with last . }}{{ $profile = dict "type" "Localhost" "localhostProfile" . }}{{ end }}
@@ -75,13 +79,9 @@ nodeSelector: {{ toJson $values.nodeSelector }}
 tolerations: {{ toJson $values.tolerations }}
 {{- end }}
 
-{{- define "ouzel.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-{{- end }}
-
 {{/* The fields that all containers share. */}}
 {{- define "ouzel.container" -}}
-name: ouzel
+image: {{ print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -90,19 +90,45 @@ securityContext:
   capabilities: { drop: [ALL] }
 {{- end }}
 
-{{/* A variable and not a flag, so that hooks and the commands of `kubectl exec` log in with the token too. */}}
-{{- define "ouzel.tokenVariable" -}}
-- { name: OUZEL_TOKEN_FILE, value: /etc/ouzel-token/token }
+{{/* The annotations of a hook. Takes its events and its weight. A Job that has failed stays, along with its log. */}}
+{{- define "ouzel.hook" -}}
+helm.sh/hook: {{ first . }}
+helm.sh/hook-weight: {{ last . | quote }}
+helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
-{{/* Without subPath, so that a rotated token reaches the running pods. */}}
+{{- define "ouzel.hookLabels" -}}
+{{- $labels := set (include "ouzel.releaseSelector" . | fromYaml) "app.kubernetes.io/component" "hook" -}}
+labels:
+  {{- merge $labels .Values.podLabels | toYaml | nindent 2 }}
+{{- end }}
+
+{{- define "ouzel.hookResources" -}}
+resources:
+  requests: { cpu: 50m, memory: 64Mi }
+  limits: { memory: 128Mi }
+{{- end }}
+
+{{/* The next three give a pod the cluster token, and are empty if security is off. */}}
+{{- define "ouzel.tokenVariable" -}}
+{{- if .Values.security.enabled -}}
+env:
+  - { name: OUZEL_TOKEN_FILE, value: /etc/ouzel-token/token }
+{{- end }}
+{{- end }}
+
+{{/* This has no subPath, so that a rotated token reaches the running pods. */}}
 {{- define "ouzel.tokenMount" -}}
+{{- if .Values.security.enabled -}}
 - { name: token, mountPath: /etc/ouzel-token, readOnly: true }
+{{- end }}
 {{- end }}
 
 {{- define "ouzel.tokenVolume" -}}
+{{- if .Values.security.enabled -}}
 - name: token
   secret:
     secretName: {{ include "ouzel.tokenSecret" . | quote }}
     items: [{ key: token, path: token, mode: 288 }] # 0440
+{{- end }}
 {{- end }}

@@ -1,45 +1,106 @@
-{{/* The variables that are the same for all nodes. The hook that checks the settings gets them too. */}}
+{{/*
+The settings that all nodes share. They are variables and not flags, so that `ouzel config`, `ouzel doctor` and the other
+commands see them inside a pod. They aren't in a ConfigMap, because a mistake must only reach the pods that are updated.
+*/}}
 {{- define "ouzel.variables" -}}
-{{- if .Values.security.enabled }}
-{{- include "ouzel.tokenVariable" . | nindent 0 }}
-{{- end }}
-{{- /* As variables, these also reach `ouzel backup` and `ouzel doctor` in the pod. */}}
-{{- range $key, $value := pick .Values.bucket "url" "endpoint" "region" }}
-{{- if $value }}
-- { name: OUZEL_REMOTE_STORAGE_{{ upper $key }}, value: {{ quote $value }} }
-{{- end }}
-{{- end }}
-{{- if .Values.bucket.existingSecret }}
-- { name: OUZEL_REMOTE_STORAGE_CREDENTIALS_FILE, value: /etc/ouzel-bucket/credentials }
-{{- end }}
-{{- with .Values.extraEnv }}
-{{- toYaml . | nindent 0 }}
-{{- end }}
-{{- end }}
-
-{{/* The same for the flags. */}}
-{{- define "ouzel.flags" -}}
 {{- $name := include "ouzel.name" . -}}
 {{- $service := print $name "." .Release.Namespace -}}
-# The first three nodes found the cluster. Further ones join through them.
-{{- $founders := list }}
-{{- range min 3 .Values.replicas | int | until }}
-{{- $founders = append $founders (include "ouzel.peerHost" (list $ .)) }}
+{{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) -}}
+{{- $settings := deepCopy .Values.settings -}}
+
+{{- /* The first three nodes bootstrap the cluster, and later ones join through them. */ -}}
+{{- $founders := list -}}
+{{- range min 3 .Values.replicas | int | until -}}
+  {{- $founders = append $founders (include "ouzel.peerHost" (list $ .)) -}}
+{{- end -}}
+{{- $_ := merge $settings (dict "join" (join "," $founders) "shards" (int .Values.shards) "data_dir" "/var/lib/ouzel") -}}
+
+{{- if .Values.security.enabled -}}
+  {{- $_ = set $settings "token.file" "/etc/ouzel-token/token" -}}
+  {{- $_ = set $settings "tls.names" (concat $names .Values.security.tlsNames | join ",") -}}
+{{- else -}}
+  {{- $_ = set $settings "security.mode" "insecure" -}}
+  {{- $_ = set $settings "admin.hosts" (get $settings "admin.hosts" | append $names | compact | join ",") -}}
+{{- end -}}
+
+{{- range $key, $value := pick .Values.bucket "url" "endpoint" "region" -}}
+  {{- if $value }}{{ $_ = set $settings (print "remote.storage." $key) $value }}{{ end -}}
+{{- end -}}
+{{- if .Values.bucket.existingSecret -}}
+  {{- $_ = set $settings "remote.storage.credentials.file" "/etc/ouzel-bucket/credentials" -}}
+{{- end -}}
+
+{{- $variables := list -}}
+{{- range $key, $value := $settings -}}
+  {{- /* Without toJson, a large number would get an exponent. Kubernetes would expand $(NAME). */ -}}
+  {{- $text := kindIs "string" $value | ternary $value (toJson $value) | replace "$" "$$" -}}
+  {{- $variables = append $variables (dict "name" (print "OUZEL_" (upper $key | replace "." "_")) "value" $text) -}}
+{{- end -}}
+{{- concat $variables .Values.extraEnv | toYaml -}}
 {{- end }}
-- --join={{ join "," $founders }}
-- --data-dir=/var/lib/ouzel
-- --shards={{ int .Values.shards }}
-- --admin=[::]:9191
-- --native=[::]:9192
-{{- $names := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) }}
-{{- if .Values.security.enabled }}
-- --set=tls.names={{ concat $names .Values.security.tlsNames | join "," }}
+
+{{/* All the settings of a node. */}}
+{{- define "ouzel.nodeVariables" -}}
+- name: INDEX
+  valueFrom:
+    fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
+- { name: OUZEL_NODE_ID, value: $(INDEX) }
+{{- if and .Values.rackLabel (not (hasKey .Values.settings "rack")) }}
+- name: OUZEL_RACK
+  valueFrom:
+    fieldRef: { fieldPath: "metadata.labels['{{ .Values.rackLabel }}']" }
+{{- end }}
+{{- if .Values.external.enabled }}
+- { name: OUZEL_CONFIG, value: /etc/ouzel-addresses/$(INDEX).toml }
 {{- else }}
-- --insecure
-- --set=admin.hosts={{ get .Values.settings "admin.hosts" | append $names | compact | join "," }}
+- name: OUZEL_ADVERTISE
+  value: {{ include "ouzel.host" (list . "$(INDEX)") }},peer={{ include "ouzel.peerHost" (list . "$(INDEX)") }}
 {{- end }}
-{{- range $key, $value := .Values.security.enabled | ternary .Values.settings (omit .Values.settings "admin.hosts") }}
-{{- /* Without toJson, a large number would have an exponent. */}}
-- {{ print "--set=" $key "=" (kindIs "string" $value | ternary $value (toJson $value)) | quote }}
+{{ include "ouzel.variables" . }}
+{{- end }}
+
+{{/* The volumes that those settings refer to, as a YAML dict with `volumes` and `volumeMounts`. */}}
+{{- define "ouzel.settingVolumes" -}}
+volumes:
+  {{- include "ouzel.tokenVolume" . | nindent 2 }}
+  {{- with .Values.bucket.existingSecret }}
+  - name: bucket
+    secret:
+      secretName: {{ quote . }}
+      items: [{ key: credentials, path: credentials, mode: 288 }] # 0440
+  {{- end }}
+  {{- range .Values.extraVolumes }}
+  - {{ toJson . }}
+  {{- end }}
+  - { name: tmp, emptyDir: {} }
+volumeMounts:
+  {{- include "ouzel.tokenMount" . | nindent 2 }}
+  {{- if .Values.bucket.existingSecret }}
+  - { name: bucket, mountPath: /etc/ouzel-bucket, readOnly: true }
+  {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+  - { name: tmp, mountPath: /tmp }
+{{- end }}
+
+{{/* The command that restores the bucket, as a YAML list. */}}
+{{- define "ouzel.restoreCommand" -}}
+{{- with .Values.restore -}}
+- ouzel
+- kubernetes
+- restore
+{{- with .backup }}
+- {{ print "--backup=" (kindIs "string" . | ternary . (toJson .)) | quote }}
+{{- end }}
+{{- with .cluster }}
+- {{ print "--cluster=" . | quote }}
+{{- end }}
+{{- if .withoutUsers }}
+- --without-users
+{{- end }}
+{{- if .acceptLoss }}
+- --accept-loss
+{{- end }}
 {{- end }}
 {{- end }}

@@ -2,7 +2,7 @@
 {{- include "ouzel.check" . }}
 {{- $external := .Values.external }}
 {{- $indexes := until (int .Values.replicas) }}
-# One file for each pod. All pods have the same arguments, and the minimal image has no shell to compute an address.
+# One file for each pod, in place of the image's. All pods have the same template, which cannot compute an address.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -10,6 +10,9 @@ metadata:
 data:
   {{- range $indexes }}
   {{ . }}.toml: |
+    kafka = ["0.0.0.0:9092", "external=0.0.0.0:9094"]
+    native = "0.0.0.0:9192"
+    admin = "0.0.0.0:9191"
     advertise = [
       "{{ include "ouzel.host" (list $ .) }}",
       "peer={{ include "ouzel.peerHost" (list $ .) }}",

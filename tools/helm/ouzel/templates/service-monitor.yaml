@@ -15,7 +15,7 @@ spec:
       path: /metrics
       interval: {{ .Values.serviceMonitor.interval }}
       {{- if .Values.security.enabled }}
-      {{- $secret := quote .Values.serviceMonitor.secret }}
+      {{- $secret := .Values.serviceMonitor.secret | default (print (include "ouzel.name" .) "-user-prometheus") | quote }}
       scheme: https
       basicAuth:
         username: { name: {{ $secret }}, key: username }
@@ -23,6 +23,6 @@ spec:
       tlsConfig:
         serverName: {{ include "ouzel.name" . }}.{{ .Release.Namespace }}.svc
         ca:
-          secret: { name: {{ $secret }}, key: ca.pem }
+          secret: { name: {{ $secret }}, key: ca.crt }
       {{- end }}
 {{- end }}

@@ -1,6 +1,11 @@
 {{- include "ouzel.check" . -}}
 {{- $name := include "ouzel.name" . -}}
 {{- $stopWait := int .Values.updates.stopWaitSeconds -}}
+{{- $settingVolumes := include "ouzel.settingVolumes" . | fromYaml -}}
+{{- $mounts := append $settingVolumes.volumeMounts (dict "name" "data" "mountPath" "/var/lib/ouzel") -}}
+{{- if .Values.external.enabled -}}
+  {{- $mounts = append $mounts (dict "name" "addresses" "mountPath" "/etc/ouzel-addresses" "readOnly" true) -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -28,13 +33,14 @@ spec:
         {{- toYaml $annotations | nindent 8 }}
     spec:
       {{- include "ouzel.pod" (list . .Values.seccompProfile) | nindent 6 }}
+      automountServiceAccountToken: false
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
       {{- end }}
-      # After preStop, a node ends within a minute.
+      # After preStop, a node ends within a minute, and then lingers.
       terminationGracePeriodSeconds: {{ add $stopWait 70 }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -54,33 +60,27 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
             {{- list (dict "weight" 100 "podAffinityTerm" $apart) | toYaml | nindent 12 }}
           {{- end }}
-      containers:
-        - {{- include "ouzel.container" . | nindent 10 }}
-          image: {{ include "ouzel.image" . | quote }}
+      {{- if .Values.restore.enabled }}
+      initContainers:
+        - name: restore
+          {{- include "ouzel.container" . | nindent 10 }}
+          command: {{ include "ouzel.restoreCommand" . | fromYamlArray | toJson }}
           env:
-            - name: INDEX
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
-            {{- with .Values.rackLabel }}
-            - name: OUZEL_RACK
-              valueFrom:
-                fieldRef: { fieldPath: "metadata.labels['{{ . }}']" }
-            {{- end }}
-            {{- include "ouzel.variables" . | nindent 12 }}
-          args:
-            - serve
-            - --node-id=$(INDEX)
-            {{- if .Values.external.enabled }}
-            - --kafka=[::]:9092,external=[::]:9094
-            - --config=/etc/ouzel-addresses/$(INDEX).toml
-            {{- else }}
-            - --kafka=[::]:9092
-            - --advertise={{ include "ouzel.host" (list . "$(INDEX)") }},peer={{ include "ouzel.peerHost" (list . "$(INDEX)") }}
-            {{- end }}
-            {{- include "ouzel.flags" . | nindent 12 }}
-            {{- range .Values.extraArgs }}
-            - {{ quote . }}
-            {{- end }}
+            {{- include "ouzel.nodeVariables" . | nindent 12 }}
+          resources: {{ toJson .Values.resources }}
+          volumeMounts:
+            {{- toYaml $mounts | nindent 12 }}
+      {{- end }}
+      containers:
+        - name: ouzel
+          {{- include "ouzel.container" . | nindent 10 }}
+          # A pod's address disappears before its Service stops forwarding to it, and a client that dials in between hangs
+          # for up to 30 s. The node therefore lingers with closed ports until the clients have stopped dialling it.
+          args: {{ concat (list "serve" "--linger=5") .Values.extraArgs | toJson }}
+          env:
+            {{- include "ouzel.nodeVariables" . | nindent 12 }}
+          # The root is read-only, and commands such as `ouzel profile export` write to the working directory.
+          workingDir: /tmp
           ports:
             - { name: kafka, containerPort: 9092 }
             {{- if .Values.external.enabled }}
@@ -109,41 +109,21 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [ouzel, cluster, status, --wait={{ $stopWait }}]
+                command:
+                  - ouzel
+                  - kubernetes
+                  - pre-stop
+                  - --wait={{ $stopWait }}
+                  - --service={{ $name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}.
           {{- end }}
           volumeMounts:
-            - { name: data, mountPath: /var/lib/ouzel }
-            {{- if .Values.security.enabled }}
-            {{- include "ouzel.tokenMount" . | nindent 12 }}
-            {{- end }}
-            {{- if .Values.external.enabled }}
-            - { name: addresses, mountPath: /etc/ouzel-addresses, readOnly: true }
-            {{- end }}
-            {{- if .Values.bucket.existingSecret }}
-            - { name: bucket, mountPath: /etc/ouzel-bucket, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      {{- if or .Values.security.enabled .Values.bucket.existingSecret .Values.extraVolumes }}
+            {{- toYaml $mounts | nindent 12 }}
       volumes:
-        {{- if .Values.security.enabled }}
-        {{- include "ouzel.tokenVolume" . | nindent 8 }}
-        {{- end }}
+        {{- toYaml $settingVolumes.volumes | nindent 8 }}
         {{- if .Values.external.enabled }}
         - name: addresses
           configMap: { name: {{ $name }}-addresses }
         {{- end }}
-        {{- with .Values.bucket.existingSecret }}
-        - name: bucket
-          secret:
-            secretName: {{ quote . }}
-            items: [{ key: credentials, path: credentials, mode: 288 }] # 0440
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- end }}
   # Volumes outlive their pods. With `whenScaled: Delete`, a `kubectl scale --replicas 0` would delete all records.
   volumeClaimTemplates:
     - metadata:
