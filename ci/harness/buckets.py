@@ -115,10 +115,10 @@ class FaultyProxy(http.server.ThreadingHTTPServer):
 
     request_queue_size = 256
 
-    def __init__(self, store, certificate=None):
-        super().__init__(("127.0.0.1", 0), Forwarder)
+    def __init__(self, store, certificate=None, host="127.0.0.1"):
+        super().__init__((host, 0), Forwarder)
         self.store, self.delay, self.fault = urllib.parse.urlsplit(store).netloc, 0, None
-        self.endpoint = f"{'https' if certificate else 'http'}://127.0.0.1:{self.server_port}"
+        self.endpoint = f"{'https' if certificate else 'http'}://{host}:{self.server_port}"
         self.requests, self.lock = collections.Counter(), threading.Lock()
         if certificate:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

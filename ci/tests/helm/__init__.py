@@ -1,7 +1,6 @@
-"""Tests the Helm chart. `helm lint` and `helm template` get several sets of values, with Helm 3 and 4. Then Helm
-installs, scales, updates and removes a release, against the API server and the controllers of Kubernetes. No kubelet
-runs: the suite starts the pods with Podman, and runs their probes and hooks.
+"""Tests the Helm chart. Helm 3 and 4 lint and render it with several sets of values. Then Helm installs, scales, updates,
+removes and restores a release on a real single-node Kubernetes, while a stock client runs inside it.
 
-Installs Helm, etcd and Kubernetes (conda-forge, with micromamba), Podman (apt-get) and a validator (PyPI) when they are
-missing. The pods need root and namespaces.
+Installs Helm and Kubernetes (conda-forge, with micromamba), containerd and Podman (apt-get) and a validator (PyPI) when
+they are missing. The kubelet needs root, namespaces and a cgroup2 tree.
 """

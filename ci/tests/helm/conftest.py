@@ -1,12 +1,21 @@
-"""The control plane that all tests of the chart share."""
+"""The Kubernetes that the tests of the chart share."""
 import pytest
 
 from harness import fixtures
 
-from .control_plane import ControlPlane
+from .kubernetes import Kubernetes
+
+# Stands in for the definition of the Prometheus Operator, and accepts all fields.
+SERVICE_MONITORS = {
+    "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
+    "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"kind": "ServiceMonitor", "plural": "servicemonitors"},
+             "versions": [{"name": "v1", "served": True, "storage": True,
+                           "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
 
 
 @pytest.fixture(scope="package")
-def plane(request):
+def kubernetes(request, image_archive):
     with fixtures.testbed_of(request) as testbed:
-        yield testbed.start(ControlPlane(testbed))
+        started = testbed.start(Kubernetes(testbed, image_archive))
+        started.create(SERVICE_MONITORS)
+        yield started

@@ -1,4 +1,6 @@
 """Checks the chart without nodes: Helm renders sets of values, and Kubernetes validates the objects."""
+import json
+import os
 import re
 import tomllib
 from pathlib import Path
@@ -9,7 +11,7 @@ from harness import command, install
 from harness.containers import tool
 from harness.program import execute
 
-from .control_plane import CHART, path_of
+from .release import CHART
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
@@ -21,16 +23,20 @@ ACCEPTED = [
     ("one node without security", {
         "replicas": 1, "security": {"enabled": False}, "rackLabel": "", "networkPolicy": {"enabled": False}, "updates": {"stopWaitSeconds": 0},
         "disruptionBudget": {"enabled": False}, "serviceMonitor": {"enabled": True}, "podSecurityContext": {"fsGroup": None},
-    }, ["--insecure", "kind: ServiceMonitor", "--set=admin.hosts=events-ouzel,"]),
+    }, ["value: insecure", "kind: ServiceMonitor", "value: events-ouzel,events-ouzel.shop,"]),
     ("a name of an ingress without security", {"security": {"enabled": False}, "settings": {"admin.hosts": "ouzel.example.com"}},
      [".svc.cluster.local,ouzel.example.com\n"]),
     ("an IPv6 address outside", {"replicas": 1, "external": {"enabled": True, "hosts": ["2001:db8::7"]}}, ["external=[2001:db8::7]:9094"]),
-    ("the minimal image", {"image": {"tag": "1-minimal"}}, ['ouzel:1-minimal"\n          env:', 'ouzel:1"\n          command:']),
-    ("a Service for each pod", {"shards": 3}, ["name: events-ouzel-2\n", "port: 9195 }", "--advertise=events-ouzel-$(INDEX).shop.svc.cluster.local,"]),
-    ("further arguments", {"extraArgs": ["--accept-loss"]}, ['- "--accept-loss"']),
+    ("a Service for each pod", {"shards": 3}, ["name: events-ouzel-2\n", "port: 9195 }", "value: events-ouzel-$(INDEX).shop.svc.cluster.local,"]),
+    ("further arguments", {"extraArgs": ["--accept-loss"]}, ['"--linger=5","--accept-loss"]']),
     ("a bucket", {"security": {"enabled": False}, "serviceAccountName": "events",
                   "bucket": {"url": "s3://a/b", "endpoint": "https://s3.example.com", "existingSecret": "key"}},
-     ['OUZEL_REMOTE_STORAGE_URL, value: "s3://a/b"', 'secretName: "key"', 'serviceAccountName: "events"']),
+     ["value: s3://a/b", "secretName: key", 'serviceAccountName: "events"']),
+    ("a restore", {"bucket": {"url": "s3://a/b"}, "restore": {"enabled": True, "backup": 1234567, "cluster": "-abc", "withoutUsers": True}},
+     ['"--backup=1234567","--cluster=-abc","--without-users"']),
+    ("users", {"users": {"shop": {"passwordSecret": "mine"}}}, ["name: events-ouzel-user-shop", "path: passwords/shop"]),
+    ("no provisioning", {"provisioning": {"enabled": False}, "settings": {"rack": "a", "ssl.principal.mapping.rules": "RULE:^CN=(.*)$/$1/"}},
+     ["value: RULE:^CN=(.*)$$/$$1/"]),
     ("twelve nodes on node ports", {"replicas": 12, "external": {"enabled": True, "type": "NodePort", "host": "example.com"}},
      ["external=example.com:30105", "nodePort: 30105"]),
     ("a list of hosts", {"external": {"enabled": True, "hosts": ["a.example", "192.0.2.7", "c.example", "spare.example"], "port": 443,
@@ -45,7 +51,7 @@ ACCEPTED = [
         "podAnnotations": {"note": "true"}, "nodeSelector": {"disk": "nvme"}, "tolerations": [{"operator": "Exists"}], "priorityClassName": "high",
         "extraEnv": [{"name": "OUZEL_LOG", "value": "debug"}], "extraVolumes": [{"name": "tls", "secret": {"secretName": "tls"}}],
         "extraVolumeMounts": [{"name": "tls", "mountPath": "/etc/tls"}],
-    }, ["--set=log.retention.ms=604800000", "--set=auto.create.topics.enable=false", "DoNotSchedule", "release: prometheus"]),
+    }, ['value: "604800000"', 'value: "false"', "DoNotSchedule", "release: prometheus"]),
 ]
 # Values, and a part of the error.
 REFUSED = [
@@ -60,9 +66,21 @@ REFUSED = [
     ({"external": {"enabled": True, "hosts": ["a", "b"]}}, "3 pods need 3 hosts"),
     ({"external": OUTSIDE, "security": {"enabled": False}}, "set security.enabled=true"),
     ({"external": OUTSIDE, "settings": {"security.mode": "permissive"}}, "a permissive node lets everybody in"),
-    ({"serviceMonitor": {"enabled": True}}, "Prometheus needs credentials"),
+    ({"restore": {"enabled": True}}, "restore: set bucket.url"),
+    ({"users": {"Shop_App": {}}}, "Shop_App"),
+    ({"users": {"shop": {"acl": []}}}, "acl"),
+    ({"users": {"shop": {}}, "security": {"enabled": False}}, "nobody has to log in"),
+    ({"topics": {"orders": {}}, "provisioning": {"enabled": False}}, "set provisioning.enabled=true"),
+    ({"serviceMonitor": {"enabled": True}, "provisioning": {"enabled": False}}, "Prometheus needs credentials"),
     ({"serviceMonitor": {"enabled": True, "secret": "login"}}, "the policy would block Prometheus"),
 ]
+
+
+def helm(action, values, *words, program=install.HELM, **options):
+    """Runs a Helm command that needs no cluster. `values` is a dict, or YAML."""
+    text = values if isinstance(values, str) else json.dumps(values)
+    return execute(os.path.join(install.Installed().conda(*program), "helm"), action, *words, CHART, "--namespace=shop", "--values=-",
+                   stdin=None, input=text, **options)
 
 
 def test_the_chart_names_the_image_of_this_version():
@@ -71,30 +89,29 @@ def test_the_chart_names_the_image_of_this_version():
 
 
 @pytest.mark.parametrize(("values", "texts"), [pytest.param(values, texts, id=name) for name, values, texts in ACCEPTED])
-def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(plane, values, texts):
+def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(kubernetes, testbed, values, texts):
     for program in (HELM_3, install.HELM):
-        plane.helm("lint", "--strict", CHART, values=values, program=program)
-        rendered = plane.helm("template", "events", CHART, "--is-upgrade", values=values, program=program)
+        helm("lint", values, "--strict", program=program)
+        rendered = helm("template", values, "events", "--is-upgrade", program=program)
         missing = [text for text in texts if text not in rendered]
         assert not missing, f"{missing} is not in {rendered}"
-    objects = rendered.split("---\n")[1:]
-    for text in objects:
-        version, kind = (re.search(rf"^{field}: (.*)", text, re.MULTILINE)[1] for field in ("apiVersion", "kind"))
-        plane.ask("POST", path_of(re.sub("y$", "ie", kind.lower()) + "s", version=version) + "?dryRun=All&fieldValidation=Strict", text)
-    # The schemas are of a newer Kubernetes than the API server.
-    file = Path(plane.testbed.path("rendered.yaml"))
-    file.write_text("---\n".join(text for text in objects if "kind: ServiceMonitor" not in text))
+
+    file = Path(testbed.path("rendered.yaml"))
+    file.write_text(rendered.replace('namespace: "shop"', "namespace: default"))
+    kubernetes.kubectl("apply", "--server-side", "--dry-run=server", "--validate=strict", "--filename", file)
+    # These schemas are those of a newer Kubernetes than the API server.
+    file.write_text("---\n".join(text for text in rendered.split("---\n")[1:] if "kind: ServiceMonitor" not in text))
     execute(tool("kubernetes-validate"), "--strict", file)
 
 
 @pytest.mark.parametrize(("values", "reason"), REFUSED)
-def test_the_chart_refuses_wrong_values(plane, values, reason):
-    said = plane.helm("template", CHART, values=values, status=1)
+def test_the_chart_refuses_wrong_values(values, reason):
+    said = helm("template", values, status=1)
     assert reason in said, said
 
 
-def test_helm_accepts_the_values_of_the_documentation(plane):
+def test_helm_accepts_the_values_of_the_documentation():
     blocks = re.findall(r"```yaml\n(.*?)```", install.contents(f"{command.ROOT}/docs/guides/kubernetes.md"), re.DOTALL)
     assert blocks, "the page has no values"
     for block in blocks:
-        plane.helm("template", CHART, "--values", "-", stdin=None, input=block)
+        helm("template", block)

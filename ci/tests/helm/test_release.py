@@ -1,299 +1,319 @@
-"""The life of a release with real nodes, in the order of an operator. Each test builds on the one before."""
+"""The life of a secure release, with a stock client running inside Kubernetes. Each test builds on the one before."""
 import json
 import re
-import shlex
-import shutil
+import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from harness import containers, install
-from harness.containers import Client
+from harness import buckets
 from harness.fixtures import FAILED
 from harness.results import until
 
-from .control_plane import CHART, NAMESPACE, Refused, path_of
-from .pods import BALANCER_ANNOTATION, NODE_PORTS, Hosts, selects
+from .application import Application
+from .kubernetes import IPV4, ZONE
+from .release import Release
 
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
-STOP_WAIT_S = 15
+SHOP_ACLS = [{"preset": "producer", "topic": "orders"}, {"preset": "consumer", "topic": "orders", "group": "billing"}]
 VALUES = {
-    "seccompProfile": "ouzel.json", "settings": {"journal.bytes.max": "32MiB"}, "updates": {"beginWaitSeconds": 15, "stopWaitSeconds": STOP_WAIT_S},
-    "external": {"enabled": True, "host": "192.0.2.1{index}", "annotations": {BALANCER_ANNOTATION: "{host}"}},
-    "serviceMonitor": {"enabled": True, "secret": "ouzel-prometheus"}, "networkPolicy": {"admins": [{"podSelector": {}}]},
+    "seccompProfile": "ouzel.json", "updates": {"beginWaitSeconds": 15}, "settings": {"num.partitions": 4},
+    "topics": {"orders": {"partitions": 6, "replicationFactor": 3}},
+    "users": {"shop": {"acls": SHOP_ACLS, "quota": {"produce": "10MiB"}}},
+    "external": {"enabled": True, "host": "198.51.100.1{index}"},
+    "serviceMonitor": {"enabled": True}, "networkPolicy": {"admins": [{"podSelector": {}}]},
 }
 
 
-class Release:
-    def __init__(self, hosts, name, values):
-        self.hosts, self.plane, self.testbed, self.podman = hosts, hosts.plane, hosts.testbed, hosts.podman
-        self.name, self.values, self.token = name, values, None
-        self.client = Client(None, f"{name}.{NAMESPACE}.svc:9192")
-
-    def apply(self, *flags, status=0, **changes):
-        """Installs or upgrades the release. Returns Helm's output. If the upgrade succeeds, the changes stay."""
-        values = {**self.values, **changes}
-        said = self.plane.helm("upgrade", "--install", self.name, CHART, *flags, values=values, status=status)
-        self.values = self.values if status else values
-        return said
-
-    def pod_ids(self):
-        return {name: pod["metadata"]["uid"] for name, pod in self.plane.all("pods").items() if re.fullmatch(rf"{self.name}-\d+", name)}
-
-    def inside(self):
-        """Returns the client, whose commands run as with `kubectl exec` in the first pod whose host is up."""
-        pod = self.hosts.newest(f"{self.name}-{int(0 in self.hosts.down)}")
-        self.client.ouzel = self.podman.words("podman", "exec", "--interactive", pod.uid, "ouzel")
-        return self.client
-
-    def nodes(self):
-        """Returns the members by their ids."""
-        return {node["id"]: node for node in json.loads(self.inside().execute("cluster", "moves", "--json"))["nodes"]}
-
-    def settle(self, count):
-        """Waits until this many pods are ready and up to date, and checks that their nodes are the whole cluster."""
-        def counts():
-            found = self.plane.all("statefulsets", "apps/v1")[self.name]
-            is_seen = found["status"].get("observedGeneration") == found["metadata"]["generation"]
-            return is_seen and {found["status"].get(f"{kind}Replicas") for kind in ("ready", "updated")} | {len(self.pod_ids())}
-        assert until({count}, counts, within_s=240, every_s=1) == {count}, f"the pods are not ready: {counts()}"
-        self.inside().execute("cluster", "status", "--wait", 60)
-        assert sorted(self.nodes()) == list(range(count)), self.nodes()
-
-    def ca(self):
-        file = Path(self.testbed.path("ca.pem"))
-        file.write_text(self.inside().execute("token", "authority", "/etc/ouzel-token/token"))
-        return file
-
-    def read_outside(self, bootstrap):
-        """Reads all records with kcat, which cannot resolve the names of the pods. Returns the brokers that it sees."""
-        settings = Path(self.testbed.path("kcat.conf"))
-        settings.write_text(f"security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\nssl.ca.location={self.ca()}\n"
-                            f"sasl.username=admin\nsasl.password={self.inside().export('java')['password']}\n")
-        kcat = lambda *words: self.podman.execute("kcat", "-F", settings, "-b", bootstrap, "-q", *words)
-        self.client.compare(kcat("-C", "-t", "orders", "-e"))
-        return set(re.findall(r"broker \d+ at (\S+)", kcat("-L")))
-
-    def delete_volume(self, name):
-        self.plane.ask("DELETE", path_of("persistentvolumeclaims", name))
-        assert not until(False, lambda: name in self.plane.all("persistentvolumeclaims")), f"{name} stays"
-
-
 @pytest.fixture(scope="module")
-def shared_release(module_testbed, plane, image_archive):
-    podman = module_testbed.start(containers.Host(plane.testbed, image_archive))
-    return Release(module_testbed.start(Hosts(plane, podman)), "ouzel", VALUES)
+def shared_release(module_testbed, kubernetes):
+    store = module_testbed.enter_context(buckets.SeaweedFs(module_testbed.mkdir("store")))
+    proxy = module_testbed.enter_context(kubernetes.on_node_network(lambda: buckets.FaultyProxy(store.endpoint, host=IPV4.node)))
+    release = Release(kubernetes, "shop", {**VALUES, "bucket": {"url": store.url, "endpoint": proxy.endpoint, "existingSecret": "bucket"}})
+    release.kubectl("create", "secret", "generic", "bucket", f"--from-file=credentials={store.credentials}")
+    yield release
+    release.helm("uninstall", "ouzel", "--ignore-not-found")
 
 
 @pytest.fixture
 def release(request, shared_release):
-    """The release as the test before has left it."""
+    """The release as the previous test has left it."""
     if FAILED in request.node.parent.stash:
         pytest.fail("an earlier test of the release has failed", pytrace=False)
     return shared_release
 
 
-def test_three_pods_form_a_secure_cluster_on_io_uring_with_their_zones_as_racks(release):
-    notes = release.apply("--wait")
-    release.token = release.plane.all("secrets")["ouzel-token"]
-    commands = re.findall(rf"kubectl -n {NAMESPACE} exec ouzel-0 -- ouzel (.*)", notes)
-    assert len(commands) == 2, notes
-    for words in commands:
-        release.inside().execute(*shlex.split(words))
-    release.plane.helm("test", release.name)
-    release.inside().begin()
-    nodes = json.loads(release.inside().execute("cluster", "status", "--json"))["nodes"]
-    assert {node["id"]: node["rack"] for node in nodes} == {index: f"zone-{index}" for index in range(3)}, nodes
-    assert all(map(release.podman.has_ring, release.pod_ids().values())), "a node runs without io_uring"
+@pytest.fixture(scope="module")
+def application(module_testbed, shared_release):
+    made = Application(shared_release)
+    module_testbed.callback(made.kill)
+    return made
 
 
-def test_a_client_outside_reaches_each_pod_through_its_load_balancer(release):
-    release.read_outside("192.0.2.10:9094")
+def read_outside(application, bootstrap):
+    """Checks the whole topic from a host outside Kubernetes. Returns the addresses of the brokers that it sees."""
+    flags = [*application.kcat_flags(application.release.secret("ouzel-user-shop")), "-X", "fetch.wait.max.ms=10", "-q"]
+    kcat = lambda *words: application.kubernetes.execute("ip", "netns", "exec", "outside", "timeout", 60, "kcat", "-b", bootstrap, *flags, *words)
+    application.check_topic(kcat("-C", "-t", "orders", "-e"))
+    return set(re.findall(r"broker \d+ at (\S+)", kcat("-L")))
 
 
-def test_the_login_and_the_ca_of_the_service_monitor_fit_each_pod(release):
-    client, plane = release.inside(), release.plane
-    password = json.loads(client.execute("user", "create", "prometheus", "--json"))["password"]
-    client.execute("acl", "add", "--user", "prometheus", "--operation", "describe", "--cluster", "--topic", "*", "--group", "*")
-    secret = {"username": "prometheus", "password": password, "ca.pem": release.ca()}
-    monitor = plane.all("servicemonitors", "monitoring.coreos.com/v1")["ouzel"]["spec"]
-    [endpoint] = monitor["endpoints"]
-    [service] = [one["spec"] for one in plane.all("services").values() if selects(monitor["selector"]["matchLabels"], one["metadata"]["labels"])]
-    [port] = [one["targetPort"] for one in service["ports"] if one["name"] == endpoint["port"]]
-    tls, login = endpoint["tlsConfig"], ":".join(secret[endpoint["basicAuth"][part]["key"]] for part in ("username", "password"))
-    for name in release.pod_ids():
-        said = release.podman.execute("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", secret[tls["ca"]["secret"]["key"]],
-                                   "--resolve", f"{tls['serverName']}:{port}:{release.hosts.newest(name).address}",
-                                   f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
-        assert "\nouzel_cluster_healthy " in said, said[:500]
-
-
-def test_a_fourth_pod_gets_partitions_and_an_address_and_no_other_restarts(release):
-    before = release.pod_ids()
-    release.apply("--wait", replicas=4)
-    release.settle(4)
-    assert until(True, lambda: release.nodes()[3]["copies"] > 0, every_s=2), release.nodes()
-    release.inside().go_on()
-    assert release.read_outside("192.0.2.13:9094") == {f"192.0.2.1{index}:9094" for index in range(4)}
-    assert before.items() <= release.pod_ids().items(), "a pod has restarted"
-
-
-def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release):
-    before = release.pod_ids()
-    release.apply(replicas=1, status=1)
-    log = install.contents(release.hosts.newest("ouzel-shrink").log)
-    assert "has 3 replicas" in log, log
-    assert release.pod_ids() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
-
-
-@pytest.mark.parametrize("mistake", [{"settings": {"num.partitons": 6}}, {"image": {"tag": "absent"}}], ids=["setting", "tag"])
-def test_a_mistake_is_rejected_before_any_pod_stops(release, mistake):
-    before = release.pod_ids()
-    assert "ouzel-check" in release.apply(**mistake, status=1)
-    assert release.pod_ids() == before
-
-
-def test_an_upgrade_can_correct_the_mistake_that_has_stalled_the_last_one(release):
-    release.apply(extraArgs=["--no-such-flag"])
-    log = lambda: Path(release.hosts.newest("ouzel-3").log)
-    assert until(True, lambda: log().exists() and "--no-such-flag" in log().read_text()), "the mistake does not reach the last pod"
-    release.apply("--wait", extraArgs=[])
-    release.settle(4)
-    release.inside().go_on()
-
-
-def test_a_removal_begins_while_the_first_pod_is_down_and_a_cancel_ends_the_upgrade(release):
-    hosts, before = release.hosts, release.pod_ids()
-    jobs = lambda: [pod for pod in list(hosts.pods.values()) if pod.name.startswith("ouzel-shrink")]
-    job_count = len(jobs())
-    release.inside().execute("cluster", "balance")
-    # The removal cannot end, because some replicas must move to the node that is down.
-    hosts.down = {0}
-    assert not until(False, lambda: release.nodes()[0]["live"]), release.nodes()
-
+def apply_with_load_balancers(release, replicas):
+    """Upgrades the release, and gives each external Service its address as a cloud would, because Helm waits for that."""
     with ThreadPoolExecutor() as pool:
-        upgrade = pool.submit(release.apply, "--timeout=2m", replicas=3, status=1)
-        assert until(True, lambda: bool(release.nodes()[3]["departure"])), install.contents(jobs()[-1].log)
-        release.inside().execute("cluster", "remove", 3, "--cancel")
-        upgrade.result()
-    [job] = jobs()[job_count:]
-    assert "someone cancelled" in install.contents(job.log), install.contents(job.log)
-    assert release.pod_ids() == before and not release.nodes()[3]["departure"], release.nodes()
-
-    release.plane.helm("test", release.name, status=1)
-    log = install.contents(hosts.newest("ouzel-whole").log)
-    assert "node 0 is down" in log, log
-    hosts.down = set()
-    release.settle(4)
+        upgrade = pool.submit(release.apply, replicas=replicas)
+        for index in range(replicas):
+            name, status = f"ouzel-external-{index}", {"status": {"loadBalancer": {"ingress": [{"ip": f"198.51.100.1{index}"}]}}}
+            until(True, lambda: upgrade.done() or name in release.all("services"), every_s=1)
+            release.kubectl("patch", "service", name, "--subresource=status", "--type=merge", "--patch", json.dumps(status), status=None)
+        return upgrade.result()
 
 
-def test_the_fourth_node_leaves_before_its_pod(release):
-    before = release.pod_ids()
-    notes = release.apply("--wait", replicas=3)
+def test_an_install_forms_a_secure_cluster_that_an_application_can_use_with_its_secret(release, application):
+    notes = apply_with_load_balancers(release, 3)
+    assert "ouzel-user-shop" in notes and " exec " not in notes, notes
+    application.start()
+    release.helm("test", "ouzel")
+
+    assert [node["rack"] for node in release.ask("cluster", "status")["nodes"]] == [ZONE] * 3
+    assert all(map(release.has_ring, release.pods())), "a node runs without io_uring"
+    assert release.secret("ouzel-ca")["ca.crt"] == release.secret("ouzel-user-shop")["ca.crt"]
+    assert release.ask("profile", "export", "--for", "java")["password"] == release.secret("ouzel-user-admin")["password"]
+    shop = release.secret("ouzel-user-shop")
+    assert f'username="shop" password="{shop["password"]}"' in shop["client.properties"]
+
+
+def test_commands_in_a_pod_see_the_settings_of_its_node(release):
+    settings = {key: setting["value"] for key, setting in release.ask("config", index=1).items()}
+    assert (settings["node.id"], settings["shards"], settings["rack"], settings["num.partitions"]) == ("1", "2", ZONE, "4"), settings
+    assert "external=198.51.100.11:9094" in settings["advertise"] and settings["token.file"] == "/etc/ouzel-token/token", settings
+    assert "s3://ouzel/tests" in release.cli.execute("doctor")
+    assert "ssl.ca.location=/tmp/ouzel-ca.pem" in release.cli.execute("profile", "export", "--for", "librdkafka")
+
+
+def test_a_client_outside_reaches_each_pod_through_its_load_balancer(release, application):
+    assert read_outside(application, "198.51.100.10:9094") == {f"198.51.100.1{index}:9094" for index in range(3)}
+
+
+def test_the_service_monitor_can_scrape_each_pod(release):
+    monitor = release.all("servicemonitors")["ouzel"]["spec"]
+    [endpoint], selector = monitor["endpoints"], monitor["selector"]["matchLabels"]
+    [service] = [one["spec"] for one in release.all("services").values() if selector.items() <= one["metadata"]["labels"].items()]
+    [port] = [one["targetPort"] for one in service["ports"] if one["name"] == endpoint["port"]]
+    value_of = lambda reference: release.secret(reference["name"])[reference["key"]]
+    tls, login = endpoint["tlsConfig"], ":".join(value_of(endpoint["basicAuth"][part]) for part in ("username", "password"))
+    ca = release.kubernetes.write("prometheus.crt", value_of(tls["ca"]["secret"]))
+
+    for pod in release.pods().values():
+        metrics = release.kubernetes.execute("curl", "--silent", "--fail-with-body", "--user", login, "--cacert", ca,
+                                             "--resolve", f"{tls['serverName']}:{port}:{pod['status']['podIP']}",
+                                             f"{endpoint['scheme']}://{tls['serverName']}:{port}{endpoint['path']}")
+        assert "\nouzel_cluster_healthy " in metrics, metrics[:500]
+
+
+def test_users_and_topics_follow_the_values_without_a_restart(release, application):
+    before, shop = release.containers(), release.secret("ouzel-user-shop")
+    can_write = lambda user, topic: "failed" not in application.kcat(user, "-P", "-t", topic, stdin=None, input="x\n", status=None).lower()
+    can_log_in = lambda user: "brokers:" in application.kcat(user, "-L", "-m", 2, status=None)
+    clicks = lambda: release.ask("topic", "describe", "clicks")
+    release.cli.execute("user", "create", "manual")
+    release.kubectl("create", "secret", "generic", "chosen", "--from-literal=password=my own password")
+
+    release.apply(topics={"clicks": {"partitions": 1, "config": {"retention.ms": "1d"}}}, users={
+        "web": {"name": "Web_App", "acls": [{"preset": "producer", "topicPrefix": "click"}], "quota": {"consume": 1_000_000}},
+        "batch": {"passwordSecret": "chosen"}, "everyone": {"name": "*", "quota": {"produce": "50MiB"}}})
+    web = release.secret("ouzel-user-web")
+    assert can_write(web, "clicks") and not can_write(web, "orders")
+    assert can_log_in({**release.secret("ouzel-user-batch"), "password": "my own password"})
+    assert len(release.ask("quota", "list")["quotas"]) == 3 and clicks()["configs"]["retention.ms"] == "86400000"
+
+    release.apply(topics={"clicks": {"partitions": 2, "config": {"retention.ms": None}}},
+                  users={"web": {"passwordVersion": 1, "acls": [{"operation": "describe", "topic": "clicks"}]}, "batch": None})
+    new_web = release.secret("ouzel-user-web")
+    assert not can_log_in(web) and can_log_in(new_web) and not can_write(new_web, "clicks")
+    assert len(clicks()["partitions"]) == 2 and clicks()["configs"]["retention.ms"] == "604800000"
+
+    release.apply(topics={"clicks": None}, users={"web": None, "everyone": None})
+    assert {user["user"] for user in release.ask("user", "list")["users"]} == {"admin", "manual", "prometheus", "shop"}
+    assert "Web_App" not in release.cli.execute("acl", "list") and len(release.ask("quota", "list")["quotas"]) == 1
+    assert clicks()["partitions"] and "ouzel-user-web" not in release.all("secrets")
+    assert release.containers() == before and release.secret("ouzel-user-shop") == shop
+    application.check()
+
+
+@pytest.mark.parametrize(("mistake", "error"), [
+    ({"image": {"tag": "absent"}}, "ouzel-check"),
+    ({"settings": {"num.partitons": 6}}, "did you mean `num.partitions`"),
+    ({"extraArgs": ["--no-such-flag"]}, "--no-such-flag"),
+    ({"users": {"shop": {"acls": [{"preset": "consumer", "topic": "orders"}]}}}, "users.shop: acls[0]"),
+    ({"users": {"shop": {"passwordSecret": "absent"}}}, "create the Secret absent"),
+], ids=["tag", "setting", "flag", "acl", "secret"])
+def test_a_mistake_is_rejected_before_any_pod_stops(release, mistake, error):
+    before = release.containers()
+    output = release.apply(**mistake, status=1)
+    assert error in output, output
+    assert release.containers() == before
+
+
+def test_five_pods_share_the_partitions_and_no_other_pod_restarts(release, application):
+    before = release.containers()
+    apply_with_load_balancers(release, 5)
+    release.settle(5)
+    assert until(True, lambda: all(node["copies"] for node in release.nodes().values()), every_s=2), release.nodes()
+    release.cli.execute("cluster", "balance")
+    application.check()
+    assert read_outside(application, "198.51.100.14:9094") == {f"198.51.100.1{index}:9094" for index in range(5)}
+    assert before.items() <= release.containers().items(), "a pod has restarted"
+
+
+def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release, application):
+    before = release.containers()
+    output = release.apply(replicas=1, status=1)
+    assert "has 3 replicas" in output, output
+    assert release.containers() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
+    application.check()
+
+
+def test_a_removal_starts_while_the_first_pod_is_down_and_a_cancel_ends_the_upgrade(release, application):
+    departures = lambda: {node["id"] for node in release.nodes(index=1).values() if node["departure"]}
+    # The removal cannot finish, because some replicas must move to the node that is down.
+    release.take_down(0)
+    with ThreadPoolExecutor() as pool:
+        upgrade = pool.submit(release.apply, replicas=3, status=1)
+        assert until({3, 4}, departures, every_s=1) == {3, 4}
+        for node in (3, 4):
+            release.cli_in(1).execute("cluster", "remove", node, "--cancel")
+        assert "someone cancelled" in upgrade.result(), upgrade.result()
+    assert not departures() and len(release.pods()) == 5
+
+    release.bring_up(0)
+    release.settle(5)
+    application.check(stall_s_max=None)
+
+
+def test_two_nodes_leave_before_their_pods(release, application):
+    before = release.containers()
+    notes = release.apply(replicas=3)
     release.settle(3)
-    release.inside().go_on()
-    assert release.pod_ids().items() <= before.items(), "a pod has restarted"
-    release.delete_volume(*re.findall(r"delete pvc (\S+)", notes))
+    application.check()
+    assert release.containers().items() <= before.items(), "a pod has restarted"
+    claims = re.findall(r"delete pvc (\S+)", notes)
+    assert claims == ["data-ouzel-3", "data-ouzel-4"], notes
+    release.kubectl("delete", "pvc", *claims)
 
 
-def test_the_fourth_node_returns_and_a_rollback_removes_it_although_it_is_dead(release):
-    release.apply("--wait", replicas=4)
+def test_a_rollback_removes_a_node_although_it_is_dead(release, application):
+    revision = json.loads(release.helm("status", "ouzel", "--output=json"))["version"]
+    apply_with_load_balancers(release, 4)
     release.settle(4)
-    release.hosts.down = {3}
-    # The first revision was an installation, and has its hook nevertheless.
-    release.plane.helm("rollback", release.name, 1, "--wait")
+    application.check()
+    release.take_down(3)
+    release.helm("rollback", "ouzel", revision, "--wait")
     release.values["replicas"] = 3
     release.settle(3)
-    release.hosts.down = set()
-    release.inside().go_on()
+    application.check(stall_s_max=None)
 
 
-def test_an_update_to_node_ports_epoll_and_an_existing_secret_restarts_one_pod_at_a_time(release):
-    hosts, old = release.hosts, [release.hosts.pods[uid] for uid in release.pod_ids().values()]
-    hosts.absent, hosts.absent_count_max = set(), 0
-    release.plane.ask("POST", path_of("secrets"), {"metadata": {"name": "mine"}, "data": release.token["data"]})
-    release.apply("--wait", seccompProfile="", security={"existingSecret": "mine"}, external={"enabled": True, "type": "NodePort", "host": NODE_PORTS})
+def test_an_upgrade_corrects_the_mistake_that_has_stalled_the_last_one_and_restarts_one_pod_at_a_time(release, application):
+    before = release.containers()
+    release.apply("--timeout=20s", resources={"requests": {"cpu": 1000}}, status=1)
+    assert release.pods()["ouzel-2"]["status"]["phase"] == "Pending"
+
+    release.kubectl("create", "secret", "generic", "mine", f"--from-literal=token={release.secret('ouzel-token')['token']}")
+    ready_counts = set()
+    with ThreadPoolExecutor() as pool:
+        upgrade = pool.submit(release.apply, security={"existingSecret": "mine"}, settings={"num.partitions": None, "log.retention.ms": "30d"},
+                              external={"type": "NodePort", "host": IPV4.node})
+        while not upgrade.done():
+            ready_counts.add(release.all("statefulsets")["ouzel"]["status"].get("readyReplicas"))
+            time.sleep(1)
+        upgrade.result()
     release.settle(3)
-    assert hosts.absent_count_max == 1, f"{hosts.absent_count_max} nodes were away at once"
-    for pod in old:
-        assert "all replicas are in sync" in pod.stop_verdict and pod.stop_status == 0, (pod.stop_verdict, pod.stop_status)
-    assert not any(map(release.podman.has_ring, release.pod_ids().values())), "a node has io_uring"
-    release.inside().go_on()
-    assert release.read_outside(f"{NODE_PORTS}:30094") == {f"{NODE_PORTS}:{30094 + index}" for index in range(3)}
+    application.check()
+
+    assert ready_counts <= {2, 3} and not before.items() & release.containers().items(), ready_counts
+    settings = release.ask("cluster", "config")
+    assert (settings["num.partitions"]["value"], settings["log.retention.ms"]["value"]) == ("1", "2592000000"), settings
+    assert read_outside(application, f"{IPV4.node}:30094") == {f"{IPV4.node}:{30094 + index}" for index in range(3)}
 
 
-def test_an_eviction_and_an_upgrade_are_refused_while_a_host_is_down(release):
-    def may_evict():
-        try:
-            return bool(release.plane.ask("POST", path_of("pods", "ouzel-0/eviction?dryRun=All"),
-                                          {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ouzel-0"}}))
-        except Refused as refusal:
-            assert refusal.status == 429, refusal
-            return False
-    before = release.pod_ids()
-    assert until(True, may_evict), "a whole cluster cannot spare a pod"
-    release.hosts.down = {1}
-    assert not until(False, may_evict), "a second pod may be evicted"
-    release.apply(podAnnotations={"update": "1"}, status=1)
-    log = install.contents(release.hosts.newest("ouzel-whole").log)
-    assert "node 1 is down" in log and release.pod_ids() == before, log
-    release.hosts.down = set()
+def test_a_deleted_pod_does_not_stall_the_client_while_dns_has_its_old_address(release, application):
+    release.kubectl("delete", "pod", "ouzel-1")
     release.settle(3)
+    # The client would only dial a stale address once the node leads partitions again.
+    leads = lambda: any(partition["leader"] == 1 for partition in release.ask("topic", "describe", "orders")["partitions"])
+    assert until(True, leads, every_s=1), "node 1 doesn't lead again"
+    application.check()
 
 
-def test_an_update_without_hooks_goes_on_after_the_time_limit_of_each_pod(release):
-    hosts, old = release.hosts, [release.hosts.newest(f"ouzel-{index}") for index in range(3)]
-    hosts.down = {0}
-    assert until(("Running", False), lambda: old[0].reported) == ("Running", False)
-    release.apply("--no-hooks", podAnnotations={"update": "2"})
-    # The controller deletes the first pod only after the others are ready again.
-    assert not until(False, old[0].is_alive, within_s=240), "the update does not reach the first pod"
-    for pod in old[1:]:
-        assert "node 0 is down" in pod.stop_verdict and pod.stop_wait_s >= STOP_WAIT_S, (pod.stop_verdict, pod.stop_wait_s)
-    hosts.down = set()
+def test_nothing_else_may_stop_while_a_node_is_down(release, application):
+    eviction = release.kubernetes.write("eviction.json", {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "ouzel-2"}})
+    evict = lambda: release.kubectl("create", "--raw=/api/v1/namespaces/shop/pods/ouzel-2/eviction?dryRun=All", "-f", eviction, status=None)
+    assert until(True, lambda: "Success" in evict()), evict()
+    release.take_down(1)
+    assert until(True, lambda: "disruption budget" in evict()), evict()
+
+    before = release.containers()
+    output = release.apply(podAnnotations={"update": "1"}, status=1)
+    assert "node 1 is down" in output and release.containers() == before, output
+
+    release.kubectl("delete", "pod", "ouzel-2", "--wait=false")
+    release.helm("test", "ouzel", status=1)
+    assert release.nodes()[2]["live"] and release.containers() == before, "the preStop hook hasn't waited for node 1"
+    release.bring_up(1)
+    assert until(True, lambda: release.containers().get("ouzel-2") != before["ouzel-2"], every_s=1), "the preStop hook still waits"
     release.settle(3)
-    release.inside().go_on()
+    application.check(stall_s_max=None)
 
 
-def test_a_first_pod_without_its_volume_waits_for_the_others_after_a_stop_of_all_hosts(release):
-    hosts, first = release.hosts, release.hosts.newest("ouzel-0")
-    hosts.down = {0, 1, 2}
-    assert not until(False, lambda: any(hosts.newest(name).program for name in release.pod_ids())), "a node still runs"
-    shutil.rmtree(release.testbed.path("volumes", release.plane.all("persistentvolumeclaims")["data-ouzel-0"]["metadata"]["uid"]))
-    hosts.down = {1, 2}
-    assert until(True, lambda: "waiting to join" in install.contents(first.log)), install.contents(first.log)
-    hosts.down = set()
+def test_a_pod_that_has_lost_its_volume_copies_the_records_again(release, application):
+    release.delete_volume(1)
     release.settle(3)
-    release.inside().go_on()
+    application.check(stall_s_max=None)
+    application.check_topic()
 
 
-def test_the_token_and_the_records_survive_a_new_installation(release):
-    release.plane.helm("uninstall", release.name)
-    assert not until({}, release.pod_ids), "the pods stay"
-    release.apply("--wait", security={})
+def test_an_uninstall_is_prompt_and_a_new_install_has_the_records_and_passwords(release, application):
+    application.finish()
+    secrets = {name: release.secret(name) for name in ("ouzel-token", "ouzel-user-shop", "ouzel-ca")}
+    release.uninstall()
+    release.apply()
+    assert {name: release.secret(name) for name in secrets} == secrets
+    application.start()
+    application.check_topic()
+
+
+def test_a_restore_brings_everything_back_after_the_loss_of_all_volumes_and_secrets(release, application):
+    application.finish()
+    release.cli.execute("backup", "create")
+    old_cluster = release.ask("cluster", "status")["cluster_id"]
+    release.uninstall()
+    release.kubectl("delete", "persistentvolumeclaims", "--all")
+    release.kubectl("delete", "secrets", "ouzel-token", "ouzel-state")
+
+    output = release.apply(restore={"enabled": True}, security={"existingSecret": None}, status=1)
+    assert "need the token" in output and not release.pods(), output
+    release.apply(restore={"enabled": True})
     release.settle(3)
-    release.inside().go_on()
-    assert release.plane.all("secrets")["ouzel-token"] == release.token, "the Secret has changed"
-    release.plane.helm("uninstall", release.name)
+    assert release.ask("cluster", "status")["cluster_id"] != old_cluster
+    assert "manual" in release.cli.execute("user", "list")
+    application.start()
+    application.check_topic()
 
 
-def test_a_single_node_without_security_and_without_a_zone_grows_to_three(release):
-    release.hosts.has_zones = False
-    small = Release(release.hosts, "small-ouzel", {"replicas": 1, "shards": 1, "security": {"enabled": False}, "settings": VALUES["settings"]})
-    small.apply("--wait")
-    small.inside().begin()
-    small.apply("--wait", replicas=3)
-    small.settle(3)
-    small.inside().go_on()
-    assert all(node["copies"] >= 6 for node in small.nodes().values()), small.nodes()
+def test_a_first_pod_that_has_lost_its_volume_rejoins_instead_of_restoring_again(release, application):
+    cluster = release.ask("cluster", "status")["cluster_id"]
+    application.check()
+    for index in range(3):
+        release.take_down(index)
+    release.delete_volume(0)
+    log = lambda: release.kubectl("logs", "ouzel-0", "--container=restore", status=None)
+    assert until(True, lambda: "because it may have data" in log(), every_s=1), log()
 
-
-def test_pods_with_only_ipv6_form_a_secure_cluster_and_their_hooks_run(release):
-    release.hosts.use_network("fd99::/64")
-    six = Release(release.hosts, "six-ouzel", {"shards": 1, "settings": VALUES["settings"]})
-    six.apply("--wait")
-    six.inside().begin()
-    six.apply("--wait")
-    six.settle(3)
+    for index in (1, 2):
+        release.bring_up(index)
+    release.settle(3)
+    assert release.ask("cluster", "status")["cluster_id"] == cluster
+    application.check(stall_s_max=None)
+    application.check_topic()

@@ -12,7 +12,7 @@ STEPS = re.compile(r"```sh|^1\. |\| (Remedy|Steps|Action) \|", re.MULTILINE)
 # The pages and sections that this suite leaves out, each with the reason.
 EXEMPT = {
     "guides/deployment.md": "ci/tests/package installs a host",
-    "guides/kubernetes.md": "ci/tests/helm has the control plane",
+    "guides/kubernetes.md": "ci/tests/helm has a Kubernetes",
     "guides/console.md": "ci/tests/console has the browser",
     "guides/load-generator.md": "it describes a client",
     "guides/cluster.md, Try it on one host": "the command starts its own nodes; tools/cli/tests runs it",
