@@ -127,8 +127,8 @@ WAITING = [
     *(on_release(f"ecosystem-{name}", 240, f"ci/pytest ci/tests/ecosystem/{tests}") for name, tests in ECOSYSTEM.items()),
 ]
 STALLING = [
-    # A pod waits 15 s for a healthy cluster, in which each name must resolve within a second.
-    on_release("helm", 400, "ci/pytest ci/tests/helm", Load.STALLS),
+    # No planned step may stall its client for more than 5 s.
+    on_release("helm", 1300, "ci/pytest ci/tests/helm", Load.STALLS),
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3 --no-bucket"),

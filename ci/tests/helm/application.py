@@ -35,8 +35,9 @@ class Application(Program):
         client = [sys.executable, "-P", Path(__file__).with_name("client.py"), f"/proc/{self.pid}/root/etc/kafka-user"]
         self.command = self.kubernetes.words(*self.in_pod(*client))
         super().start()
-        # The first records wait for the logins and for the group to form.
-        self.check(stall_s_max=None)
+        # The first check returns once the group has formed, and the second covers the records that were sent meanwhile.
+        for _ in range(2):
+            self.check(stall_s_max=None)
 
     def ask_to_end(self):
         self.process.stdin.close()

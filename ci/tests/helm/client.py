@@ -43,8 +43,9 @@ def produce():
 
 def consume():
     consumer = Consumer({**config, "group.id": "billing", "auto.offset.reset": "earliest"})
-    consumer.subscribe(["orders"])
-    last = {}
+    last, may_rewind = {}, set()
+    # If an outage outlasts the session, any Kafka consumer starts again from its committed offsets.
+    consumer.subscribe(["orders"], on_lost=lambda _, partitions: may_rewind.update(one.partition for one in partitions))
     while not is_ending.is_set():
         record = consumer.poll(ROUND_S)
         if record is None or record.error():
@@ -54,9 +55,12 @@ def consume():
             continue
 
         number = int(record.value().decode().removeprefix(prefix))
-        if number != last.get(record.partition(), record.partition() - PARTITION_COUNT) + PARTITION_COUNT:
-            faults.append(f"record {number} follows {last.get(record.partition())}")
-        last[record.partition()] = number
+        partition = record.partition()
+        expected = last.get(partition, partition - PARTITION_COUNT) + PARTITION_COUNT
+        if number > expected or (number < expected and partition not in may_rewind):
+            faults.append(f"expected record {expected}, but got {number}")
+        last[partition] = number
+        may_rewind.discard(partition)
         consumed.setdefault(number, time.monotonic())
     consumer.close()
 

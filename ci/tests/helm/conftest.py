@@ -1,9 +1,9 @@
 """The Kubernetes that the tests of the chart share."""
 import pytest
 
-from harness import fixtures
+from harness import buckets, fixtures
 
-from .kubernetes import Kubernetes
+from .kubernetes import IPV4, Kubernetes
 
 # Stands in for the definition of the Prometheus Operator, and accepts all fields.
 SERVICE_MONITORS = {
@@ -19,3 +19,16 @@ def kubernetes(request, image_archive):
         started = testbed.start(Kubernetes(testbed, image_archive))
         started.create(SERVICE_MONITORS)
         yield started
+
+
+@pytest.fixture(scope="package")
+def add_bucket(request, kubernetes):
+    """A function that gives a release its own prefix in an S3 store, which the pods reach at the node's address."""
+    with fixtures.testbed_of(request) as testbed:
+        store = testbed.enter_context(buckets.SeaweedFs(testbed.mkdir("store")))
+        proxy = testbed.enter_context(kubernetes.on_node_network(lambda: buckets.FaultyProxy(store.endpoint, host=IPV4.node)))
+
+        def add(release):
+            release.kubectl("create", "secret", "generic", "bucket", f"--from-file=credentials={store.credentials}")
+            release.values["bucket"] = {"url": store.url + release.namespace, "endpoint": proxy.endpoint, "existingSecret": "bucket"}
+        yield add

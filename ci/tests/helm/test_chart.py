@@ -66,7 +66,9 @@ REFUSED = [
     ({"external": {"enabled": True, "hosts": ["a", "b"]}}, "3 pods need 3 hosts"),
     ({"external": OUTSIDE, "security": {"enabled": False}}, "set security.enabled=true"),
     ({"external": OUTSIDE, "settings": {"security.mode": "permissive"}}, "a permissive node lets everybody in"),
-    ({"restore": {"enabled": True}}, "restore: set bucket.url"),
+    ({"restore": {"enabled": True, "withoutUsers": True}}, "restore: set bucket.url"),
+    ({"restore": {"enabled": True}, "bucket": {"url": "s3://a/b"}}, "put the backup's token in a Secret"),
+    ({"users": {"shop": {"acls": [{"preset": "producer", "topics": "orders"}]}}}, "topics"),
     ({"users": {"Shop_App": {}}}, "Shop_App"),
     ({"users": {"shop": {"acl": []}}}, "acl"),
     ({"users": {"shop": {}}, "security": {"enabled": False}}, "nobody has to log in"),
@@ -97,7 +99,7 @@ def test_helm_3_and_4_render_the_chart_and_kubernetes_accepts_the_objects(kubern
         assert not missing, f"{missing} is not in {rendered}"
 
     file = Path(testbed.path("rendered.yaml"))
-    file.write_text(rendered.replace('namespace: "shop"', "namespace: default"))
+    file.write_text(re.sub('namespace: "?shop"?', "namespace: default", rendered))
     kubernetes.kubectl("apply", "--server-side", "--dry-run=server", "--validate=strict", "--filename", file)
     # These schemas are those of a newer Kubernetes than the API server.
     file.write_text("---\n".join(text for text in rendered.split("---\n")[1:] if "kind: ServiceMonitor" not in text))

@@ -6,7 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import buckets
 from harness.fixtures import FAILED
 from harness.results import until
 
@@ -27,11 +26,9 @@ VALUES = {
 
 
 @pytest.fixture(scope="module")
-def shared_release(module_testbed, kubernetes):
-    store = module_testbed.enter_context(buckets.SeaweedFs(module_testbed.mkdir("store")))
-    proxy = module_testbed.enter_context(kubernetes.on_node_network(lambda: buckets.FaultyProxy(store.endpoint, host=IPV4.node)))
-    release = Release(kubernetes, "shop", {**VALUES, "bucket": {"url": store.url, "endpoint": proxy.endpoint, "existingSecret": "bucket"}})
-    release.kubectl("create", "secret", "generic", "bucket", f"--from-file=credentials={store.credentials}")
+def shared_release(kubernetes, add_bucket):
+    release = Release(kubernetes, "shop", VALUES)
+    add_bucket(release)
     yield release
     release.helm("uninstall", "ouzel", "--ignore-not-found")
 
@@ -148,7 +145,9 @@ def test_users_and_topics_follow_the_values_without_a_restart(release, applicati
     ({"extraArgs": ["--no-such-flag"]}, "--no-such-flag"),
     ({"users": {"shop": {"acls": [{"preset": "consumer", "topic": "orders"}]}}}, "users.shop: acls[0]"),
     ({"users": {"shop": {"passwordSecret": "absent"}}}, "create the Secret absent"),
-], ids=["tag", "setting", "flag", "acl", "secret"])
+    ({"bucket": {"url": "s3://absent/ouzel"}}, "cannot use the bucket"),
+    ({"storage": {"className": "fast"}}, "cannot change its class"),
+], ids=["tag", "setting", "flag", "acl", "secret", "bucket", "class"])
 def test_a_mistake_is_rejected_before_any_pod_stops(release, mistake, error):
     before = release.containers()
     output = release.apply(**mistake, status=1)
@@ -279,6 +278,7 @@ def test_an_uninstall_is_prompt_and_a_new_install_has_the_records_and_passwords(
     secrets = {name: release.secret(name) for name in ("ouzel-token", "ouzel-user-shop", "ouzel-ca")}
     release.uninstall()
     release.apply()
+    release.settle(3)
     assert {name: release.secret(name) for name in secrets} == secrets
     application.start()
     application.check_topic()
@@ -286,18 +286,21 @@ def test_an_uninstall_is_prompt_and_a_new_install_has_the_records_and_passwords(
 
 def test_a_restore_brings_everything_back_after_the_loss_of_all_volumes_and_secrets(release, application):
     application.finish()
+    release.cli.execute("user", "create", "undeclared")
     release.cli.execute("backup", "create")
     old_cluster = release.ask("cluster", "status")["cluster_id"]
     release.uninstall()
     release.kubectl("delete", "persistentvolumeclaims", "--all")
     release.kubectl("delete", "secrets", "ouzel-token", "ouzel-state")
 
-    output = release.apply(restore={"enabled": True}, security={"existingSecret": None}, status=1)
-    assert "need the token" in output and not release.pods(), output
+    release.kubectl("create", "secret", "generic", "wrong", f"--from-literal=token=ouzel-token-1-{'A' * 43}")
+    for secret, error in ((None, "put the backup's token in a Secret"), ("wrong", "need the token")):
+        output = release.apply(restore={"enabled": True}, security={"existingSecret": secret}, status=1)
+        assert error in output and not release.pods() and "ouzel-token" not in release.all("secrets"), output
     release.apply(restore={"enabled": True})
     release.settle(3)
     assert release.ask("cluster", "status")["cluster_id"] != old_cluster
-    assert "manual" in release.cli.execute("user", "list")
+    assert "undeclared" in release.cli.execute("user", "list")
     application.start()
     application.check_topic()
 
@@ -309,7 +312,8 @@ def test_a_first_pod_that_has_lost_its_volume_rejoins_instead_of_restoring_again
         release.take_down(index)
     release.delete_volume(0)
     log = lambda: release.kubectl("logs", "ouzel-0", "--container=restore", status=None)
-    assert until(True, lambda: "because it may have data" in log(), every_s=1), log()
+    assert until(True, lambda: "because they may have data" in log(), every_s=1), log()
+    assert not until(True, lambda: "restoring" in log(), within_s=6, every_s=1), log()
 
     for index in (1, 2):
         release.bring_up(index)

@@ -35,6 +35,7 @@ def test_an_upgrade_corrects_a_first_install_in_which_no_pod_could_start(kuberne
     release = Release(kubernetes, "greedy", {"shards": 1, "updates": {"stopWaitSeconds": 5}})
     release.apply("--timeout=15s", resources={"requests": {"cpu": 1000}}, status=1)
     assert [pod["status"]["phase"] for pod in release.pods().values()] == ["Pending"] * 3
+    assert "can only be removed from a running cluster" in release.apply(replicas=1, status=1)
     release.apply()
     release.settle(3)
     release.cli.begin()
@@ -46,6 +47,30 @@ def test_an_upgrade_corrects_a_first_install_in_which_no_pod_could_start(kuberne
     release.bring_up(1)
     release.settle(3)
     release.cli.go_on()
+    release.uninstall()
+
+
+def test_a_single_node_keeps_its_users_right_through_failed_upgrades_and_a_restore(kubernetes, add_bucket):
+    release = Release(kubernetes, "single", {"replicas": 1, "shards": 1, "users": {"shop": {}, "old": {}}, "topics": {"orders": {"partitions": 1}}})
+    add_bucket(release)
+    release.apply()
+    password = release.secret("ouzel-user-shop")["password"]
+    backup = int(re.search(r"created backup (\d+)", release.cli.execute("backup", "create"))[1])
+    release.apply("--force-replace", "--server-side=false", users={"old": None})
+
+    # Without waiting for the pod, Helm starts the provisioning Job, which then waits for the node with the wrong values.
+    release.apply("--wait=hookOnly", "--timeout=20s", "--server-side=false", resources={"requests": {"cpu": 1000}},
+                  topics={"orders": {"partitions": 60}}, status=1)
+    assert until("Pending", lambda: release.pods().get("ouzel-0", {}).get("status", {}).get("phase"), every_s=1) == "Pending"
+    release.helm("rollback", "ouzel", 2, "--wait")
+    assert len(release.ask("topic", "describe", "orders")["partitions"]) == 1
+
+    release.uninstall()
+    release.kubectl("delete", "persistentvolumeclaims", "--all")
+    output = release.apply(restore={"enabled": True, "backup": backup})
+    assert "deleted user old" in output, output
+    assert {user["user"] for user in release.ask("user", "list")["users"]} == {"admin", "shop"}
+    assert release.secret("ouzel-user-shop")["password"] == password
     release.uninstall()
 
 

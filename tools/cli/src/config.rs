@@ -140,15 +140,20 @@ impl EffectiveSettings {
 
     fn set(&mut self, key: &str, text: String, layer: Layer, source: String) -> Result<()> {
         if Setting::find(key).is_none() {
-            // Some keys of security look like those of Kafka's that are not needed, so a typo in them comes first.
-            let of_security = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
-            let typo = Some(nearest::suggestion(key, of_security)).filter(|near| !near.is_empty());
-            let near = typo.or_else(|| nearest::of_kafka(key)).unwrap_or_else(|| nearest::suggestion(key, keys()));
+            let near = hint_for_unknown(key);
             bail!("unknown configuration key `{key}` from {source}{near} (see `ouzel config --explain`)");
         }
         let place = format!("`{key}` from {source}");
         self.try_set(key, text, layer, source).map_err(|why| anyhow!("{place}: {why}; see `ouzel config --explain`"))
     }
+}
+
+/// Returns the end of a sentence that suggests what to write instead of an unknown key. It may be empty.
+pub(crate) fn hint_for_unknown(key: &str) -> String {
+    // Some keys of security look like those of Kafka's that are not needed, so a typo in them comes first.
+    let of_security = SETTINGS.iter().filter(|setting| setting.is_of_security()).map(|setting| setting.key);
+    let typo = Some(nearest::suggestion(key, of_security)).filter(|near| !near.is_empty());
+    typo.or_else(|| nearest::of_kafka(key)).unwrap_or_else(|| nearest::suggestion(key, keys()))
 }
 
 fn keys() -> impl Iterator<Item = &'static str> {

@@ -87,7 +87,7 @@ fn run(cli: Cli) -> anyhow::Result<()> {
     let is_server = matches!(cli.command, Command::Serve(_));
     logging::install(cli.global.log_level.as_deref(), cli.global.log_format, is_server)?;
     // The commands that read the settings of a broker refuse such a variable.
-    if !matches!(cli.command, Command::Serve(_) | Command::Config(_) | Command::Doctor(_)) {
+    if !matches!(cli.command, Command::Serve(_) | Command::Config(_) | Command::Doctor(_) | Command::Kubernetes(_)) {
         config::unknown_variables(std::env::vars_os()).iter().for_each(|warning| tracing::warn!("{warning}"));
     }
     match cli.command {

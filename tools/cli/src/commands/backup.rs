@@ -39,6 +39,7 @@ fn restore(args: &RestoreArgs, json: bool) -> Result<()> {
         token_file: login.token_file.as_deref(),
         accept_loss: args.accept_loss,
         options: &args.options,
+        is_manual: true,
     };
     restore.run(&source, json)
 }

@@ -113,6 +113,16 @@ pub(crate) fn needs_nocow(data_dir: &Path) -> bool {
     btrfs.is_some_and(|btrfs| btrfs.needs_nocow())
 }
 
+/// Fails if the node has a bucket that rejects any kind of request.
+pub(crate) fn check_bucket(config: &BrokerConfig) -> Result<()> {
+    match bucket::look(&config.remote) {
+        Some(Finding { state: State::Failing | State::Blocking, seen, remedy, .. }) => {
+            bail!("cannot use the bucket: {seen}; {}", remedy.unwrap_or_default())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Fails if `/etc/fstab` puts the data directory on a file system that is not mounted.
 pub(crate) fn check_mounted(data_dir: &Path) -> Result<()> {
     match mount::look_for_missing(&DataDir::find(data_dir).resolved()) {

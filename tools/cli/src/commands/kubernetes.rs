@@ -3,14 +3,16 @@
 //! `tools/helm/ouzel` is its only caller.
 
 mod declarations;
+mod dns;
 mod pre_stop;
 mod provision;
 mod restore;
 mod secrets;
+mod shrink;
 mod state;
 mod users;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -18,10 +20,11 @@ use clap::Subcommand;
 use self::declarations::Declarations;
 use self::pre_stop::PreStopArgs;
 use self::restore::RestoreArgs;
+use self::shrink::ShrinkHookArgs;
+use crate::commands::doctor::check_bucket;
 use crate::commands::serve::ServeArgs;
 use crate::config::EffectiveSettings;
 use crate::connect::block_on;
-use crate::output::print_line;
 
 /// `ouzel kubernetes ...`.
 #[derive(Debug, Subcommand)]
@@ -31,6 +34,9 @@ pub(crate) enum KubernetesCommand {
     Check {
         /// JSON file with the chart's values
         declarations: PathBuf,
+        /// Also try the bucket
+        #[arg(long)]
+        bucket: bool,
         #[command(flatten)]
         serve: Box<ServeArgs>,
     },
@@ -43,6 +49,9 @@ pub(crate) enum KubernetesCommand {
     /// Restore the first pod from the bucket, unless the cluster already has data
     #[command(after_help = "Example:\n  ouzel kubernetes restore --backup 4")]
     Restore(Box<RestoreArgs>),
+    /// Remove the nodes whose pods are about to be deleted
+    #[command(after_help = "Example:\n  ouzel kubernetes shrink --from-id 3 --service ouzel-3 --admin ouzel-0,ouzel-1")]
+    Shrink(Box<ShrinkHookArgs>),
     /// Wait until this pod can stop without taking partitions offline
     #[command(after_help = "Example:\n  ouzel kubernetes pre-stop --wait 300 --service ouzel-nodes.shop.svc")]
     PreStop(PreStopArgs),
@@ -50,16 +59,22 @@ pub(crate) enum KubernetesCommand {
 
 pub(crate) fn run(command: &KubernetesCommand) -> Result<()> {
     match command {
-        KubernetesCommand::Check { declarations, serve } => {
-            let effective = EffectiveSettings::load(&serve.settings, std::env::vars_os())?;
-            if let Some(exposure) = effective.exposure(&effective.broker_config()?) {
-                return Err(exposure.into());
-            }
-            Declarations::read(declarations)?;
-            print_line("the values are valid")
-        }
+        KubernetesCommand::Check { declarations, bucket, serve } => check(declarations, *bucket, serve),
         KubernetesCommand::Provision { declarations } => block_on(provision::run(&Declarations::read(declarations)?)),
         KubernetesCommand::Restore(args) => restore::run(args),
+        KubernetesCommand::Shrink(args) => shrink::run(args),
         KubernetesCommand::PreStop(args) => block_on(pre_stop::run(args)),
     }
+}
+
+fn check(declarations: &Path, tries_bucket: bool, serve: &ServeArgs) -> Result<()> {
+    // This comes first, because its errors name the chart's values rather than environment variables.
+    Declarations::read(declarations)?;
+
+    let effective = EffectiveSettings::load(&serve.settings, std::env::vars_os())?;
+    let config = effective.broker_config()?;
+    if let Some(exposure) = effective.exposure(&config) {
+        return Err(exposure.into());
+    }
+    if tries_bucket { check_bucket(&config) } else { Ok(()) }
 }

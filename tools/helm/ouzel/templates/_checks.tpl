@@ -15,6 +15,11 @@
 {{- if and (not .Values.bucket.url) (values .Values.bucket | compact) -}}
   {{- fail "bucket: the nodes would make no backups; set bucket.url, such as s3://BUCKET/PREFIX" -}}
 {{- end -}}
+{{- range lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ouzel.name" .) | dig "spec" "volumeClaimTemplates" list -}}
+  {{- if ne (get .spec "storageClassName") $.Values.storage.className -}}
+    {{- fail "storage.className: a volume cannot change its class; if this cluster has never worked, uninstall it, delete its PersistentVolumeClaims and install it again" -}}
+  {{- end -}}
+{{- end -}}
 {{- if and .Values.restore.enabled (not .Values.bucket.url) -}}
   {{- fail "restore: set bucket.url to the bucket that has the backups" -}}
 {{- end -}}

@@ -13,7 +13,7 @@
 {{- $release := dict
   "name" (include "ouzel.name" .)
   "service" (include "ouzel.service" .)
-  "founderCount" (min 3 .Values.replicas)
+  "replicas" (int .Values.replicas)
   "hasOwnCertificate" (hasKey .Values.settings "tls.cert.file")
 -}}
 {{- $users := include "ouzel.users" . | fromYaml -}}

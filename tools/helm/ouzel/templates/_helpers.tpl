@@ -61,6 +61,14 @@ labels:
 {{ contains ":" $host | ternary (print "[" $host "]") $host }}:{{ $port }}
 {{- end }}
 
+{{/* The annotations of a Secret that Helm creates once, and then leaves alone even in a rollback or an uninstall. */}}
+{{- define "ouzel.createOnce" -}}
+helm.sh/hook: pre-install,pre-upgrade
+helm.sh/hook-weight: "-1"
+# The default policy would delete a Secret of this name first.
+helm.sh/hook-delete-policy: hook-failed
+{{- end }}
+
 {{- define "ouzel.tokenSecret" -}}
 {{- .Values.security.existingSecret | default (print (include "ouzel.name" .) "-token") -}}
 {{- end }}
@@ -95,6 +103,13 @@ securityContext:
 helm.sh/hook: {{ first . }}
 helm.sh/hook-weight: {{ last . | quote }}
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* The start of a Job's pod spec. Takes the same arguments as `ouzel.pod`. */}}
+{{- define "ouzel.hookPod" -}}
+{{ include "ouzel.pod" . }}
+restartPolicy: Never
+terminationGracePeriodSeconds: 1
 {{- end }}
 
 {{- define "ouzel.hookLabels" -}}

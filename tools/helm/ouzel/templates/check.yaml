@@ -1,6 +1,13 @@
 {{- $settingVolumes := include "ouzel.settingVolumes" . | fromYaml }}
-{{- $commands := dict "check" (concat (list "ouzel" "kubernetes" "check" "/etc/ouzel-declarations/values.json") .Values.extraArgs) }}
-{{- if .Values.restore.enabled }}
+{{- $name := include "ouzel.name" . }}
+{{- $check := list "ouzel" "kubernetes" "check" "/etc/ouzel-declarations/values.json" }}
+{{- /* The bucket is only tried when its values change, so that an outage of the store doesn't block other upgrades. */}}
+{{- $oldBucket := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" "checksum/bucket" "" }}
+{{- if and .Values.bucket.url (ne $oldBucket (toJson .Values.bucket | sha256sum)) }}
+{{- $check = append $check "--bucket" }}
+{{- end }}
+{{- $commands := dict "check" (concat $check .Values.extraArgs) }}
+{{- if and .Values.restore.enabled (not (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (print "data-" $name "-0"))) }}
 {{- $restore := include "ouzel.restoreCommand" . | fromYamlArray }}
 {{- $_ := set $commands "restore" (append $restore (print "--check=" (include "ouzel.service" .))) }}
 {{- end }}
@@ -22,15 +29,14 @@ spec:
       annotations:
         ouzel/declarations: {{ include "ouzel.declarations" . | quote }}
     spec:
-      {{- include "ouzel.pod" (list . .Values.seccompProfile) | nindent 6 }}
+      {{- include "ouzel.hookPod" (list . .Values.seccompProfile) | nindent 6 }}
       automountServiceAccountToken: false
-      {{- if and .Values.restore.enabled .Values.serviceAccountName }}
+      {{- if and .Values.bucket.url .Values.serviceAccountName }}
       serviceAccountName: {{ quote .Values.serviceAccountName }}
       {{- end }}
-      restartPolicy: Never
       containers:
-        {{- range $name, $command := $commands }}
-        - name: {{ $name }}
+        {{- range $container, $command := $commands }}
+        - name: {{ $container }}
           {{- include "ouzel.container" $ | nindent 10 }}
           command: {{ toJson $command }}
           resources:

@@ -11,7 +11,8 @@
 {{- range until $replicas }}
 {{- $staying = append $staying (include "ouzel.host" (list $ .)) }}
 {{- end }}
-{{- $_ := set $shrink "command" (list "ouzel" "cluster" "shrink" (print "--from-id=" $replicas) (print "--admin=" (join "," $staying))) }}
+{{- $leaving := list (print "--from-id=" $replicas) (print "--service=" (include "ouzel.host" (list . $replicas)) ".") }}
+{{- $_ := set $shrink "command" (concat (list "ouzel" "kubernetes" "shrink" (print "--admin=" (join "," $staying))) $leaving) }}
 
 {{- /* If the last rollout is stuck or no pod is ready, the cluster cannot become healthy without this upgrade. */}}
 {{- $status := get $set "status" | default dict }}
@@ -37,9 +38,8 @@ spec:
     metadata:
       {{- include "ouzel.hookLabels" $ | nindent 6 }}
     spec:
-      {{- include "ouzel.pod" (list $ "") | nindent 6 }}
+      {{- include "ouzel.hookPod" (list $ "") | nindent 6 }}
       automountServiceAccountToken: false
-      restartPolicy: Never
       containers:
         - name: {{ $hook.name }}
           {{- include "ouzel.container" $ | nindent 10 }}

@@ -7,17 +7,25 @@
 {{- $published = append $published (print "-user-" $key) }}
 {{- end }}
 {{- end }}
-# The Job below fills these Secrets. Creating them here means that it needs no access to any others.
+{{- /* An upgrade revokes the account of an earlier Job that may still be waiting for the cluster with outdated values. */}}
+{{- $account := print "-provision-" (include "ouzel.declarations" . | sha256sum | trunc 8) }}
+{{- if not (lookup "v1" "Secret" .Release.Namespace (print $name "-state")) }}
+# This has the generated passwords and describes what is on the volumes, so it must last as long as they do.
 apiVersion: v1
 kind: Secret
 metadata:
   {{- include "ouzel.metadata" (list . "-state") | nindent 2 }}
   annotations:
-    # It has the generated passwords, and describes what is on the volumes, so it stays with them.
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Delete=false
+    {{- /* A list is only empty like this if Helm isn't connected to the cluster, as under Argo CD. */}}
+    {{- if lookup "v1" "ServiceAccount" .Release.Namespace "" }}
+    {{- include "ouzel.createOnce" . | nindent 4 }}
+    {{- else }}
+    argocd.argoproj.io/sync-options: Delete=false,Replace=false
+    {{- end }}
+{{- end }}
 {{- range $published }}
 ---
+# The Job fills this in. Creating it here means that the Job needs no access to any other Secrets.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -27,7 +35,7 @@ metadata:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "ouzel.metadata" (list . "-provision") | nindent 2 }}
+  {{- include "ouzel.metadata" (list . $account) | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -48,7 +56,7 @@ metadata:
   {{- include "ouzel.metadata" (list . "-provision") | nindent 2 }}
 roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-provision }
 subjects:
-  - { kind: ServiceAccount, name: {{ $name }}-provision, namespace: {{ quote .Release.Namespace }} }
+  - { kind: ServiceAccount, name: {{ $name }}{{ $account }}, namespace: {{ quote .Release.Namespace }} }
 ---
 # Applies the declared settings, topics and users to the running cluster.
 apiVersion: batch/v1
@@ -66,9 +74,8 @@ spec:
       annotations:
         ouzel/declarations: {{ include "ouzel.declarations" . | quote }}
     spec:
-      {{- include "ouzel.pod" (list . "") | nindent 6 }}
-      serviceAccountName: {{ $name }}-provision
-      restartPolicy: Never
+      {{- include "ouzel.hookPod" (list . "") | nindent 6 }}
+      serviceAccountName: {{ $name }}{{ $account }}
       containers:
         - name: provision
           {{- include "ouzel.container" . | nindent 10 }}

@@ -10,6 +10,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "ouzel.metadata" (list . "") | nindent 2 }}
+  annotations:
+    checksum/bucket: {{ toJson .Values.bucket | sha256sum | quote }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ int .Values.replicas }}

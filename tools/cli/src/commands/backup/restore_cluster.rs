@@ -28,6 +28,8 @@ pub(crate) struct ClusterRestore<'a> {
     pub(crate) token_file: Option<&'a Path>,
     pub(crate) accept_loss: bool,
     pub(crate) options: &'a RestoreOptions,
+    /// Whether a person starts the nodes afterwards, and needs to be told how.
+    pub(crate) is_manual: bool,
 }
 
 impl ClusterRestore<'_> {
@@ -159,13 +161,16 @@ impl ClusterRestore<'_> {
             lines.push("the tiered records were not read; `ouzel backup verify` checks them for damage".to_owned());
         }
 
+        lines.push(format!("recovered: this is the only node of the new cluster {}", restored.cluster_id));
+        if !self.is_manual {
+            return lines.join("\n");
+        }
+
         let token = if header.token.is_some() { " and a token" } else { "" };
         lines.push(format!(
-            "recovered: this is the only node of the new cluster {}\n\
-             start it with the bucket{token}: {}\n\
+            "start it with the bucket{token}: {}\n\
              for a drill, or to suspend retention, add --set remote.storage.read.only=true\n\
              to add more nodes, list this one first in --join, and start the others with empty data directories",
-            restored.cluster_id,
             self.serve_flags(source, restore.node),
         ));
         if header.token.is_some() && self.token_file.is_some() {

@@ -63,6 +63,7 @@ fn restore(url: &str, args: &RecoverArgs, json: bool) -> Result<()> {
         token_file: token_file.as_deref(),
         accept_loss: args.accept_loss,
         options,
+        is_manual: true,
     };
     restore.run(&Source::at(url, bucket.clone(), *cluster)?.retrying(options, json), json)
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Parser;
 use ouzel_broker_core::TopicConfig;
 use ouzel_broker_core::metadata::internal::is_internal;
-use ouzel_protocol::access::{ADMIN_USER, AclBinding, QuotaKey, TOKEN_USER, WILDCARD};
+use ouzel_protocol::access::{ADMIN_USER, AclBinding, QuotaKey, TOKEN_USER, USER_PREFIX, WILDCARD};
 use ouzel_protocol::check_topic_name;
 use ouzel_security::Secret;
 use serde::{Deserialize, Deserializer};
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::commands::acl::{AclArgs, bindings};
 use crate::commands::quota::parse_rate;
-use crate::config::{Scope, Setting};
+use crate::config::{Scope, Setting, hint_for_unknown};
 use crate::login::parse_user;
 
 /// The validated declarations of a release.
@@ -35,8 +35,8 @@ pub(super) struct Release {
     pub(super) name: String,
     /// The host of the bootstrap Service.
     pub(super) service: String,
-    /// The number of nodes that must have joined before topics are created.
-    pub(super) founder_count: usize,
+    /// The number of nodes.
+    pub(super) replicas: usize,
     /// Whether the nodes have certificates from a CA other than that of the token.
     pub(super) has_own_certificate: bool,
 }
@@ -119,9 +119,12 @@ impl Declarations {
 
     fn of_values(values: Values) -> Result<Self> {
         let Values { release, password_dir, mut settings, topics, users } = values;
+        if let Some(key) = settings.keys().find(|key| Setting::find(key).is_none()) {
+            bail!("settings: unknown key `{key}`{}", hint_for_unknown(key));
+        }
         settings.retain(|key, _| Setting::find(key).is_some_and(|setting| setting.scope != Scope::Node));
         for (name, topic) in &topics {
-            check_topic(name, topic).with_context(|| format!("topics.{name}"))?;
+            check_topic(name, topic, release.replicas).with_context(|| format!("topics.{name}"))?;
         }
 
         let mut declared = Self { release, settings, topics, users: Vec::new() };
@@ -134,9 +137,17 @@ impl Declarations {
     }
 }
 
-fn check_topic(name: &str, topic: &Topic) -> Result<()> {
+fn check_topic(name: &str, topic: &Topic, node_count: usize) -> Result<()> {
     check_topic_name(name)?;
     ensure!(!is_internal(name), "this is an internal topic, which cannot be declared");
+    if let Some(factor) = topic.replication_factor {
+        // An even factor keeps one more replica, because writes are committed by a majority.
+        let needed = usize::from(factor | 1);
+        ensure!(
+            needed <= node_count,
+            "a replicationFactor of {factor} needs {needed} nodes, but `replicas` is {node_count}"
+        );
+    }
     TopicConfig::from_entries(topic.config.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
     Ok(())
 }
@@ -149,17 +160,16 @@ impl UserValues {
         }
 
         let password_secret = self.password_secret.as_ref().filter(|secret| !secret.is_empty());
-        let password = match (password_secret, self.password.unwrap_or(name != WILDCARD)) {
-            (_, true) if name == WILDCARD => return Err(anyhow!("'*' stands for all users, so it has no password")),
-            (Some(_), false) => return Err(anyhow!("a user without a password cannot have a passwordSecret")),
-            (Some(secret), true) => {
-                Password::Given(Secret::read(&password_dir.join(key)).with_context(|| {
+        let password =
+            match (password_secret, self.password.unwrap_or(name != WILDCARD)) {
+                (_, true) if name == WILDCARD => bail!("'*' stands for all users, so it has no password"),
+                (Some(_), false) => bail!("a user without a password cannot have a passwordSecret"),
+                (Some(secret), true) => Password::Given(Secret::read(&password_dir.join(key)).with_context(|| {
                     format!("create the Secret {secret} with the key `password` before you run Helm")
-                })?)
-            }
-            (None, true) => Password::Generated,
-            (None, false) => Password::None,
-        };
+                })?),
+                (None, true) => Password::Generated,
+                (None, false) => Password::None,
+            };
 
         let mut acls = BTreeSet::new();
         for (index, flags) in self.acls.iter().enumerate() {
@@ -178,11 +188,13 @@ impl UserValues {
 }
 
 fn parse_acl(user: &str, flags: &BTreeMap<String, Value>) -> Result<Vec<AclBinding>> {
-    let mut words = vec![format!("--user={user}")];
+    let mut words = vec![format!("--user={USER_PREFIX}{user}")];
     for (key, value) in flags {
         let flag = kebab_case(key);
         match value {
             Value::Bool(is_set) => words.extend(is_set.then(|| format!("--{flag}"))),
+            // Leaving out a flag such as --host would widen the ACL.
+            Value::Array(values) if values.is_empty() => bail!("`{key}` is an empty list; fill it or remove it"),
             Value::Array(values) => words.extend(values.iter().map(|value| format!("--{flag}={}", text_of(value)))),
             value => words.push(format!("--{flag}={}", text_of(value))),
         }
@@ -224,7 +236,7 @@ mod tests {
     use super::*;
 
     fn declare(key: &str, value: Value) -> Result<Declarations> {
-        let release = json!({ "name": "ouzel", "service": "ouzel", "founderCount": 3, "hasOwnCertificate": false });
+        let release = json!({ "name": "ouzel", "service": "ouzel", "replicas": 3, "hasOwnCertificate": false });
         let mut values =
             json!({ "release": release, "passwordDir": "/missing", "settings": {}, "topics": {}, "users": {} });
         values[key] = value;
@@ -261,6 +273,7 @@ mod tests {
     fn a_mistake_names_its_value() {
         let acl = |acl| json!({ "shop": { "acls": [acl] } });
         for (key, value, expected) in [
+            ("settings", json!({ "num.partitons": 1 }), "did you mean `num.partitions`"),
             ("users", json!({ "admin": {} }), "users.admin: admin is a built-in superuser"),
             ("users", json!({ "a": { "name": "User:b" }, "b": {} }), "users.b: the user b is declared twice"),
             ("users", json!({ "all": { "name": "*", "password": true } }), "it has no password"),
@@ -270,6 +283,8 @@ mod tests {
             ("users", acl(json!({ "preset": "consumer", "topic": "orders" })), "a consumer needs --group"),
             ("users", acl(json!({ "preset": "producer", "topics": "orders" })), "unexpected argument '--topics'"),
             ("users", acl(json!({ "operation": "all", "topic": "a", "user": "eve" })), "users.shop: acls[0]"),
+            ("users", acl(json!({ "operation": "all", "topic": "a", "host": [] })), "`host` is an empty list"),
+            ("topics", json!({ "orders": { "replicationFactor": 4 } }), "needs 5 nodes, but `replicas` is 3"),
             ("topics", json!({ "a b": {} }), "topics.a b"),
             ("topics", json!({ "__consumer_offsets": {} }), "internal topic"),
             ("topics", json!({ "orders": { "config": { "retention.mss": 1 } } }), "retention.mss"),

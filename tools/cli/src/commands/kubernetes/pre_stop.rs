@@ -8,14 +8,13 @@ use clap::Args;
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use ouzel_admin_api::{ClusterHealth, ClusterStatus};
 
+use super::dns;
 use crate::connect::parse;
 use crate::login::LoginArgs;
 use crate::output::print_line;
 use crate::target::LOCAL_ADMIN;
 
 const POLL: Duration = Duration::from_millis(500);
-/// A name that resolves whenever the cluster's DNS works.
-const API_SERVICE: &str = "kubernetes.default.svc";
 
 /// `ouzel kubernetes pre-stop`.
 #[derive(Debug, Args)]
@@ -42,7 +41,7 @@ pub(super) async fn run(args: &PreStopArgs) -> Result<()> {
             Ok(health) => health.verdict,
             Err(error) => error.to_string(),
         };
-        if is_deleted(&args.service).await {
+        if dns::is_missing(&args.service).await {
             return print_line("the release is being uninstalled");
         }
 
@@ -57,14 +56,4 @@ pub(super) async fn run(args: &PreStopArgs) -> Result<()> {
 
 async fn health(http: &mut Http) -> Result<ClusterHealth> {
     Ok(parse::<ClusterStatus>(&http.get(CLUSTER_PATH).await?)?.health)
-}
-
-/// Returns whether a Service is gone. The resolver's errors don't distinguish a missing name from a DNS outage, so the
-/// lookup must fail both before and after one that succeeds.
-async fn is_deleted(service: &str) -> bool {
-    !resolves(service).await && resolves(API_SERVICE).await && !resolves(service).await
-}
-
-async fn resolves(host: &str) -> bool {
-    tokio::net::lookup_host((host, 0)).await.is_ok()
 }

@@ -1,7 +1,8 @@
 //! The Job that brings a running cluster in line with the declared settings, topics and users. It never deletes a topic.
 //!
 //! Every step is idempotent, so after a failure that may pass, such as a node that is restarting, it simply starts over.
-//! Helm's timeout limits how long anyone waits for it, and an uninstall ends it by deleting its service account.
+//! Helm's timeout limits how long anyone waits for it, and the next upgrade or an uninstall ends it by revoking its
+//! service account, so it cannot apply outdated values later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,6 +23,8 @@ use crate::output::{print_line, print_note};
 use crate::target::{ADMIN_PORT, KAFKA_PORT, with_port};
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The number of pods that bootstrap a cluster together.
+const FOUNDER_COUNT_MAX: usize = 3;
 
 /// The error of a cluster that is still forming.
 #[derive(Debug, thiserror::Error)]
@@ -59,25 +62,25 @@ async fn provision(declared: &Declarations, secrets: &Secrets) -> Result<()> {
     let login = LoginArgs::of_environment();
     let admin = connect(declared, login.security()?).await?;
 
-    let keyring = login.keyring()?;
-    if let Some(keyring) = &keyring {
-        state.update_ca(keyring);
-    }
-    state.claim(declared);
-    state.save(secrets, &state_secret).await?;
-
     // Users come first, so that a rejected topic cannot keep a removed user's access open.
-    if let Some(keyring) = &keyring {
+    if let Some(keyring) = &login.keyring()? {
+        state.update_ca(keyring);
+        state.claim_users(declared, &admin.cluster_id().await?);
+        state.save(secrets, &state_secret).await?;
         UserProvisioner { declared, state: &state, admin: &admin, secrets, keyring }.run().await?;
+        state.settle_users(declared);
     }
+
+    state.claim_settings(declared);
+    state.save(secrets, &state_secret).await?;
     apply_settings(&admin, &declared.settings, &state.settings).await.context("settings")?;
     for (name, topic) in &declared.topics {
         apply_topic(&admin, name, topic, &state).await.with_context(|| format!("topics.{name}"))?;
     }
 
-    state.settle(declared);
+    state.settle_settings(declared);
     state.save(secrets, &state_secret).await?;
-    print_line("the cluster matches the values")
+    print_line("applied the values")
 }
 
 /// Connects once the first nodes have joined, because a topic needs them for its replicas.
@@ -85,7 +88,7 @@ async fn connect(declared: &Declarations, security: ClientSecurity) -> Result<Ad
     let service = &declared.release.service;
     let body = Http::new(&with_port(service, ADMIN_PORT)).with_security(&security).get(CLUSTER_PATH).await?;
     let node_count = parse::<ClusterStatus>(&body)?.nodes.len();
-    if node_count < declared.release.founder_count {
+    if node_count < declared.release.replicas.min(FOUNDER_COUNT_MAX) {
         return Err(TooFewNodes(node_count).into());
     }
     Ok(Client::connect(with_port(service, KAFKA_PORT), client_config(security)).await?.admin())
@@ -108,8 +111,8 @@ async fn apply_settings(admin: &Admin, declared: &BTreeMap<String, String>, mana
 
     admin.alter_cluster(&changes).await?;
     for setting in admin.cluster_settings().await? {
-        if before.iter().any(|old| old.key == setting.key && old.value != setting.value) {
-            print_line(&format!("set {} to {}", setting.key, setting.value))?;
+        if let Some(old) = before.iter().find(|old| old.key == setting.key && old.value != setting.value) {
+            print_line(&format!("changed {} from {} to {}", setting.key, old.value, setting.value))?;
         }
     }
     Ok(())
@@ -153,7 +156,13 @@ async fn alter_topic(admin: &Admin, name: &str, topic: &Topic, state: &State) ->
     let configs =
         Vec::from_iter(state.topic_settings[name].iter().map(|key| (key.clone(), topic.config.get(key).cloned())));
     if !configs.is_empty() {
+        let before = admin.describe_topic(name).await?.configs;
         admin.alter_topic(name, TopicChange::default().configs(configs)).await?;
+        for (key, value, _) in admin.describe_topic(name).await?.configs {
+            if let Some((_, old, _)) = before.iter().find(|(old_key, old, _)| *old_key == key && *old != value) {
+                print_line(&format!("changed {key} of topic {name} from {old} to {value}"))?;
+            }
+        }
     }
 
     // Setting the factor also discards a manual assignment, so it is not repeated.

@@ -24,13 +24,13 @@ use crate::config::args::SettingArgs;
 use crate::connect::block_on;
 use crate::login::LoginArgs;
 use crate::output::{print_line, print_note};
-use crate::progress::Progress;
 use crate::target::ADMIN_PORT;
 use crate::units::parse_cluster_id;
 
 /// The port on which a pod listens to confirm that its volume is empty.
 const EMPTY_PORT: u16 = 9190;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(500);
 
 /// `ouzel kubernetes restore`. It takes the node's settings from the environment.
 #[derive(Debug, Args)]
@@ -72,6 +72,7 @@ fn restore_or_check(args: &RestoreArgs) -> Result<()> {
         token_file: token_file.as_deref(),
         accept_loss: args.accept_loss,
         options: &args.options,
+        is_manual: false,
     };
 
     if let Some(service) = &args.check {
@@ -103,19 +104,19 @@ async fn needs_restore(config: &BrokerConfig, founders: &[&str]) -> Result<bool>
     std::thread::spawn(move || listener.incoming().for_each(drop));
 
     let others = Vec::from_iter(founders.iter().filter(|host| **host != founders[index]));
-    let mut progress = Progress::new(false);
+    match index {
+        0 => print_line("waiting for the other pods to start, because they may have data")?,
+        _ => print_line("waiting for the restore in the first pod")?,
+    }
+
     loop {
         if join_all(others.iter().map(|host| accepts(host, ADMIN_PORT))).await.contains(&true) {
             return Ok(false);
         }
-
-        if index > 0 {
-            progress.pause(format!("waiting for the restore in {}", founders[0])).await;
-            continue;
+        if index == 0 && !join_all(others.iter().map(|host| accepts(host, EMPTY_PORT))).await.contains(&false) {
+            return Ok(true);
         }
-        let are_empty = join_all(others.iter().map(|host| accepts(host, EMPTY_PORT))).await;
-        let Some(silent) = are_empty.iter().position(|is_empty| !is_empty) else { return Ok(true) };
-        progress.pause(format!("waiting for {} to start, because it may have data", others[silent])).await;
+        tokio::time::sleep(POLL).await;
     }
 }
 

@@ -10,12 +10,13 @@ use ouzel_security::server::ca;
 use ouzel_security::{Keyring, Secret, Token, pem};
 use serde::{Deserialize, Serialize};
 
-use super::declarations::Declarations;
+use super::declarations::{Declarations, Password};
 use super::secrets::Secrets;
 
 const KEY: &str = "state.json";
 
-/// The parts of a cluster that the chart manages.
+/// The parts of a cluster that the chart manages. They are claimed and saved before they are changed, so that a later run
+/// can undo the changes of one that was interrupted.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct State {
@@ -25,7 +26,11 @@ pub(super) struct State {
     pub(super) topic_settings: BTreeMap<String, BTreeSet<String>>,
     /// The replication factor that was last applied to each topic.
     pub(super) replication_factors: BTreeMap<String, u16>,
-    pub(super) users: BTreeMap<String, GeneratedPassword>,
+    /// The users, and the passwords of those that don't bring their own.
+    pub(super) users: BTreeMap<String, Option<GeneratedPassword>>,
+    /// The users that have been deleted from the cluster with this id.
+    removed_users: BTreeSet<String>,
+    cluster_id: String,
     pub(super) ca: PublishedCa,
 }
 
@@ -38,7 +43,7 @@ pub(super) struct PublishedCa {
     pub(super) pem: String,
 }
 
-/// A user's generated password, which is only used if the values don't provide one.
+/// A password, and the `passwordVersion` for which it was generated.
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct GeneratedPassword {
     version: u32,
@@ -48,27 +53,39 @@ pub(super) struct GeneratedPassword {
 impl State {
     pub(super) async fn load(secrets: &Secrets, name: &str) -> Result<Self> {
         let Some(json) = secrets.read(name, KEY).await? else { return Ok(Self::default()) };
-        serde_json::from_slice(&json)
-            .with_context(|| format!("the Secret {name} is damaged; delete it and upgrade again"))
+        serde_json::from_slice(&json).with_context(|| {
+            format!("the Secret {name} is damaged; restore it, or delete it to generate new passwords for all users")
+        })
     }
 
     pub(super) async fn save(&self, secrets: &Secrets, name: &str) -> Result<()> {
         secrets.write(name, &[(KEY, serde_json::to_string(self)?)].into()).await
     }
 
-    /// Adds everything that is declared, and generates the missing passwords. The result is saved before anything is
-    /// applied, so that a later run can undo the changes of one that was interrupted.
-    pub(super) fn claim(&mut self, declared: &Declarations) {
-        self.settings.extend(declared.settings.keys().cloned());
-        for (name, topic) in &declared.topics {
-            self.topic_settings.entry(name.clone()).or_default().extend(topic.config.keys().cloned());
+    /// Takes charge of the declared users, and generates their missing passwords.
+    pub(super) fn claim_users(&mut self, declared: &Declarations, cluster_id: &str) {
+        // A restored cluster has a new id, and its backup may have users that have been removed since.
+        if self.cluster_id != cluster_id {
+            cluster_id.clone_into(&mut self.cluster_id);
+            self.users.extend(std::mem::take(&mut self.removed_users).into_iter().map(|name| (name, None)));
         }
+
         for user in &declared.users {
-            if self.users.get(&user.name).is_none_or(|known| known.version != user.password_version) {
+            self.removed_users.remove(&user.name);
+            let generated = self.users.entry(user.name.clone()).or_default();
+            if !matches!(user.password, Password::Generated) {
+                *generated = None;
+            } else if generated.as_ref().is_none_or(|known| known.version != user.password_version) {
                 let password = Secret::generate().expose().to_owned();
-                self.users.insert(user.name.clone(), GeneratedPassword { version: user.password_version, password });
+                *generated = Some(GeneratedPassword { version: user.password_version, password });
             }
         }
+    }
+
+    /// Notes that the users which are no longer declared have been deleted.
+    pub(super) fn settle_users(&mut self, declared: &Declarations) {
+        self.removed_users.extend(self.users.keys().filter(|name| !declared.declares_user(name)).cloned());
+        self.users.retain(|name, _| declared.declares_user(name));
     }
 
     /// Derives the CA certificates again if the token has been rotated.
@@ -79,14 +96,21 @@ impl State {
         }
     }
 
-    /// Forgets everything that is no longer declared, after the declarations have been applied.
-    pub(super) fn settle(&mut self, declared: &Declarations) {
+    /// Takes charge of the declared settings of the cluster and of its topics.
+    pub(super) fn claim_settings(&mut self, declared: &Declarations) {
+        self.settings.extend(declared.settings.keys().cloned());
+        for (name, topic) in &declared.topics {
+            self.topic_settings.entry(name.clone()).or_default().extend(topic.config.keys().cloned());
+        }
+    }
+
+    /// Notes that the settings have been applied, and forgets those that are no longer declared.
+    pub(super) fn settle_settings(&mut self, declared: &Declarations) {
         let topics = declared.topics.iter();
         self.settings = declared.settings.keys().cloned().collect();
         self.topic_settings =
             topics.clone().map(|(name, topic)| (name.clone(), topic.config.keys().cloned().collect())).collect();
         self.replication_factors =
             topics.filter_map(|(name, topic)| Some((name.clone(), topic.replication_factor?))).collect();
-        self.users.retain(|name, _| declared.declares_user(name));
     }
 }

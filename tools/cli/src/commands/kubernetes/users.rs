@@ -41,6 +41,11 @@ impl UserProvisioner<'_> {
             self.apply(user, stored.contains(&user.name)).await.with_context(|| format!("users.{}", user.key))?;
         }
 
+        let others = Vec::from_iter(stored.iter().filter(|name| !self.state.users.contains_key(*name)).cloned());
+        if !others.is_empty() {
+            print_line(&format!("left these undeclared users alone: {}", others.join(", ")))?;
+        }
+
         // A stored password replaces the one that is derived from the token, and cannot be read.
         let password = (!stored.contains(ADMIN_USER)).then(|| self.keyring.newest().admin_password());
         self.publish(ADMIN_USER, ADMIN_USER, password).await?;
@@ -51,7 +56,9 @@ impl UserProvisioner<'_> {
     async fn apply(&self, user: &User, has_password: bool) -> Result<()> {
         let password = match &user.password {
             Password::None => None,
-            Password::Generated => Some(Secret::from(&self.state.users[&user.name].password)),
+            Password::Generated => {
+                self.state.users[&user.name].as_ref().map(|generated| Secret::from(&generated.password))
+            }
             Password::Given(password) => Some(password.clone()),
         };
         self.set_acls(&user.name, &user.acls).await?;
