@@ -78,8 +78,8 @@ pub(crate) struct ServeArgs {
     /// Let the kernel kill the broker when this parent process ends, even while the broker starts or is frozen
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) die_with: Option<u32>,
-    /// After an orderly stop, wait this long before exiting. This keeps a Kubernetes pod's address alive, so that clients
-    /// are refused until they have found the new leaders, instead of waiting for a connection timeout
+    /// After an orderly stop, wait this long before exiting. This keeps a Kubernetes pod's address alive, so that
+    /// clients are refused until they have found the new leaders, instead of waiting for a connection timeout
     #[arg(long, hide = true, value_name = "SECONDS", default_value_t = 0)]
     pub(crate) linger: u64,
     /// Break one rule on purpose, to see a test fail; a release build does not have this flag

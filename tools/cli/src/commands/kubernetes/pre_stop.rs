@@ -1,5 +1,6 @@
-//! The preStop hook of a node. Kubernetes stops the next pod of a rollout even if another one is down, so the hook waits
-//! for a healthy cluster. It doesn't wait if there is nothing to protect, because the cluster might never get healthy.
+//! The preStop hook of a node. Kubernetes stops the next pod of a rollout even if another one is down, so the hook
+//! waits for a healthy cluster. It doesn't wait if there is nothing to protect, because the cluster might never get
+//! healthy.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,9 @@
-//! The Job that brings a running cluster in line with the declared settings, topics and users. It never deletes a topic.
+//! The Job that brings a running cluster in line with the declared settings, topics and users. It never deletes a
+//! topic.
 //!
-//! Every step is idempotent, so after a failure that may pass, such as a node that is restarting, it simply starts over.
-//! Helm's timeout limits how long anyone waits for it, and the next upgrade or an uninstall ends it by revoking its
-//! service account, so it cannot apply outdated values later.
+//! Every step is idempotent, so after a failure that may pass, such as a node that is restarting, it simply starts
+//! over. Helm's timeout limits how long anyone waits for it, and the next upgrade or an uninstall ends it by revoking
+//! its service account, so it cannot apply outdated values later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

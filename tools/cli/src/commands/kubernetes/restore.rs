@@ -1,8 +1,9 @@
 //! The init container that restores a cluster from its bucket into pod 0.
 //!
 //! It runs at every start for as long as `restore.enabled` is set, so it must never mistake one lost volume for a lost
-//! cluster. It therefore follows the rule by which a node bootstraps: the first node only goes ahead once all the others
-//! in `join` have confirmed that they are empty. They do that by listening on [`EMPTY_PORT`] instead of starting.
+//! cluster. It therefore follows the rule by which a node bootstraps: the first node only goes ahead once all the
+//! others in `join` have confirmed that they are empty. They do that by listening on [`EMPTY_PORT`] instead of
+//! starting.
 
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The Job that removes nodes from the cluster before Helm deletes their pods.
 //!
-//! It runs before every rollback, because an old revision cannot know whether `replicas` is about to go down. If nothing
-//! is leaving, it must succeed even though the cluster is down, because that is when people roll back, and a failed hook
-//! would leave Helm refusing all further upgrades.
+//! It runs before every rollback, because an old revision cannot know whether `replicas` is about to go down. If
+//! nothing is leaving, it must succeed even though the cluster is down, because that is when people roll back, and a
+//! failed hook would leave Helm refusing all further upgrades.
 
 use anyhow::{Result, bail};
 use clap::Args;

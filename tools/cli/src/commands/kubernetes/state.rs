@@ -15,8 +15,8 @@ use super::secrets::Secrets;
 
 const KEY: &str = "state.json";
 
-/// The parts of a cluster that the chart manages. They are claimed and saved before they are changed, so that a later run
-/// can undo the changes of one that was interrupted.
+/// The parts of a cluster that the chart manages. They are claimed and saved before they are changed, so that a later
+/// run can undo the changes of one that was interrupted.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct State {

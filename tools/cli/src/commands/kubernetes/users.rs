@@ -1,5 +1,5 @@
-//! Gives each declared user exactly its declared password, ACLs and quota, deletes the users that are no longer declared,
-//! and publishes the Secrets that applications mount. Users that the chart has never managed are left alone.
+//! Gives each declared user exactly its declared password, ACLs and quota, deletes the users that are no longer
+//! declared, and publishes the Secrets that applications mount. Users that the chart has never managed are left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
