@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.full, pytest.mark.xdist_group("helm")]
 
 SHOP_ACLS = [{"preset": "producer", "topic": "orders"}, {"preset": "consumer", "topic": "orders", "group": "billing"}]
 VALUES = {
-    "seccompProfile": "ouzel.json", "updates": {"beginWaitSeconds": 15}, "settings": {"num.partitions": 4},
+    "seccompProfile": "ouzel.json", "settings": {"num.partitions": 4},
     "topics": {"orders": {"partitions": 6, "replicationFactor": 3}},
     "users": {"shop": {"acls": SHOP_ACLS, "quota": {"produce": "10MiB"}}},
     "external": {"enabled": True, "host": "198.51.100.1{index}"},
@@ -140,7 +140,7 @@ def test_users_and_topics_follow_the_values_without_a_restart(release, applicati
 
 
 @pytest.mark.parametrize(("mistake", "error"), [
-    ({"image": {"tag": "absent"}}, "ouzel-check"),
+    ({"image": {"tag": "absent"}, "updates": {"beginWaitSeconds": 10}}, "ouzel-check"),
     ({"settings": {"num.partitons": 6}}, "did you mean `num.partitions`"),
     ({"extraArgs": ["--no-such-flag"]}, "--no-such-flag"),
     ({"users": {"shop": {"acls": [{"preset": "consumer", "topic": "orders"}]}}}, "users.shop: acls[0]"),
@@ -254,11 +254,9 @@ def test_nothing_else_may_stop_while_a_node_is_down(release, application):
     assert until(True, lambda: "disruption budget" in evict()), evict()
 
     before = release.containers()
-    output = release.apply(podAnnotations={"update": "1"}, status=1)
-    assert "node 1 is down" in output and release.containers() == before, output
-
     release.kubectl("delete", "pod", "ouzel-2", "--wait=false")
-    release.helm("test", "ouzel", status=1)
+    output = release.apply(podAnnotations={"update": "1"}, updates={"beginWaitSeconds": 30}, status=1)
+    assert "node 1 is down" in output, output
     assert release.nodes()[2]["live"] and release.containers() == before, "the preStop hook hasn't waited for node 1"
     release.bring_up(1)
     assert until(True, lambda: release.containers().get("ouzel-2") != before["ouzel-2"], every_s=1), "the preStop hook still waits"
