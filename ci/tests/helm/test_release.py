@@ -168,7 +168,8 @@ def test_five_pods_share_the_partitions_and_no_other_pod_restarts(release, appli
 
 def test_an_upgrade_to_too_few_nodes_fails_and_changes_nothing(release, application):
     before = release.containers()
-    output = release.apply(replicas=1, status=1)
+    # With the factor in the values, the check would reject the upgrade before the cluster is asked.
+    output = release.apply(replicas=1, topics={"orders": {"replicationFactor": None}}, status=1)
     assert "has 3 replicas" in output, output
     assert release.containers() == before and not any(node["departure"] for node in release.nodes().values()), release.nodes()
     application.check()
