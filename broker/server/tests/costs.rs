@@ -114,95 +114,6 @@ fn exchange(client: &mut Client, frame: &[u8], payload_bytes: u64, check: impl F
 }
 
 #[test]
-fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() {
-    exempt_this_thread();
-    let _turn = TURN.lock();
-    let dir = directory();
-    // The journal is large enough that its files are recycled only a few times during the test. In a tiny journal they
-    // are recycled after every few requests, and carried records would be a large share of all copies.
-    let journal_bytes_max = 2 * 64 * 1024 * 1024;
-    let kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
-    let on_own = BrokerConfig { executor: ExecutorKind::Own, journal_bytes_max, kafka, ..config(dir.path(), 2) };
-    let broker = try_start(on_own).expect("the broker starts");
-    let ports = broker.addresses().shards.clone();
-    let mut owner = Client::connect(ports[0]);
-    let mut other = Client::connect(ports[1]);
-    let topic = owner.created("costs", 2, &[]);
-    let small = produce(&mut owner, topic, 8, 100);
-    let few = produce(&mut owner, topic, 1, 60 * 1024);
-    let many = produce(&mut owner, topic, 60, 1024);
-    // Background work differs a little between two runs. Divided by this many records, that difference vanishes.
-    let tiny = produce(&mut owner, topic, 2_001, 18);
-    let read = owner.created("read", 1, &[]);
-    let whole = batch(60, 1024);
-    let partitions = [(read, 0, whole.as_slice())];
-    owner.produce(-1, &partitions);
-    let fetch_bytes = whole.len();
-    let fetched = fetch(&mut owner, read, 0, fetch_bytes);
-    let across = fetch(&mut other, read, 0, fetch_bytes);
-    // Either shard may accept a connection of Kafka's protocol, so the client uses one partition of each. The owner
-    // reads a batch where it was received, and sends from its own memory.
-    let wire = kafka::batch(Codec::None, &["v".repeat(15 * 1024).as_str()]);
-    let mut client = KafkaClient::connect(&broker);
-    owner.created("wire", 2, &[]);
-    owner.created("once", 2, &[]);
-    let mut of_partitions: Vec<(Cost, Cost, Cost)> = Vec::new();
-    for partition in 0..2 {
-        client.produce("once", partition, &wire);
-        let produced = by_kafka(wire.len(), || {
-            assert_eq!(client.produce("wire", partition, &wire).error_code, KafkaError::NONE);
-        });
-        let mut session = (0, 0);
-        let fetched = by_kafka(wire.len(), || {
-            let response = kafka::fetched(&client.ask(11, &session_request(session, &[("once", partition, 0)], &[])));
-            assert_eq!(response.partitions[0].records.len(), wire.len());
-            session = (response.session_id, session.1 + 1);
-        });
-        let without_session = by_kafka(wire.len(), || {
-            let response = kafka::fetched(&client.ask(11, &session_request((0, -1), &[("once", partition, 0)], &[])));
-            assert_eq!(response.partitions[0].records.len(), wire.len());
-        });
-        of_partitions.push((produced, fetched, without_session));
-    }
-    let cheapest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
-        let costs = of_partitions.iter().map(cost);
-        costs.min_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
-    };
-    let produced_by_kafka = cheapest(|costs| costs.0);
-    let fetched_by_kafka = cheapest(|costs| costs.1);
-    let dearest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
-        let costs = of_partitions.iter().map(cost);
-        costs.max_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
-    };
-    let produced_across = dearest(|costs| costs.0);
-    let fetched_across = dearest(|costs| costs.1);
-    let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
-    println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
-    let per_record = (tiny.allocations - few.allocations).max(0.0) / 2_000.0;
-    broker.stop().expect("a clean stop");
-    // These limits hold on a busy machine as well, because background work is small beside the requests.
-    assert!(
-        small.allocations <= 2.0 && many.allocations <= 2.0 && few.allocations <= 2.0,
-        "{small:?} {few:?} {many:?}"
-    );
-    assert!(per_record < 0.0005, "{per_record} allocations a record");
-    assert!(fetched.allocations <= 2.0, "{fetched:?}");
-    assert!(small.copies <= 2.02 && few.copies <= 2.02 && many.copies <= 2.02, "{small:?} {few:?} {many:?}");
-    assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");
-    assert!(produced_by_kafka.allocations <= 2.0 && produced_by_kafka.copies <= 2.02, "{produced_by_kafka:?}");
-    assert!(fetched_by_kafka.allocations <= 2.0, "{fetched_by_kafka:?}");
-    // The body of a request across shards leaves the receive buffer, which is a third copy.
-    assert!(produced_across.allocations <= 22.0 && produced_across.copies <= 3.02, "{produced_across:?}");
-    assert!(fetched_across.allocations <= 22.0, "{fetched_across:?}");
-    let without_session = cheapest(|costs| costs.2);
-    assert!(without_session.allocations <= 2.0 && without_session.system_calls <= 4.0, "{without_session:?}");
-    // One to receive and one to send. A produce request also waits for its commit.
-    let system_calls = [small, produced_by_kafka, fetched, fetched_by_kafka].map(|cost| cost.system_calls);
-    assert!(system_calls.iter().zip([6.0, 6.0, 4.0, 4.0]).all(|(got, most)| *got <= most), "{system_calls:?}");
-    assert!(fetched.copies <= 0.0 && across.copies <= 1.0, "{fetched:?} {across:?}");
-}
-
-#[test]
 fn a_request_in_several_tls_records_is_copied_out_of_rustls_once() {
     exempt_this_thread();
     let _turn = TURN.lock();
@@ -237,4 +148,100 @@ fn a_request_in_several_tls_records_is_copied_out_of_rustls_once() {
     // Storage makes two of the copies. The copies inside rustls are not counted.
     println!("over TLS {cost:?}");
     assert!(cost.copies <= 3.05, "{cost:?}");
+}
+
+/// Background tasks allocate with every tick of their timers. If the requests are starved of CPU or disk, those
+/// allocations outnumber their own, so this test needs a quiet machine.
+mod timed {
+    use super::*;
+
+    #[test]
+    fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() {
+        exempt_this_thread();
+        let _turn = TURN.lock();
+        let dir = directory();
+        // The journal is large enough that its files are recycled only a few times during the test. In a tiny journal they
+        // are recycled after every few requests, and carried records would be a large share of all copies.
+        let journal_bytes_max = 2 * 64 * 1024 * 1024;
+        let kafka = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+        let on_own = BrokerConfig { executor: ExecutorKind::Own, journal_bytes_max, kafka, ..config(dir.path(), 2) };
+        let broker = try_start(on_own).expect("the broker starts");
+        let ports = broker.addresses().shards.clone();
+        let mut owner = Client::connect(ports[0]);
+        let mut other = Client::connect(ports[1]);
+        let topic = owner.created("costs", 2, &[]);
+        let small = produce(&mut owner, topic, 8, 100);
+        let few = produce(&mut owner, topic, 1, 60 * 1024);
+        let many = produce(&mut owner, topic, 60, 1024);
+        // Background work differs a little between two runs. Divided by this many records, that difference vanishes.
+        let tiny = produce(&mut owner, topic, 2_001, 18);
+        let read = owner.created("read", 1, &[]);
+        let whole = batch(60, 1024);
+        let partitions = [(read, 0, whole.as_slice())];
+        owner.produce(-1, &partitions);
+        let fetch_bytes = whole.len();
+        let fetched = fetch(&mut owner, read, 0, fetch_bytes);
+        let across = fetch(&mut other, read, 0, fetch_bytes);
+        // Either shard may accept a connection of Kafka's protocol, so the client uses one partition of each. The owner
+        // reads a batch where it was received, and sends from its own memory.
+        let wire = kafka::batch(Codec::None, &["v".repeat(15 * 1024).as_str()]);
+        let mut client = KafkaClient::connect(&broker);
+        owner.created("wire", 2, &[]);
+        owner.created("once", 2, &[]);
+        let mut of_partitions: Vec<(Cost, Cost, Cost)> = Vec::new();
+        for partition in 0..2 {
+            client.produce("once", partition, &wire);
+            let produced = by_kafka(wire.len(), || {
+                assert_eq!(client.produce("wire", partition, &wire).error_code, KafkaError::NONE);
+            });
+            let mut session = (0, 0);
+            let fetched = by_kafka(wire.len(), || {
+                let response =
+                    kafka::fetched(&client.ask(11, &session_request(session, &[("once", partition, 0)], &[])));
+                assert_eq!(response.partitions[0].records.len(), wire.len());
+                session = (response.session_id, session.1 + 1);
+            });
+            let without_session = by_kafka(wire.len(), || {
+                let response =
+                    kafka::fetched(&client.ask(11, &session_request((0, -1), &[("once", partition, 0)], &[])));
+                assert_eq!(response.partitions[0].records.len(), wire.len());
+            });
+            of_partitions.push((produced, fetched, without_session));
+        }
+        let cheapest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
+            let costs = of_partitions.iter().map(cost);
+            costs.min_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
+        };
+        let produced_by_kafka = cheapest(|costs| costs.0);
+        let fetched_by_kafka = cheapest(|costs| costs.1);
+        let dearest = |cost: fn(&(Cost, Cost, Cost)) -> Cost| {
+            let costs = of_partitions.iter().map(cost);
+            costs.max_by(|one, other| one.allocations.total_cmp(&other.allocations)).expect("there are two")
+        };
+        let produced_across = dearest(|costs| costs.0);
+        let fetched_across = dearest(|costs| costs.1);
+        let by_kafka = of_partitions.iter().map(|costs| costs.1.copies.max(costs.2.copies)).fold(0.0, f64::max);
+        println!("by kafka {of_partitions:?}; native {small:?} {many:?} {fetched:?}");
+        let per_record = (tiny.allocations - few.allocations).max(0.0) / 2_000.0;
+        broker.stop().expect("a clean stop");
+        assert!(
+            small.allocations <= 2.0 && many.allocations <= 2.0 && few.allocations <= 2.0,
+            "{small:?} {few:?} {many:?}"
+        );
+        assert!(per_record < 0.0005, "{per_record} allocations a record");
+        assert!(fetched.allocations <= 2.0, "{fetched:?}");
+        assert!(small.copies <= 2.02 && few.copies <= 2.02 && many.copies <= 2.02, "{small:?} {few:?} {many:?}");
+        assert!(by_kafka <= 1.0, "{by_kafka} copies of each byte that Kafka's clients are sent");
+        assert!(produced_by_kafka.allocations <= 2.0 && produced_by_kafka.copies <= 2.02, "{produced_by_kafka:?}");
+        assert!(fetched_by_kafka.allocations <= 2.0, "{fetched_by_kafka:?}");
+        // The body of a request across shards leaves the receive buffer, which is a third copy.
+        assert!(produced_across.allocations <= 22.0 && produced_across.copies <= 3.02, "{produced_across:?}");
+        assert!(fetched_across.allocations <= 22.0, "{fetched_across:?}");
+        let without_session = cheapest(|costs| costs.2);
+        assert!(without_session.allocations <= 2.0 && without_session.system_calls <= 4.0, "{without_session:?}");
+        // One to receive and one to send. A produce request also waits for its commit.
+        let system_calls = [small, produced_by_kafka, fetched, fetched_by_kafka].map(|cost| cost.system_calls);
+        assert!(system_calls.iter().zip([6.0, 6.0, 4.0, 4.0]).all(|(got, most)| *got <= most), "{system_calls:?}");
+        assert!(fetched.copies <= 0.0 && across.copies <= 1.0, "{fetched:?} {across:?}");
+    }
 }
