@@ -4,6 +4,7 @@ The reference is the final state of the original cluster, which the other checks
 """
 import collections
 import copy
+import itertools
 from dataclasses import dataclass, field
 
 from programs.nemesis.transactions.checker import COMMITTED, name_of
@@ -41,6 +42,8 @@ class Promises:
     transactions: list = field(default_factory=list)
     # The group of each consume-transform-produce loop -> the topics of its input and of its output.
     loops: dict = field(default_factory=dict)
+    # The dead-letter topics of queues.
+    dead_letters: tuple = ()
 
     def violations(self, restored, began):
         """Yields the texts of the violations of a backup that was requested at the time `began`."""
@@ -62,11 +65,24 @@ class Promises:
         transactional = {write.place[0] for one in self.transactions for write in one.writes}
         transactional |= {target for _, target in self.loops.values()}
         for place in sorted(self.original.logs.keys() - self.keys.keys()):
-            wanted = {record for record in self.original.logs[place] if record.offset < restored.ends[place]}
-            if foreign := set(restored.logs[place]) - wanted:
+            end = min([restored.ends[place], *(resumed := self.resumed_letters(restored, place))])
+            wanted = {record for record in self.original.logs[place] if record.offset < end}
+            if foreign := {record for record in restored.logs[place] if record.offset not in resumed} - wanted:
                 yield f"{name_of(place)} has {len(foreign)} records that the original lacks, from offset {min(foreign).offset} on"
             if place[0] not in transactional and (missing := wanted - set(restored.logs[place])):
                 yield f"{name_of(place)} lacks {len(missing)} records, from offset {min(missing).offset} on"
+
+    def resumed_letters(self, restored, place):
+        """Returns the offsets of the dead letters that the restored cluster has written by itself. It finishes the jobs
+        that were being archived during the backup (rule S11), so its log may end with letters that the original has at
+        other offsets.
+        """
+        if place[0] not in self.dead_letters:
+            return set()
+        backed_up = {record for record in self.original.logs[place] if record.offset < restored.ends[place]}
+        tail = list(itertools.dropwhile(backed_up.__contains__, restored.logs[place]))
+        letters = {(record.key, record.value) for record in self.original.logs[place]}
+        return {record.offset for record in tail} if all((record.key, record.value) in letters for record in tail) else set()
 
     def wrong_keys(self, restored):
         for place, whole in self.keys.items():

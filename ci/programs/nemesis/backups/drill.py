@@ -14,6 +14,7 @@ from harness import brokers, kafka, nodes, wire
 from harness.results import until
 from programs.nemesis import load, probes
 from programs.nemesis.backups.checker import Backup, Promises, State
+from programs.nemesis.queues.load import DEAD_LETTERS
 from programs.nemesis.records import VERIFY_S_MAX, Stored
 from programs.nemesis.transactions import stable
 
@@ -116,7 +117,8 @@ class Drill:
     def judge_backups(self, transactions, loops):
         inputs = dict.fromkeys(load.GROUPS, load.LIBRDKAFKA) | {group: source for group, (source, _) in loops.items()}
         keys = {(log.topic, log.index): log for log in self.run.records.ledgers[load.KEYS]}
-        promises = Promises(self.state_of(self.cluster, inputs), self.history.watermarks, keys, time.monotonic(), transactions, loops)
+        promises = Promises(self.state_of(self.cluster, inputs), self.history.watermarks, keys, time.monotonic(), transactions, loops,
+                            (DEAD_LETTERS,))
         if not self.backups:
             self.history.note("progress", f"no complete backup was made under load: {self.failure}")
         under_load = self.chance.sample(self.backups[len(self.backups) // 2:], min(1, len(self.backups)))
