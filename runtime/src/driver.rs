@@ -6,7 +6,6 @@
 //! whole interface of the simulator.
 
 use std::io;
-use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -151,8 +150,6 @@ pub(crate) trait SimDriver {
     fn birth_ns(&self) -> u64;
     /// Starts an operation on an open file.
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>);
-    /// Returns whether a range of an open file counts as being in the page cache. Reads take their time all the same.
-    fn is_resident(&self, file: SimFile, range: Range<u64>) -> bool;
     /// Starts an operation on paths.
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>);
     /// Closes a file after its last handle was dropped. Operations in flight still complete.

@@ -4,7 +4,6 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io;
-use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -153,14 +152,19 @@ impl File {
         Ok((result?, buf.into_aligned()))
     }
 
-    /// Returns whether the page cache has all bytes of a range, or false if the host does not tell. Starts no read.
-    /// This is only a hint: the kernel may evict a page at any time.
-    #[must_use]
-    pub fn is_resident(&self, range: Range<u64>) -> bool {
-        match (&self.inner.handle, &self.inner.core.driver) {
-            (Handle::Sim(file), Driver::Sim(sim)) => sim.is_resident(*file, range),
-            _ => sys::is_resident(self.inner.as_fd(), range).unwrap_or(false),
+    /// Copies `bytes` bytes at `offset`, both multiples of [`ALIGN`], from the page cache into new memory. The copy is
+    /// made on the calling thread, which never waits for the disk. Returns `None` if a byte is missing from the cache,
+    /// or if the file system cannot tell without waiting. The kernel may then start to read the missing bytes.
+    ///
+    /// The file must have been opened with [`OpenMode::ReadCached`](crate::OpenMode::ReadCached). In the simulator, the
+    /// page cache has every byte, but reads take their time all the same.
+    pub async fn read_resident(&self, bytes: usize, offset: u64) -> Option<AlignedBuf> {
+        let mut buf = ReadBuf::new(bytes);
+        match self.inner.handle {
+            Handle::Ring { .. } => sys::read_nowait(self.inner.as_fd(), &mut buf, bytes, offset).ok()?,
+            Handle::Sim(_) => (_, buf) = self.inner.read(buf, bytes, offset).await,
         }
+        (buf.filled() == bytes).then(|| buf.into_aligned())
     }
 
     /// Makes the length and all data of completed writes durable. Writes in flight may be missed.

@@ -4,12 +4,13 @@ use std::ffi::CString;
 use std::io;
 use std::mem;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::ptr::NonNull;
 use std::time::Duration;
+
+use crate::buf::ReadBuf;
 
 /// The number of a resource that has a limit.
 #[cfg(target_env = "gnu")]
@@ -227,27 +228,17 @@ pub(crate) fn allocate(fd: BorrowedFd<'_>, offset: u64, bytes: u64) -> io::Resul
     }
 }
 
-/// Returns whether the page cache has all of a range of a file. Starts no read, which `RWF_NOWAIT` does not promise.
-pub(crate) fn is_resident(fd: BorrowedFd<'_>, range: Range<u64>) -> io::Result<bool> {
-    // SAFETY: no memory is passed.
-    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
-    let start = range.start - range.start % page_bytes as u64;
-    let bytes = range.end.saturating_sub(start) as usize;
-    let offset = libc::off_t::try_from(start).map_err(|_| io::ErrorKind::InvalidInput)?;
-
-    // SAFETY: a new mapping at an address that the kernel chooses overlaps nothing. Nobody accesses it.
-    let ptr =
-        unsafe { libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_NONE, libc::MAP_SHARED, fd.as_raw_fd(), offset) };
-    if ptr == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
-
-    let mut pages = vec![0; bytes.div_ceil(page_bytes)];
-    // SAFETY: `pages` has one byte for each page of the mapping.
-    let result = checked(unsafe { libc::mincore(ptr, bytes, pages.as_mut_ptr()) });
-    // SAFETY: this is exactly the mapping from above, and nothing refers to it.
-    unsafe { libc::munmap(ptr, bytes) };
-    result.map(|_| pages.iter().all(|page| page & 1 == 1))
+/// Appends up to `bytes` bytes at `offset` to `buf`, as far as the page cache has them. Never waits for the disk, but
+/// may start the kernel's read-ahead.
+pub(crate) fn read_nowait(fd: BorrowedFd<'_>, buf: &mut ReadBuf, bytes: usize, offset: u64) -> io::Result<()> {
+    let offset = libc::off_t::try_from(offset).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let target = libc::iovec { iov_base: buf.spare()[..bytes].as_mut_ptr().cast(), iov_len: bytes };
+    // SAFETY: `target` covers only memory of `buf`, which is borrowed exclusively until the call has returned.
+    let count = unsafe { libc::preadv2(fd.as_raw_fd(), &raw const target, 1, offset, libc::RWF_NOWAIT) };
+    let count = usize::try_from(count).map_err(|_| io::Error::last_os_error())?;
+    // SAFETY: the kernel has written that many bytes at the start of the spare memory.
+    unsafe { buf.advance(count) };
+    Ok(())
 }
 
 /// Returns the bytes that an unprivileged user can still write to the file system of `path`.

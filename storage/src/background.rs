@@ -133,8 +133,6 @@ pub(crate) struct BackgroundQueue {
     backoff: Cell<Backoff>,
     /// Held by the next read of a consumer beside the tail.
     reading: Semaphore,
-    /// Held by a read that needs no disk.
-    copying: Semaphore,
 }
 
 impl BackgroundQueue {
@@ -152,7 +150,6 @@ impl BackgroundQueue {
             budget: Semaphore::new(1),
             backoff: Cell::new(Backoff { fast: STALL_MIN, factor: 0.0, read_at: shard.now() }),
             reading: Semaphore::new(1),
-            copying: Semaphore::new(1),
         }
     }
 
@@ -233,12 +230,6 @@ impl BackgroundQueue {
             self.backoff.set(self.backoff.get().after_read(ended - begun, ended));
         }
         output
-    }
-
-    /// Waits for the permit of a read that needs no disk. The ring copies the bytes of such a read on the shard's
-    /// thread, so many of them at once would be a stall.
-    pub(crate) async fn copy_permit(&self) -> Permit {
-        self.copying.acquire(1).await
     }
 
     /// Waits for the budget and for a turn. A task with a turn must not wait for another one.

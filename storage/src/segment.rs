@@ -8,13 +8,14 @@
 mod damage;
 mod files;
 pub(crate) mod freeing;
+mod page_cache;
 pub(crate) mod replaced;
 mod side;
 mod spares;
 mod survey;
 mod whole_end;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -22,8 +23,9 @@ use ouzel_protocol::Offset;
 use ouzel_protocol::batch::parse_header;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::sync::Semaphore;
-use ouzel_runtime::{AlignedBuf, File, Fs, OpenMode, SharedSlice};
+use ouzel_runtime::{AlignedBuf, File, Fs, SharedSlice};
 
+use page_cache::PageCacheState;
 use side::SideFile;
 
 use crate::both::both;
@@ -98,8 +100,7 @@ pub(crate) struct OpenSegment {
     pub(crate) id: SegmentId,
     pub(crate) path: PathBuf,
     pub(crate) data: File,
-    /// The data file, opened for the page cache once a consumer reads it.
-    cached: OnceCell<File>,
+    page_cache: PageCacheState,
     pub(crate) check: RefCell<CheckMap>,
     pub(crate) index: RefCell<IndexMap>,
     check_side: RefCell<Option<SideFile>>,
@@ -313,16 +314,6 @@ impl OpenSegment {
     /// and their number. The error names the position of the first range that does not match its checksum.
     pub(crate) async fn read(&self, from: u64, to: u64) -> Result<(AlignedBuf, u64, usize), StorageError> {
         self.read_through(&self.data, from, to).await
-    }
-
-    /// Returns the data file for reads through the host's page cache, which say nothing about the disk. Returns `None`
-    /// if it cannot be opened now.
-    pub(crate) async fn cached(&self, fs: &Fs) -> Option<&File> {
-        if let Some(file) = self.cached.get() {
-            return Some(file);
-        }
-        let file = fs.open(&self.path, OpenMode::ReadCached).await.ok()?;
-        Some(self.cached.get_or_init(|| file))
     }
 
     /// Does the same as [`read`](Self::read), with one of the two handles of the data file.

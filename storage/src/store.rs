@@ -3,6 +3,7 @@
 //! Order of a node's start, over all its shards: `recover` once, then [`Store::create`] on every shard, then
 //! [`crate::NodeStateFile::write`] (the atomic switch to the new journals), then [`Store::begin`], then `retire_old`.
 
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -312,6 +313,12 @@ impl Store {
             self.0.metrics.read_memory();
         }
         Ok(is_cached)
+    }
+
+    /// Returns an upper bound for the size of the batches that have a range of offsets, without reading them. Returns
+    /// `None` if the tail in memory does not have them.
+    pub fn cached_bytes(&self, id: PartitionId, offsets: Range<Offset>) -> Option<usize> {
+        Some(self.0.partitions.find(id).ok()?.borrow().tail.bytes_of(offsets)? as usize)
     }
 
     /// Plans a read of up to `bytes_max` bytes from offset `from` on. Does no I/O and never waits. With `at_least_one`,

@@ -5,7 +5,6 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,8 +24,6 @@ use crate::time::Instant;
 
 /// The time at which a simulated clock starts.
 pub(super) const START: Instant = Instant::from_nanos(1_000_000_000);
-/// Bytes that the simulated kernel reads ahead.
-const READ_AHEAD_BYTES: u64 = 2 * 1024 * 1024;
 
 /// The end of a simulated run.
 #[derive(Debug, PartialEq, Eq)]
@@ -101,8 +98,6 @@ struct PendingOp {
 struct Handle {
     file: FileId,
     is_writable: bool,
-    /// The end of the furthest read, with its read-ahead. All bytes before it count as being in the page cache.
-    resident_end: u64,
 }
 
 struct Machine {
@@ -194,7 +189,7 @@ impl SimMachine {
                 let mut machine = self.machine.borrow_mut();
                 let handle = SimFile(machine.next_handle);
                 machine.next_handle += 1;
-                machine.handles.insert(handle, Handle { file, is_writable, resident_end: 0 });
+                machine.handles.insert(handle, Handle { file, is_writable });
                 FsResponse::OpenedInSim(handle)
             }
             Response::Entries(entries) => FsResponse::Entries(entries),
@@ -245,10 +240,6 @@ impl SimDriver for SimMachine {
 
     fn file(&self, file: SimFile, op: FileOp, done: oneshot::Sender<FileCompletion>) {
         let mut machine = self.machine.borrow_mut();
-        if let (FileOp::Read { bytes, offset, .. }, Some(handle)) = (&op, machine.handles.get_mut(&file)) {
-            handle.resident_end = handle.resident_end.max(offset + *bytes as u64 + READ_AHEAD_BYTES);
-        }
-
         let handle = &machine.handles[&file];
         let writes = !matches!(op, FileOp::Read { .. } | FileOp::Len | FileOp::Datasync | FileOp::Sync);
         if writes && !handle.is_writable {
@@ -263,10 +254,6 @@ impl SimDriver for SimMachine {
         machine.file_ops += 1;
         let op_id = self.disk.start(request);
         machine.schedule(at, PendingOp { op_id, waiter: Waiter::File { buf, done } });
-    }
-
-    fn is_resident(&self, file: SimFile, range: Range<u64>) -> bool {
-        range.end <= self.machine.borrow().handles[&file].resident_end
     }
 
     fn fs(&self, op: FsOp, done: oneshot::Sender<io::Result<FsResponse>>) {

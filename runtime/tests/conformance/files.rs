@@ -45,22 +45,24 @@ fn a_read_through_the_page_cache_sees_a_direct_write_of_cached_blocks() {
 }
 
 #[test]
-fn a_range_is_resident_from_a_read_through_the_page_cache_until_a_direct_write() {
+fn a_read_from_the_page_cache_alone_returns_all_bytes_or_none() {
     const BYTES: usize = 64 * ALIGN;
-    const END: u64 = BYTES as u64;
     on_shard(|shard, dir| async move {
         let path = dir.join("a");
         let file = shard.fs().open(&path, OpenMode::Create).await.expect("created");
-        file.write_synced_at(patterned(BYTES, 1), 0).await.0.expect("written");
+        let (result, written) = file.write_synced_at(patterned(BYTES, 1), 0).await;
+        result.expect("written");
         let cached = shard.fs().open(&path, OpenMode::ReadCached).await.expect("opened");
-        assert!(!cached.is_resident(0..1));
-
         cached.read_new(BYTES, 0).await.expect("read");
-        assert!(cached.is_resident(5_000..END));
-        assert!(!cached.is_resident(5_000..100 * END));
 
-        file.write_synced_at(patterned(ALIGN, 2), END / 2).await.0.expect("written");
-        assert!(!cached.is_resident(5_000..END));
+        let read = cached.read_resident(BYTES - ALIGN, ALIGN as u64).await.expect("resident");
+        assert_eq!(read[..], written[ALIGN..]);
+        assert!(cached.read_resident(BYTES, ALIGN as u64).await.is_none(), "the file ends within the range");
+
+        // The write drops its block from the cache, although a fast disk may bring it back within the next call.
+        let (result, written) = file.write_synced_at(patterned(ALIGN, 2), 0).await;
+        result.expect("written");
+        assert!(cached.read_resident(BYTES, 0).await.is_none_or(|read| read[..ALIGN] == written[..]));
     });
 }
 

@@ -1,7 +1,7 @@
-//! Tests under a seccomp filter that denies io_uring, as a container's does.
+//! Tests under a seccomp filter that denies io_uring or another system call, as a container's does.
 
 use ouzel_runtime::host::choose_executor;
-use ouzel_runtime::{ExecutorKind, RunConfig, probe, run};
+use ouzel_runtime::{ALIGN, ExecutorKind, OpenMode, RunConfig, probe, run};
 
 #[test]
 fn the_conformance_tests_pass_on_epoll() {
@@ -33,6 +33,21 @@ fn forced_epoll_never_tries_io_uring() {
     without_io_uring(libc::SECCOMP_RET_KILL_PROCESS, || start(choose_executor(ExecutorKind::Epoll).0).expect("ran"));
 }
 
+#[test]
+fn a_read_from_the_page_cache_needs_no_mincore() {
+    let file = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
+    let path = file.path();
+    std::fs::write(path, [7; ALIGN]).expect("written");
+    for executor in [ExecutorKind::IoUring, ExecutorKind::Epoll] {
+        without_call(libc::SYS_mincore, libc::SECCOMP_RET_KILL_PROCESS, || {
+            let read = run(RunConfig { executor, ..RunConfig::default() }, async |shard| {
+                shard.fs().open(path, OpenMode::ReadCached).await.expect("opened").read_resident(ALIGN, 0).await
+            });
+            assert_eq!(read.expect("ran").expect("resident")[..], [7; ALIGN]);
+        });
+    }
+}
+
 /// Runs the selected tests in a child process whose executor has to fall back to epoll.
 pub(crate) fn assert_tests_pass_on_epoll(selection: &[&str]) {
     let denial = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
@@ -43,12 +58,16 @@ fn start(executor: ExecutorKind) -> std::io::Result<()> {
     run(RunConfig { executor, ..RunConfig::default() }, |shard| async move { shard.yield_now().await })
 }
 
-/// Runs `test` on a thread on which `io_uring_setup` has the seccomp `action`. Child processes inherit the filter.
 fn without_io_uring(action: u32, test: impl FnOnce() + Send) {
+    without_call(libc::SYS_io_uring_setup, action, test);
+}
+
+/// Runs `test` on a thread on which a system call has the seccomp `action`. Child processes inherit the filter.
+fn without_call(call: libc::c_long, action: u32, test: impl FnOnce() + Send) {
     let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut steps = [
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ, 1, libc::SYS_io_uring_setup as u32),
+        step(libc::BPF_JMP | libc::BPF_JEQ, 1, call as u32),
         step(libc::BPF_RET, 0, action),
         step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
     ];

@@ -1,7 +1,8 @@
 //! Reads for consumers that are behind, through the host's page cache. Lives on the owner shard.
 //!
-//! A *resident* extent needs no disk: the fetch reads it at once, and shares it only if another consumer is close.
-//! Other extents wait for a turn, are read ahead, and are shared (`state/read_cache.rs`). Every read is checked.
+//! A *resident* extent needs no disk (`segment/page_cache.rs`), so the fetch copies it immediately, and keeps it only
+//! if another fetch is likely to want it soon. Other extents wait for a turn, are read ahead, and are shared
+//! (`state/read_cache.rs`). Every read is checked.
 //!
 //! The index tells where batches begin, so an extent is read once and has only whole batches. All special cases take
 //! the plain, direct read of `read.rs`: the end of a segment, damage, a lack of memory.
@@ -11,7 +12,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
-use ouzel_runtime::{AlignedBuf, File};
+use ouzel_runtime::pace;
 
 use crate::config::INDEX_INTERVAL_BYTES;
 use crate::core::Core;
@@ -31,8 +32,11 @@ const AHEAD_BYTES: u64 = 2 * EXTENT_BYTES_MAX as u64;
 const FETCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same for a resident extent while somebody appends. Larger copies would hold up the clients at the tail.
 const RESIDENT_BESIDE_TAIL_BYTES_MAX: usize = 1024 * 1024;
-/// A distance that the kernel's read-ahead does not reach. It spans up to twice `read_ahead_kb`.
-const BEYOND_READ_AHEAD_BYTES: u64 = 32 * 1024 * 1024;
+/// Size of the resident extent that consecutive small fetches share. A checksum covers up to 64 KiB, so on its own a
+/// fetch of 16 KiB would copy and check about nine times the bytes that it returns.
+const WIDE_EXTENT_BYTES: usize = 256 * 1024;
+/// Largest fetch that counts as small.
+const SMALL_FETCH_BYTES_MAX: usize = WIDE_EXTENT_BYTES / 4;
 
 /// See [`crate::Store::fetch`].
 pub(crate) async fn fetch(
@@ -72,7 +76,7 @@ pub(crate) fn prefetch(core: &Rc<Core>, id: PartitionId, from: Offset, bytes_max
     core.shard.clone().spawn(async move {
         if let Some(disk) = plan.disk()
             && let Some(reader) = Reader::open(&core, disk).await
-            && reader.resident_extent().await.is_none()
+            && reader.resident_extent().is_none()
         {
             reader.read_ahead(reader.start..reader.start + 1, bytes_max);
         }
@@ -119,15 +123,16 @@ impl<'a> Reader<'a> {
 
     /// Returns the wanted batches if the page cache has them, and they match their checksums.
     async fn read_resident(&self) -> Option<Vec<Bytes>> {
-        let (file, range) = self.resident_extent().await?;
-        let _permit = self.core.background.copy_permit().await;
+        // The shard itself makes the copy, and a fetch may have many partitions.
+        pace().await;
+        let range = self.resident_extent()?;
         let (bytes, private_memory) = match self.core.reads.find(self.content, self.start) {
             CacheLookup::Ready(bytes) => {
                 self.core.reads.note_served(self.content, self.start + bytes.len() as u64);
                 self.core.metrics.read_memory();
                 (bytes, 0)
             }
-            _ => self.copy_resident(file, &range).await?,
+            _ => self.copy_resident(range).await?,
         };
 
         let (selection, end) = self.select(&bytes, 0, self.plan.request.bytes_max)?;
@@ -143,14 +148,24 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads and checks a resident extent. Returns its bytes, and the memory of them that no cache counts.
-    async fn copy_resident(&self, file: &File, range: &Range<u64>) -> Option<(Bytes, usize)> {
+    async fn copy_resident(&self, wanted: Range<u64>) -> Option<(Bytes, usize)> {
         let core = self.core;
-        let (buf, within) = read_checked(&self.segment, file, range).await?;
+        let wide = self.wide_extent(&wanted);
+        let is_repeated = core.reads.was_read_recently(self.content, wanted.start);
+        if wide.is_some() && !is_repeated {
+            // A lone reader is done with its last extent. Reusing its memory beats cycling through the whole cache.
+            core.reads.forget_resident(self.content, wanted.start);
+        }
+        let is_worth_keeping = wide.is_some() || is_repeated;
+        let range = wide.unwrap_or(wanted);
+
+        let (buf, within) = self.segment.read_resident(&range).await?;
         let memory = buf.len();
+        core.reads.note_resident_read(self.content, &range);
         core.metrics.count(|stats| stats.read_bytes += memory as u64);
         core.metrics.read_disk();
 
-        if !(core.reads.note_resident_read(self.content, range) && self.may_cache(memory)) {
+        if !(is_worth_keeping && core.reads.is_absent(self.content, &range) && self.may_cache(memory)) {
             return Some((Bytes::from(buf).slice(within), memory));
         }
 
@@ -160,27 +175,28 @@ impl<'a> Reader<'a> {
         Some((bytes, 0))
     }
 
-    /// Returns the file and the extent for this fetch, if reading them will cause no work for the disk.
-    async fn resident_extent(&self) -> Option<(&File, Range<u64>)> {
+    /// Returns the extent for this fetch, if the page cache probably has it.
+    fn resident_extent(&self) -> Option<Range<u64>> {
         let request = &self.plan.request;
         let most = if self.core.background.is_tail_busy() { RESIDENT_BESIDE_TAIL_BYTES_MAX } else { FETCH_BYTES_MAX };
         let range = self.extent(self.start, request.bytes_max.min(most), request.valid)?;
-        if range.end - range.start > FETCH_BYTES_MAX as u64 || !self.may_fit(&range, 0, request.bytes_max) {
+        let fits = range.end - range.start <= FETCH_BYTES_MAX as u64 && self.may_fit(&range, 0, request.bytes_max);
+        (fits && self.segment.was_fetched(&range)).then_some(range)
+    }
+
+    /// Returns a resident extent that also has the bytes of the next fetches, if this one is small and continues a
+    /// recent read. Only a few reads count as recent, so these extents cannot push each other out of the cache.
+    fn wide_extent(&self, wanted: &Range<u64>) -> Option<Range<u64>> {
+        let reads = &self.core.reads;
+        if self.plan.request.bytes_max > SMALL_FETCH_BYTES_MAX
+            || !reads.was_read_recently(self.content, wanted.start.saturating_sub(1))
+        {
             return None;
         }
 
-        // A read of pages that the kernel has read ahead makes it read further, so a first reader would never be paced.
-        // A page far ahead shows that another reader was there. Near the end of the segment, there is no such page, and
-        // a consumer that has needed the disk stays paced.
-        let far = range.end + BEYOND_READ_AHEAD_BYTES;
-        let last = self.segment.index.borrow().last_start_within(request.valid)?;
-        if far > last && self.is_sequential() {
-            return None;
-        }
-
-        let far = far.min(last);
-        let file = self.segment.cached(&self.core.shard.fs()).await?;
-        (file.is_resident(far - 1..far) && file.is_resident(range.clone())).then_some((file, range))
+        let CacheLookup::Absent { next } = reads.find(self.content, wanted.start) else { return None };
+        let wide = self.shared_extent(wanted.start, WIDE_EXTENT_BYTES, next)?;
+        (wide.end > wanted.end && self.segment.was_fetched(&wide)).then_some(wide)
     }
 
     /// Returns whether the fetch continues an extent that came from the disk.
@@ -205,6 +221,7 @@ impl<'a> Reader<'a> {
             match reads.find(self.content, position) {
                 CacheLookup::Ready(bytes) => {
                     let (selection, end) = self.select(&bytes, taken, bytes_max)?;
+                    self.segment.note_fetched(&(position..position + end as u64));
                     (position, taken) = (position + bytes.len() as u64, taken + selection.bytes());
                     reads.note_served(self.content, position);
                     parts.extend(selection.parts(&bytes));
@@ -329,18 +346,14 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads an extent for the read cache, in a turn. Returns its bytes and the size of their buffer.
+/// Reads an extent for the read cache, in a turn. Returns its bytes and the size of their buffer, or `None` after an
+/// error. The plain read reports errors.
 async fn read_extent(core: &Core, segment: &OpenSegment, range: &Range<u64>) -> Option<(Bytes, usize)> {
     let file = segment.cached(&core.shard.fs()).await.unwrap_or(&segment.data);
-    let (buf, within) = core.background.read(read_checked(segment, file, range)).await?;
+    let (buf, start, bytes) = core.background.read(segment.read_through(file, range.start, range.end)).await.ok()?;
     let memory = buf.len();
     core.note_read(memory);
-    Some((Bytes::from(core.cache.adopt(buf).slice(within)), memory))
-}
 
-/// Returns a checked buffer and the place of an extent in it, or `None` after an error. The plain read reports errors.
-async fn read_checked(segment: &OpenSegment, file: &File, range: &Range<u64>) -> Option<(AlignedBuf, Range<usize>)> {
-    let (buf, start, bytes) = segment.read_through(file, range.start, range.end).await.ok()?;
     let within = range.start.checked_sub(start)? as usize..(range.end - start) as usize;
-    (within.end <= bytes).then_some((buf, within))
+    (within.end <= bytes).then(|| (Bytes::from(core.cache.adopt(buf).slice(within)), memory))
 }

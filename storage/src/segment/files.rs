@@ -4,7 +4,7 @@
 
 mod existing;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
 use ouzel_runtime::{File, FileSystem, Instant, OpenMode, Shard};
 
+use super::page_cache::PageCacheState;
 use super::side::{SideFile, create_file};
 use super::spares::{SPARE_KIND, Spares};
 use super::{OpenSegment, SEGMENT_FILE_KINDS, segment_dir, segment_path};
@@ -354,7 +355,7 @@ impl SegmentFiles {
             id,
             path,
             data,
-            cached: OnceCell::new(),
+            page_cache: PageCacheState::default(),
             check: RefCell::new(CheckMap::new(id)),
             index: RefCell::new(IndexMap::new(id)),
             check_side: RefCell::new(Some(check)),

@@ -1,8 +1,8 @@
 //! The *extents* that were read from segments for consumers: checked bytes that begin and end at a batch. Owns their
 //! order of eviction. Does no I/O: `read/fetch.rs` fills it. Lives on the owner shard.
 //!
-//! The cache is small: it holds the read-ahead, and lets consumers that are close together share a read and its check.
-//! Later consumers find the bytes in the host's page cache.
+//! The cache is small: it holds the read-ahead, and lets consecutive small fetches, or consumers that are close
+//! together, share a read and its check. Later consumers find the bytes in the host's page cache.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +12,8 @@ use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::Notify;
 
-/// Reads of resident extents whose ranges are remembered. They show that consumers are close together.
+/// Reads of resident extents whose ranges are remembered. They show that consumers are close together, or that one
+/// of them reads on in small steps.
 const RESIDENT_READ_COUNT_MAX: usize = 64;
 
 /// One content of a segment. Compaction changes it, so that older extents are never found again.
@@ -92,16 +93,21 @@ impl ReadCache {
         found.is_some_and(|(_, extent)| extent.start <= position && extent.bytes.is_some() && !extent.was_resident)
     }
 
-    /// Notes the read of a resident extent. Returns whether it is absent, and worth keeping: a recent read had its
-    /// start too.
-    pub(crate) fn note_resident_read(&self, content: SegmentVersion, range: &Range<u64>) -> bool {
-        let is_absent = matches!(self.find(content, range.start), CacheLookup::Absent { next } if next >= range.end);
+    /// Notes the read of a resident extent.
+    pub(crate) fn note_resident_read(&self, content: SegmentVersion, range: &Range<u64>) {
         let reads = &mut self.state.borrow_mut().resident_reads;
-        let is_repeated = reads.iter().any(|(of, earlier)| *of == content && earlier.contains(&range.start));
-
         reads.truncate(RESIDENT_READ_COUNT_MAX - 1);
         reads.push_front((content, range.clone()));
-        is_absent && is_repeated
+    }
+
+    /// Returns whether a recent read of a resident extent had a position.
+    pub(crate) fn was_read_recently(&self, content: SegmentVersion, position: u64) -> bool {
+        self.state.borrow().resident_reads.iter().any(|(of, range)| range.contains(&position) && *of == content)
+    }
+
+    /// Returns whether no extent overlaps a range.
+    pub(crate) fn is_absent(&self, content: SegmentVersion, range: &Range<u64>) -> bool {
+        self.state.borrow().first_after(content, range.start).is_none_or(|(_, extent)| extent.start >= range.end)
     }
 
     /// Adds an absent, resident extent with the size of its buffer.
@@ -140,6 +146,14 @@ impl ReadCache {
         let mut state = self.state.borrow_mut();
         let oldest = state.by_use.values().next().copied();
         oldest.and_then(|key| state.take(key)).is_some()
+    }
+
+    /// Drops the resident extent that ends at `end`, if there is one.
+    pub(crate) fn forget_resident(&self, content: SegmentVersion, end: u64) {
+        let mut state = self.state.borrow_mut();
+        if state.extents.get(&(content, end)).is_some_and(|extent| extent.was_resident) {
+            state.take((content, end));
+        }
     }
 
     /// Drops the extents of a partition.

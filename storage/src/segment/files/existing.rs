@@ -1,6 +1,6 @@
 //! Opens a segment that has valid bytes: its data, its checksums and its index, any of which may be damaged.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::path::Path;
 use std::rc::Rc;
@@ -12,6 +12,7 @@ use super::{SegmentExtent, SegmentFiles, key_of};
 use crate::error::{IoContext, StorageError};
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::{IndexEnd, IndexMap};
+use crate::segment::page_cache::PageCacheState;
 use crate::segment::side::{SideFile, create_file};
 use crate::segment::{OpenSegment, read_all, segment_dir, segment_path};
 
@@ -36,7 +37,7 @@ impl SegmentFiles {
             id,
             path,
             data,
-            cached: OnceCell::new(),
+            page_cache: PageCacheState::default(),
             check: RefCell::new(check),
             index: RefCell::new(index),
             check_side: RefCell::new(Some(check_side)),

@@ -216,6 +216,18 @@ impl Tail {
         Some(())
     }
 
+    /// Returns the stored bytes of the batches that have a range of offsets, including any padding between them.
+    /// Returns `None` if the cache does not reach back to the range.
+    pub(crate) fn bytes_of(&self, offsets: Range<Offset>) -> Option<u64> {
+        if self.batches.front()?.base_offset > offsets.start {
+            return None;
+        }
+        let first = partition_point_from_back(&self.batches, |batch| batch.end_offset <= offsets.start);
+        let after = partition_point_from_back(&self.batches, |batch| batch.base_offset < offsets.end);
+        let last = self.batches.get(after.checked_sub(1)?)?;
+        (last.position + u64::from(last.bytes)).checked_sub(self.batches.get(first)?.position)
+    }
+
     /// Returns the offset after the last batch that ends at or below a log position in memory.
     /// `end_offset` is the end of the log.
     pub(crate) fn end_offset_at(&self, position: u64, end_offset: Offset) -> Offset {

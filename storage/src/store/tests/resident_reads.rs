@@ -2,6 +2,8 @@
 
 use std::num::NonZeroU64;
 
+use ouzel_runtime::sim::{Fault, OpClass};
+
 use super::*;
 
 /// Runs `work` on a store with one segment of 50 MB, of which no cache has a byte.
@@ -37,7 +39,9 @@ fn readers_that_are_close_together_share_a_copy_and_its_check() {
         store.0.reads.forget(ID);
 
         let before = store.stats().read_bytes;
-        futures_util::future::join_all((0..10).map(|_| consume(store, 0..400))).await;
+        for start in (0..400).step_by(10) {
+            futures_util::future::join_all((0..10).map(|_| consume(store, start..start + 10))).await;
+        }
         let read_bytes = store.stats().read_bytes - before;
         assert!(read_bytes < 90_000_000, "{read_bytes}");
         assert!(store.0.reads.bytes() < 35 * MIB, "{}", store.0.reads.bytes());
@@ -57,6 +61,59 @@ fn only_the_first_reader_waits_for_the_budget_and_the_read_ahead_of_the_kernel_d
             assert!(seconds_for(start..start + 10).await > 0.9, "the megabyte at offset {start}");
         }
         assert!(seconds_for(0..400).await < 4.0);
+    });
+}
+
+#[test]
+fn a_reader_that_misses_the_page_cache_waits_for_the_budget_from_there_on() {
+    let config = StoreConfig { background_bytes_per_second_max: NonZeroU64::new(1_000_000), ..config() };
+    with_old_records(config, async |store, disk| {
+        let seconds_for = async |offsets| {
+            store.0.reads.forget(ID);
+            let begun = store.0.shard.now();
+            consume(store, offsets).await;
+            (store.0.shard.now() - begun).as_secs_f64()
+        };
+        consume(store, 0..220).await;
+
+        // Only the first page is missing. The kernel's read-ahead would bring in all the others just in time.
+        disk.fail_nth(OpClass::Read, 1, Fault::Short);
+        assert!(seconds_for(100..200).await > 9.0);
+        assert!(seconds_for(0..190).await < 1.0);
+    });
+}
+
+#[test]
+fn small_fetches_read_and_check_little_more_than_they_return() {
+    const BATCH_BYTES: usize = 16_000;
+    let disk = SimDisk::new(1);
+    with_store(&disk, 1, config(), async |store| {
+        store.set_config(ID, PartitionConfig { segment_bytes: 64 * MIB as u64, ..Default::default() }).expect("open");
+        for _ in 0..1_200 {
+            append(store, BATCH_BYTES).await.await.expect("durable");
+        }
+    });
+    with_store(&disk, 2, StoreConfig::for_shard(8 * MIB as u64, 512 * MIB), async |store| {
+        consume(store, 0..1_000).await;
+
+        let read_bytes_per_byte = async |offsets: Vec<u64>| {
+            store.0.reads.forget(ID);
+            let before = store.stats().read_bytes;
+            for offset in &offsets {
+                let bytes = store.fetch(ID, Offset(*offset), 16 * 1024, true).await.expect("readable").concat();
+                assert!(batches(&bytes).map(|batch| batch.expect("whole").0.base_offset.0).eq([*offset]));
+            }
+            (store.stats().read_bytes - before) as f64 / (offsets.len() * BATCH_BYTES) as f64
+        };
+
+        // A fetch that continues no other one reads only the checksum ranges around its batch, three at most.
+        let scattered = read_bytes_per_byte((20..1_000).step_by(20).collect()).await;
+        assert!(scattered < 12.3 && store.0.reads.bytes() == 0, "{scattered}");
+
+        let in_turns = (0..100).flat_map(|step| (0..10).map(move |reader| 100 * reader + step));
+        let sequential = read_bytes_per_byte(in_turns.collect()).await;
+        assert!(sequential < 1.6, "{sequential}");
+        assert!(store.0.reads.bytes() < 4 * MIB, "each reader keeps only one extent: {}", store.0.reads.bytes());
     });
 }
 
