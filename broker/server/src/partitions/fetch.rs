@@ -1,7 +1,7 @@
 //! Handles fetches of both protocols, including long polling, on the connection's shard. If a fetch has read all
-//! visible records and they are fewer than the client asked for, it is parked at the partitions' owners and reads again
-//! when more arrive. A parked fetch keeps its plan but no records, because memory for records is reserved just before a
-//! read and held until the response has been sent.
+//! visible records and they are fewer than the client asked for, it is parked at the partitions' owners, which count
+//! the new bytes and wake it once they may be enough. A parked fetch keeps its plan but no records, because memory for
+//! records is reserved just before a read and held until the response has been sent.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -103,8 +103,14 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
             return Ok((outcomes, permits));
         }
 
+        // A full response is sent even if it is smaller than `bytes_min`. Records that the read has left out are not
+        // counted as new ones, so in that case any append is a reason to try again.
+        let read_bytes = outcomes.iter().map(ReadOutcome::bytes).sum();
+        let wanted_bytes = if is_left_out(requests, &outcomes, viewer) { 0 } else { bytes_min.min(bytes_max) };
+        let missing_bytes = wanted_bytes.saturating_sub(read_bytes);
+
         drop((outcomes, permits, turn));
-        park(connection, (&routes, viewer), requests, &marks, deadline).await;
+        park(connection, (&routes, viewer), requests, &marks, missing_bytes, deadline).await;
         seen = marks;
     }
 }
@@ -308,13 +314,15 @@ async fn read_from(
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }
 
-/// Waits until any partition has its awaited records, or until the deadline. Also ends if the connection or
-/// the broker does, or if other requests need the work memory of this one.
+/// Waits until `missing_bytes` of new records may have arrived, or until the deadline. Also ends if a partition needs a
+/// read for another reason, if the connection or the broker ends, or if other requests need the work memory of this
+/// one.
 async fn park<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     (routes, viewer): Sources<'_>,
     requests: &[Read],
     marks: &[Awaited],
+    missing_bytes: usize,
     deadline: Instant,
 ) {
     let state = &connection.state;
@@ -327,20 +335,26 @@ async fn park<Read: AsRef<ReadRequest>>(
         waiting.push(Box::pin(state.memory.work.until_short()));
     }
 
-    for (shard, indices) in by_shard(routes) {
-        let mut beyond: Vec<_> = indices.iter().map(|index| (requests[*index].as_ref().at, marks[*index])).collect();
+    // The owners count on their own. If they have the missing bytes together, at least one of them has its equal share.
+    let owners = by_shard(routes);
+    let share_bytes = missing_bytes.div_ceil(owners.len().max(1));
+    for (shard, indices) in owners {
+        let mut awaited: Vec<_> = indices.iter().map(|index| (requests[*index].as_ref().at, marks[*index])).collect();
         // The end of a wait takes time for each other waiter of its partition, so a request waits only once for each.
-        beyond.sort_unstable_by_key(|(at, mark)| (at.topic_id, at.partition, *mark));
-        beyond.dedup_by_key(|(at, _)| *at);
+        awaited.sort_unstable_by_key(|(at, mark)| (at.topic_id, at.partition, *mark));
+        awaited.dedup_by_key(|(at, _)| *at);
+        // A partition that is named twice is returned twice but counted once, so any append may be enough.
+        let bytes = if awaited.len() < indices.len() { 0 } else { share_bytes };
 
         if shard == state.index {
-            waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &beyond, deadline).await }));
+            waiting.push(Box::pin(async move { owner_reads::park(state, viewer, &awaited, bytes, deadline).await }));
         } else {
             waiting.push(Box::pin(async move {
                 let version = state.topics.version();
                 // If the other shard has ended, the fetch is woken too. The next read reports that error.
-                let park =
-                    async move |owner: Rc<ShardState>| owner_reads::park(&owner, viewer, &beyond, deadline).await;
+                let park = async move |owner: Rc<ShardState>| {
+                    owner_reads::park(&owner, viewer, &awaited, bytes, deadline).await;
+                };
                 let _ = state.link(shard).parked.call(version, park).await;
             }));
         }

@@ -5,11 +5,14 @@
 //! Every read checks the leader epoch that the client sent, and fails with `NotLeader` if the partition is in a
 //! different one (rule Q3).
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use futures_util::future::select_all;
+use futures_util::StreamExt;
+use futures_util::future::{select, select_all};
+use futures_util::stream::FuturesUnordered;
 use ouzel_broker_core::Partition;
 use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::{Instant, SharedSlice};
@@ -27,14 +30,18 @@ use crate::shard::state::ShardState;
 pub(crate) enum Awaited {
     /// The end of the load that a read at this offset has started.
     Load(Offset),
-    /// Visible records beyond this offset.
-    Beyond(Offset),
+    /// Visible records from `offset` on, of which the response has room for `room_bytes`.
+    Records { offset: Offset, room_bytes: usize },
 }
 
 impl Awaited {
     /// Returns the event after which a read can have a better outcome.
     pub(crate) fn after(request: &ReadRequest, outcome: &ReadOutcome, viewer: Viewer) -> Self {
-        if outcome.is_loading { Self::Load(request.offset) } else { Self::Beyond(outcome.end(viewer.isolation)) }
+        if outcome.is_loading {
+            return Self::Load(request.offset);
+        }
+        let room_bytes = request.bytes_max.saturating_sub(outcome.bytes());
+        Self::Records { offset: outcome.end(viewer.isolation), room_bytes }
     }
 }
 
@@ -204,29 +211,59 @@ async fn led(state: &ShardState, leader_wait: LeaderWait, request: &ReadRequest)
     Ok(partition)
 }
 
-/// Waits until one of the partitions has its awaited records, is dropped or changes its owner, until the
-/// deadline, or until the broker stops.
+/// Waits until the partitions have `missing_bytes` of new records together, or until one of them needs a read for
+/// another reason. Also ends at the deadline, or if the broker stops.
 pub(crate) async fn park(
     state: &ShardState,
     viewer: Viewer,
     partitions: &[(PartitionRef, Awaited)],
+    missing_bytes: usize,
     deadline: Instant,
 ) {
     type WaitFuture<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
-    let mut waiting: Vec<WaitFuture<'_>> = Vec::with_capacity(partitions.len() + 3);
+    let mut interruptions: Vec<WaitFuture<'_>> = Vec::with_capacity(3);
     if !state.topics.image().members().is_empty() {
-        waiting.push(Box::pin(state.topics.resigned.notified()));
+        interruptions.push(Box::pin(state.topics.resigned.notified()));
     }
-    waiting.push(Box::pin(state.stopping.wait()));
-    waiting.push(Box::pin(state.shard.sleep_until(deadline)));
+    interruptions.push(Box::pin(state.stopping.wait()));
+    interruptions.push(Box::pin(state.shard.sleep_until(deadline)));
 
-    for (at, awaited) in partitions {
-        let Ok(partition) = viewer.served(state, *at) else { return };
-        let id = partition.partition_id;
-        waiting.push(match *awaited {
-            Awaited::Load(offset) => Box::pin(PartitionLog::new(state, id).until_loaded(viewer.client, offset)),
-            Awaited::Beyond(offset) => Box::pin(state.store.wait_visible(id, offset, viewer.isolation)),
-        });
+    // An append only polls the future of its own partition, however many the fetch has.
+    let missing_bytes = Cell::new(missing_bytes);
+    let mut watches: FuturesUnordered<_> =
+        partitions.iter().map(|(at, awaited)| watch(state, &viewer, *at, awaited, &missing_bytes)).collect();
+    select(select_all(interruptions), watches.next()).await;
+}
+
+/// Subtracts the new records of one partition from `missing_bytes` as they become visible, without reading them.
+/// Returns once the fetch should read again: no bytes are missing, the response has no room for the partition's
+/// records, or the partition is no longer served as before.
+async fn watch(state: &ShardState, viewer: &Viewer, at: PartitionRef, awaited: &Awaited, missing_bytes: &Cell<usize>) {
+    let served = || viewer.served(state, at).ok().map(|partition| (partition.partition_id, partition.leader_epoch));
+    let Some((id, leader_epoch)) = served() else { return };
+    let (mut offset, mut room_bytes) = match *awaited {
+        Awaited::Load(offset) => {
+            return Box::pin(PartitionLog::new(state, id).until_loaded(viewer.client, offset)).await;
+        }
+        Awaited::Records { offset, room_bytes } => (offset, room_bytes),
+    };
+
+    loop {
+        state.store.wait_visible(id, offset, viewer.isolation).await;
+
+        // If the wait ends without new records, the log is poisoned or closing.
+        let end = state.store.offsets(id).map_or(offset, |offsets| offsets.end(viewer.isolation));
+        if end <= offset || served() != Some((id, leader_epoch)) {
+            return;
+        }
+
+        // Records that have already left the tail cannot be counted, so they may be enough.
+        let new_bytes = state.store.cached_bytes(id, offset..end).unwrap_or(usize::MAX);
+        if new_bytes >= missing_bytes.get() || new_bytes > room_bytes {
+            return;
+        }
+        missing_bytes.set(missing_bytes.get() - new_bytes);
+        room_bytes -= new_bytes;
+        offset = end;
     }
-    select_all(waiting).await;
 }

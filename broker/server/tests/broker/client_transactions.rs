@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use crate::group_consumer::{PATIENCE, connect, create, produce, start, start_at, values};
-use crate::support::directory;
+use crate::support::{self, directory, fetch_one};
 
 const ID: &str = "billing-0";
 const FIRST: PartitionIndex = PartitionIndex(0);
@@ -323,4 +323,24 @@ mod timed {
         written(&mut producer, &[3]).await.commit().await.expect("committed");
         assert_eq!(committed(&client).await, [0, 1, 2, 3]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_poll_counts_the_bytes_that_a_commit_makes_visible() {
+    let (broker, client, _dir) = fixture().await;
+    let mut producer = producer(&client).await;
+    let transaction = written(&mut producer, &[0, 2, 4, 6, 8, 10, 12, 14]).await;
+
+    let mut waiter = support::Client::connect(broker.addresses().native);
+    let topic = waiter.topic("invoices").topic_id;
+    let hidden = waiter.fetch(&fetch_one(topic, 0, 0, 0, 0)).partitions.remove(0).records;
+    let hidden_bytes: usize = hidden.iter().map(|piece| piece.len()).sum();
+
+    // The marker is the only new batch, and is smaller than the minimum.
+    let mut request = fetch_one(topic, 0, 0, 600_000, hidden_bytes as u32);
+    request.isolation = IsolationLevel::ReadCommitted;
+    waiter.send_fetch(&request);
+    transaction.commit().await.expect("committed");
+    assert!(waiter.receive_fetch().partitions[0].records.concat().starts_with(&hidden.concat()));
+    broker.stop().expect("a clean stop");
 }

@@ -6,6 +6,7 @@ use ouzel_protocol::kafka::KafkaError;
 use ouzel_protocol::native::{Api, FetchPartition, FetchRequest, ProducePartition, ProduceRequest, ProduceResponse};
 use ouzel_protocol::{Durability, ErrorCode, Offset, OffsetSpec, PartitionIndex, TopicId};
 
+use crate::support::http::Metrics;
 use crate::support::{self, Client, batch, directory, ends, fetch_one, numbered, start, values};
 
 #[test]
@@ -172,6 +173,68 @@ fn a_long_poll_waits_for_min_bytes_and_returns_fewer_at_its_deadline() {
 
     let late = client.fetch(&fetch_one(topic, 0, 0, 20, 1_000_000)).partitions.remove(0);
     assert_eq!(values(&late.records, 0).len(), 2, "the available records are returned at the deadline");
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_long_poll_is_not_read_again_at_each_append_but_ends_with_the_last_missing_byte() {
+    const PARTITION_COUNT: u32 = 8;
+    const BATCH_COUNT: u32 = 200;
+    for (shards, busy_partition_count) in [(1, PARTITION_COUNT), (2, PARTITION_COUNT), (2, 1)] {
+        let dir = directory();
+        let broker = start(dir.path(), shards);
+        let mut client = Client::connect(broker.addresses().native);
+        let topic = client.created("orders", PARTITION_COUNT, &[]);
+
+        let mut request = fetch_one(topic, 0, 0, 600_000, BATCH_COUNT * batch(&["x"]).len() as u32);
+        let first = request.partitions.remove(0);
+        request
+            .partitions
+            .extend((0..PARTITION_COUNT).map(|at| FetchPartition { partition: PartitionIndex(at), ..first }));
+        let mut waiter = Client::connect(broker.addresses().native);
+        waiter.send_fetch(&request);
+        for count in 0..BATCH_COUNT {
+            client.produced(topic, count % busy_partition_count, &["x"]);
+        }
+
+        let response = waiter.receive_fetch();
+        let record_count: usize = response.partitions.iter().map(|partition| values(&partition.records, 0).len()).sum();
+        assert_eq!(record_count, BATCH_COUNT as usize);
+
+        // With two shards, each read of the fetch at least halves the missing bytes.
+        let metrics = Metrics::scrape(broker.addresses().admin.expect("an admin listener"));
+        let read_count = metrics.sum("ouzel_cache_hits_total", &[]).expect("a counter");
+        let reads_per_partition = read_count / f64::from(busy_partition_count);
+        assert!(reads_per_partition <= 12.0, "{read_count} reads, {shards} shards, {busy_partition_count} partitions");
+        broker.stop().expect("a clean stop");
+    }
+}
+
+#[test]
+fn a_long_poll_ends_when_its_response_is_full_or_its_topic_is_deleted() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = Client::connect(broker.addresses().native);
+    let mut waiter = Client::connect(broker.addresses().native);
+    let topic = client.created("orders", 3, &[]);
+
+    let nine_batches = 9 * batch(&["x"]).len() as u32;
+    for (partition, partition_bytes_max, bytes_max) in [(0, nine_batches, 1_000_000), (1, 1_000_000, nine_batches)] {
+        let mut request = fetch_one(topic, partition, 0, 600_000, 500_000);
+        (request.partitions[0].max_bytes, request.max_bytes) = (partition_bytes_max, bytes_max);
+        waiter.send_fetch(&request);
+        for _ in 0..10 {
+            client.produced(topic, partition, &["x"]);
+        }
+        assert_eq!(values(&waiter.receive_fetch().partitions[0].records, 0).len(), 9);
+    }
+
+    waiter.send_fetch(&fetch_one(topic, 2, 0, 600_000, 500_000));
+    for _ in 0..10 {
+        client.produced(topic, 2, &["x"]);
+    }
+    client.delete("orders");
+    assert_ne!(waiter.receive_fetch().partitions[0].error, ErrorCode::None);
     broker.stop().expect("a clean stop");
 }
 
