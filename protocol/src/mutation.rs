@@ -97,6 +97,16 @@ pub enum Mutation {
     SecondCluster,
     /// A node takes part although a peer has heard of a later state of its data directory (rule G27).
     HistoryNotChecked,
+    /// A leader acknowledges an entry as soon as a majority has it in memory (rule G33).
+    MajorityInMemory,
+    /// A leader counts a receipt from an earlier term (rule G33).
+    ReceiptOfOldTerm,
+    /// A leader keeps acknowledging early while a disk is stalled (rule G33).
+    EarlyAckDuringStall,
+    /// A node stops before it has synced the entries that were acknowledged early (rule G34).
+    StopBeforeSync,
+    /// A leader serves reads before it has applied the entries that it acknowledged early (rule G22).
+    ReadBeforeEarlyCommit,
     /// A set commits no barrier before it names the end of a frozen partition (rule V1).
     NoFence,
     /// A replica applies a barrier before its metadata has the freeze (rule V1).

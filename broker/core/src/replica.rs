@@ -25,6 +25,7 @@ mod leadership;
 mod links;
 mod log;
 mod membership;
+mod receipts;
 mod recovery;
 mod screening;
 mod writes;
@@ -42,6 +43,7 @@ use log::Log;
 use recovery::RecoveryQueries;
 use writes::Writes;
 
+pub use receipts::UNSYNCED_MS_MAX;
 pub use recovery::{Loss, state_after_loss, state_of_sole_voter_after_loss};
 pub use writes::Mark;
 
@@ -110,6 +112,8 @@ pub struct Replica {
     transfer_until_ms: u64,
     /// The snapshot whose content is being copied.
     offer: Option<RaftMessage>,
+    /// Set from an append that wants a receipt until the response to that append is made.
+    is_receipt_due: bool,
     /// Ticks in which a committed entry has waited to be applied.
     stalled_ticks: u64,
     is_damaged: bool,
@@ -169,6 +173,7 @@ impl Replica {
             stamp: (0, 0),
             transfer_until_ms: 0,
             offer: None,
+            is_receipt_due: false,
             stalled_ticks: 0,
             is_damaged: false,
             has_diverged: false,
@@ -323,7 +328,7 @@ impl Replica {
         }
         if let Some(leadership) = &mut self.leadership {
             leadership.tick_throttles(self.node.store(), self.config.window_bytes_max, now_ms);
-            leadership.tick(&mut self.node);
+            leadership.tick(&mut self.node, now_ms);
             self.lead();
             self.node.tick();
         } else {
@@ -343,6 +348,7 @@ impl Replica {
         let message = match message.kind {
             RaftKind::Inquiry => return self.handle_inquiry(&message),
             RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
+            RaftKind::Receipt => return self.handle_receipt(&message),
             _ => self.allowed_by_recovery(message),
         };
         let Some(message) = message else { return };
@@ -366,6 +372,7 @@ impl Replica {
             RaftKind::Append | RaftKind::Heartbeat if term >= self.term() => {
                 self.stamp = self.stamp.max((term, stamp_ms));
                 self.everywhere = message.everywhere;
+                self.is_receipt_due |= message.wants_receipt;
                 self.elections.heard_leader(from, ELECTION_TICKS);
             }
             RaftKind::TimeoutNow => self.transfer_until_ms = stamp_ms,

@@ -33,11 +33,13 @@ const SUGGESTION_COUNT: usize = 3;
 
 /// The setting with which an operator gives up records that no replica can repair.
 pub(crate) const ACCEPT_LOSS: &str = "ouzel.accept.loss";
+/// The setting that selects the durability level. Its default depends on `write.caching`.
+const DURABILITY: &str = "ouzel.durability";
 
 /// The rules for the records of a topic, as the broker and storage need them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRules {
-    /// Moment at which a producer gets its response (`ouzel.durability`).
+    /// Moment at which a producer gets its response (`ouzel.durability`, or else `write.caching`).
     pub durability: Durability,
     /// With `written`, the longest time between the response and the fdatasync, in ms (`ouzel.flush.interval.ms`).
     pub flush_interval_ms: u32,
@@ -82,6 +84,8 @@ pub struct TopicRules {
     pub tiering: TieringRules,
     /// The value of `compaction` if the topic is compacted.
     compaction_rules: CompactionRules,
+    /// The value of `write.caching`.
+    is_write_cached: bool,
 }
 
 impl TopicRules {
@@ -178,6 +182,7 @@ static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
         compaction: None,
         tiering: TieringRules::default(),
         compaction_rules: CompactionRules { dirty_ratio_min_ppm: 0, lag_ms_min: 0, lag_ms_max: 0, tombstone_ms: 0 },
+        is_write_cached: false,
     };
     for setting in SETTINGS {
         (setting.apply)(&mut rules, &setting.parse(setting.default).expect("a default is legal"));
@@ -301,6 +306,7 @@ impl TopicConfig {
             Ok(slot) => self.overrides[slot].1 = value.text,
             Err(slot) => self.overrides.insert(slot, (position, value.text)),
         }
+        self.derive_durability();
         Ok(())
     }
 
@@ -310,6 +316,18 @@ impl TopicConfig {
             let setting = &SETTINGS[*position];
             (setting.apply)(&mut self.rules, &setting.parse(text).expect("a stored value is legal"));
         }
+        self.derive_durability();
+    }
+
+    /// Sets the durability level, which depends on two settings and on where each of them is set.
+    fn derive_durability(&mut self) {
+        self.rules.durability = self.durability().0.parse().expect("a stored value is legal");
+    }
+
+    /// Returns the effective value of `ouzel.durability`, and its origin.
+    fn durability(&self) -> (&str, ConfigOrigin) {
+        let setting = Self::setting(DURABILITY).expect("the table has the setting");
+        self.values(setting, ConfigOrigin::Topic).next().expect("there is a built-in default")
     }
 
     /// Returns the settings that describe a topic. Those of older Kafka versions and of its tests appear only if set.
@@ -346,6 +364,7 @@ impl TopicConfig {
         let (text, origin) = self.values(setting, ConfigOrigin::Topic).next()?;
         let context = WarningContext {
             durability: self.rules.durability,
+            has_own_durability: self.durability().1 != ConfigOrigin::BuiltIn,
             lag_ms_min: self.rules.compaction_rules.lag_ms_min,
             replication_factor,
             tiering: self.rules.tiering,
@@ -367,7 +386,8 @@ impl TopicConfig {
         let origins = [ConfigOrigin::Topic, ConfigOrigin::Cluster, ConfigOrigin::Node];
         let overrides = origins.into_iter().skip_while(move |origin| *origin != own).zip(sources);
         let overrides = overrides.filter_map(|(origin, config)| Some((config.override_of(setting)?, origin)));
-        overrides.chain([(setting.default, ConfigOrigin::BuiltIn)])
+        let is_aliased = self.rules.is_write_cached && setting.name == DURABILITY;
+        overrides.chain([(if is_aliased { "replicated" } else { setting.default }, ConfigOrigin::BuiltIn)])
     }
 
     pub(crate) fn override_of(&self, setting: &TopicSetting) -> Option<&str> {

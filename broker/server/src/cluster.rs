@@ -30,6 +30,7 @@ use ouzel_protocol::{ErrorCode, SetId};
 use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
 use ouzel_storage::{HistoryFile, StoredSet};
 
+use crate::limits;
 use crate::peers::call::{CallError, CallResult, Raw};
 use crate::peers::calls::JoinCluster;
 use crate::peers::links::Peer;
@@ -141,6 +142,26 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
     }
     let kept = replicas.iter().filter(leads).count();
     tracing::info!(still_leading = kept, shard = state.index.0, "leadership transfer finished");
+}
+
+/// Waits until this shard's replicas have synced every entry that may have been acknowledged early. Otherwise, stopping
+/// all nodes under load could lose records without any crash (rule G34). Call it after [`hand_over`].
+pub(crate) async fn sync_received(member: &ShardPeers) {
+    let state = &member.state;
+    let replicas: Vec<_> = state.replicas.borrow().iter().map(|(set, replica)| (*set, Rc::clone(replica))).collect();
+    // A replica may have started since the handover.
+    replicas.iter().for_each(|(_, replica)| replica.event(Replica::retire));
+
+    let deadline = state.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
+    for (set, replica) in replicas {
+        if timeout_at(&state.shard, deadline, replica.until_synced()).await.is_err() {
+            tracing::error!(
+                set = set.0,
+                "stopping although the disk has not stored all acknowledged records: they are safe as long as a \
+                 majority of the replicas has stored them"
+            );
+        }
+    }
 }
 
 async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Machine>>) {

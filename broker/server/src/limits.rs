@@ -267,7 +267,7 @@ pub(crate) const KEEPALIVE_EVERY_S: u64 = 15;
 pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 60_000;
 /// Time that requests in flight have to finish when the broker stops.
 pub(crate) const DRAIN_WAIT_MS_MAX: u64 = 10_000;
-/// Time after which the broker gives up a stop. All acknowledged records are durable all the same.
+/// Time after which the broker gives up a stop, which is then no worse than a crash.
 pub(crate) const STOP_WAIT_MS_MAX: u64 = 60_000;
 /// Longest wait of a single node's start for its declared topics.
 pub(crate) const DECLARED_TOPICS_WAIT: Duration = Duration::from_secs(10);

@@ -40,8 +40,9 @@ restore data. The seed selects them, and every replica is checked after each one
   remove-kept, copy-over    a node starts on its backup, and kept-* is removed; the backup is copied over its directory
   restore-all, recover      all nodes are restored from copies; two nodes are lost, and `cluster recover` runs on the rest
 
-With --serial, one fault follows the other, so progress is judged during each. The next three options imply it.
+With --serial, one fault follows the other, so progress is judged during each. The next four options imply it.
 With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
+With --early-acks, the topics have ouzel.durability=replicated, and stop-all (SIGTERM of all nodes) replaces kill-all.
 With --upgrade, one node gets ouzel-next before each fault, and at last the cluster is raised to its test-only level.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
@@ -80,7 +81,7 @@ WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures")
+                                    "has_procedures procedures early_acks")
 
 
 def arguments():
@@ -100,6 +101,7 @@ def arguments():
     parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
     parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
+    parser.add_argument("--early-acks", action="store_true", help="acknowledge batches once all replicas have them in memory")
     parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
@@ -110,12 +112,16 @@ def arguments():
     if parser.parse_args().soak:
         parser.set_defaults(secure=True, keep=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
-    asked.scenario = asked.scenario or ("serial" if asked.moves or asked.upgrade or asked.transactions else "overlaps")
+    asked.scenario = asked.scenario or ("serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
     asked.has_bucket &= asked.scenario in WITH_FAULTS
     if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
         parser.error("this run has no bucket that could fail")
     possible = [kind for kind in faults.FAULTS if asked.has_bucket or kind not in bucket.FAULTS]
+    # Only a crash of a majority may lose records that were acknowledged early.
+    possible.remove("kill-all" if asked.early_acks else "stop-all")
+    if asked.early_acks and (asked.scenario != "serial" or "kill-all" in (asked.faults or [])):
+        parser.error("--early-acks needs the scenario serial, and has no kill-all")
     # Without a majority, a serial run has no progress to judge.
     asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
     asked.faults += MISTAKES if asked.mistakes else []
@@ -167,7 +173,7 @@ def main():
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
                 next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures)
+                asked.has_procedures, asked.procedures, asked.early_acks)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

@@ -2,6 +2,7 @@
 holds during the block. Afterwards the nodes that are down can be started. A fault draws its nodes from
 `cluster.targets`.
 """
+import concurrent.futures
 import contextlib
 import functools
 import os
@@ -53,6 +54,13 @@ def kill_all(cluster, chance):
     for node in cluster.nodes:
         node.end()
     yield Fault("SIGKILL", ids(cluster.nodes), hold_s=0)
+
+
+@contextlib.contextmanager
+def stop_all(cluster, chance):
+    with concurrent.futures.ThreadPoolExecutor(len(cluster.nodes)) as pool:
+        list(pool.map(lambda node: node.end(is_clean=True), cluster.nodes))
+    yield Fault("SIGTERM", ids(cluster.nodes), hold_s=0)
 
 
 @contextlib.contextmanager
@@ -205,6 +213,7 @@ def damaged(part, cluster, chance):
     yield Fault(f"{text}, while {state}", [node.id], hold_s=1, is_visible=False, needs_copy=True)
 
 
-FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "wipe": wipe, "pause": pause, "pause-most": pause_most, "hiccups": hiccups,
+FAULTS = {"kill": kill, "restart": restart, "kill-all": kill_all, "stop-all": stop_all, "wipe": wipe, "pause": pause,
+          "pause-most": pause_most, "hiccups": hiccups,
           "cut": cut, "one-way": one_way, "link": link, "port": port, "slow": slow, "full": full, "frozen": frozen, "clock": clock,
           **{part: functools.partial(damaged, part) for part in damage.PARTS}, **bucket.FAULTS}

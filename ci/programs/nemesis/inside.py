@@ -70,6 +70,8 @@ def play(job, cluster, directory):
         one = transactions.Run(*parts, job.transactor) if job.transactor else run.Run(*parts)
     if job.scenario in WITH_FAULTS:
         one.add_queues()
+    if job.early_acks:
+        one.acknowledge_early()
     if job.has_bucket:
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     if job.has_procedures:

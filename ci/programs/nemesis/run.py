@@ -3,6 +3,7 @@ import concurrent.futures
 import contextlib
 import itertools
 import random
+import re
 import time
 import traceback
 
@@ -54,6 +55,8 @@ class Run:
         self.is_old, self.reassigned = False, moves.TOPICS
         # The numbers of nodes that the changes of `moves` may lead to.
         self.node_counts = range(len(cluster.nodes), len(cluster.nodes) + 2)
+        # Settings that the topics of the probes and the load get in addition.
+        self.topic_settings = {}
         self.read_copy, self.settled_within_s = records.copy_of, SETTLED_WITHIN_S
 
     @property
@@ -67,6 +70,10 @@ class Run:
         self.queues, self.checks = queues.Queues(self), self.checks | QUEUE_CHECKS
         self.topics += queues.TOPICS
         self.reassigned = [*self.reassigned, *queues.TOPICS]
+
+    def acknowledge_early(self):
+        self.topic_settings = {"ouzel.durability": "replicated"}
+        self.checks = self.checks | {"early": "batches are acknowledged early before each fault"}
 
     def play(self, kinds, seconds, has_moves):
         """Returns the outcome of a run with faults of these kinds."""
@@ -124,10 +131,11 @@ class Run:
 
     def create_topics(self):
         with wire.Client(self.cluster.bootstrap) as client:
-            client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), load.COMMON.items(),
+            client.create_topics([probes.TOPIC], 3 * len(self.cluster.nodes), (load.COMMON | self.topic_settings).items(),
                                  self.factor_of(probes.TOPIC))
             for topic, settings in load.TOPICS.items():
-                client.create_topics([topic], load.PARTITIONS, self.with_tiering(topic, settings).items(), self.factor_of(topic))
+                settings = self.with_tiering(topic, settings) | self.topic_settings
+                client.create_topics([topic], load.PARTITIONS, settings.items(), self.factor_of(topic))
             until(0, lambda: client.find_coordinator(probes.GROUPS[0]))
         if self.queues:
             self.queues.create()
@@ -195,12 +203,18 @@ class Run:
     def strike(self, number, kind, chance, has_moves=False):
         """Makes a fault in a whole cluster, and ends it. Returns whether the cluster is whole afterwards."""
         hold_s = chance.uniform(*HOLD_S)
+        if "early" in self.checks and not until(True, self.has_acknowledged_early, CLIENTS_WITHIN_S, LOOK_S):
+            self.history.note("early", "no running node has acknowledged a batch early", time.monotonic())
         with self.fault(kind, chance, has_moves) as fault:
             if fault.hold_s is None:
                 self.hold(fault, hold_s, f"new-{number}", chance)
             else:
                 time.sleep(fault.hold_s)
         return self.recover([fault])
+
+    def has_acknowledged_early(self):
+        return any(re.search(r"^ouzel_early_acks_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE)
+                   for node in self.cluster.nodes if node.runs())
 
     @contextlib.contextmanager
     def fault(self, kind, chance, has_moves, overlaps=False):

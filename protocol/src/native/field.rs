@@ -169,7 +169,7 @@ impl Field for Durability {
     fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
         let start = *reader;
         let got = reader.read(what)?;
-        Durability::from_repr(got).ok_or_else(|| start.unknown(what, "0 (disk) or 1 (written)", got))
+        Durability::from_repr(got).ok_or_else(|| start.unknown(what, "0 (disk), 1 (written) or 2 (replicated)", got))
     }
 
     fn write(&self, out: &mut Vec<u8>) {

@@ -64,6 +64,8 @@ choices! {
         11: Inquiry;
         /// Has the last entry in `log_term` and `index`. `reject` is set if the sender may have lost writes too.
         12: InquiryResponse;
+        /// Says that the sender has the leader's entries up to `index` in memory, and is writing them (rule G33).
+        13: Receipt;
     }
 
     /// The shard that handles a request, on the node that receives it.
@@ -157,6 +159,8 @@ structures! {
         is_copying: bool;
         /// Set by a follower whose disk is full, and by a leader that takes no records because disks are full.
         is_full: bool;
+        /// Set in an append that the follower should confirm with a [`RaftKind::Receipt`] before its fsync.
+        wants_receipt: bool;
         /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
         /// The messages of a leadership transfer have the time of its end.
         stamp_ms: u64;

@@ -52,7 +52,7 @@ impl Future for Ack {
 
     fn poll(self: Pin<&mut Self>, ctx: &mut Context<'_>) -> Poll<Self::Output> {
         let level = match self.durability {
-            Durability::Disk => AckLevel::Durable,
+            Durability::Disk | Durability::Replicated => AckLevel::Durable,
             Durability::Written => AckLevel::Written,
         };
         if self.core.journal.poll_reached(self.index, level, ctx.waker()) {

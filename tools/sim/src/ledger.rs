@@ -171,6 +171,7 @@ impl Ledger {
                     ));
                 }
             }
+            Durability::Replicated => unreachable!("a store never acknowledges at this level"),
             Durability::Written => {
                 self.counts.acked_written += 1;
                 entry.guarantee = entry.guarantee.max(Guarantee::UntilPowerCut);

@@ -59,6 +59,8 @@ impl Simulator {
             | Mutation::NoPendingLimit
             | Mutation::ProposeWithoutServing
             | Mutation::MessagesNotScreened
+            | Mutation::MajorityInMemory
+            | Mutation::StopBeforeSync
             | Mutation::RandomElectionTimeout => Self::Replicas,
             Mutation::StagedBatchesKept
             | Mutation::OldMetadataLogTrusted
@@ -71,6 +73,7 @@ impl Simulator {
             | Mutation::HistoryNotChecked
             | Mutation::LeaseAsConfirmation
             | Mutation::ReadBeforeApply
+            | Mutation::ReadBeforeEarlyCommit
             | Mutation::DeletionByStaleMetadata
             | Mutation::DamageSentAsGap
             | Mutation::RepairWithoutCopy
@@ -152,6 +155,8 @@ impl Simulator {
             | Mutation::SuccessFromMemory
             | Mutation::OpenRangeEvicted
             | Mutation::DifferingReplicaLeads
+            | Mutation::ReceiptOfOldTerm
+            | Mutation::EarlyAckDuringStall
             | Mutation::CompactionPassesStable
             | Mutation::AbortedKeysNoted
             | Mutation::CommittedStaysTransactional => Self::Tests,

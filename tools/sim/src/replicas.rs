@@ -2,6 +2,7 @@
 //! schedule takes milliseconds, because it has no shards, files or sockets. This file owns the command line and the
 //! output. The course of a schedule is in `schedule.rs`, and the promises are in `history.rs`. Uses one thread.
 
+mod early_acks;
 mod faults;
 mod history;
 mod membership;

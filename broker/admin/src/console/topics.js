@@ -105,7 +105,8 @@ function createForm() {
   const partitions = el("input", { type: "number", min: 1, value: 1, required: true, id: "create-partitions" });
   const durability = select([
     ["", "disk: survives power loss (default)"],
-    ["written", "written: survives a process crash, but not power loss"],
+    ["replicated", "replicated: lower latency, survives as long as a majority of replicas does not crash together"],
+    ["written", "written: for a single replica, survives a process crash but not power loss"],
   ]);
   durability.id = "create-durability";
   const more = el("textarea", { rows: 2, spellcheck: false, placeholder: "segment.bytes=64MiB", id: "create-more" });

@@ -146,6 +146,8 @@ metrics! {
     LONGEST_TURN = Gauge "ouzel_shard_longest_turn_seconds" ["shard"]
         "Longest CPU time that a task has used without yielding since startup.";
     HOPS = Counter "ouzel_shard_hops_total" ["shard"] "Parts of produce and fetch requests forwarded to another shard, counted at the connection's shard.";
+    EARLY_ACKS = Counter "ouzel_early_acks_total" ["shard"]
+        "Batches that were acknowledged before their fsync because every replica had them in memory (ouzel.durability=replicated), counted at the connection's shard.";
     RECEIVED_BYTES = Counter "ouzel_network_received_bytes_total" ["shard", "protocol"] "Request bytes received.";
     SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Response bytes passed to the kernel.";
     CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"]

@@ -130,10 +130,14 @@ impl Replica {
         }
         self.settled = ready.committed_entries().last().map_or(self.settled, |entry| entry.index);
         let mut deferred = Vec::new();
+        let is_receipt_due = std::mem::take(&mut self.is_receipt_due);
         let of_leader = ready.take_messages().into_iter().map(|message| (message, true));
         for (message, is_of_leader) in of_leader.chain(ready.take_persisted_messages().into_iter().map(|m| (m, false)))
         {
             let message = self.stamped(message);
+            if is_receipt_due {
+                out.extend(self.receipt_for(&message));
+            }
             // Rule G1. The response to a heartbeat promises only the term, so a slow disk deposes no leader.
             let is_free = is_of_leader
                 || message.kind == RaftKind::HeartbeatResponse
@@ -148,6 +152,7 @@ impl Replica {
         let mut message = convert::from_raft(self.config.set, &message);
         message.everywhere = self.everywhere;
         message.is_full = self.is_full();
+        message.wants_receipt = self.wants_receipt(&message);
         message.is_copying =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
         if let Some(leadership) = &mut self.leadership {

@@ -6,6 +6,7 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
 
 /// The crate never handles an inquiry or its response. They borrow types that it sends only for reads by index.
+/// Receipts bypass the crate altogether.
 const KINDS: [(RaftKind, MessageType); 12] = [
     (RaftKind::Append, MessageType::MsgAppend),
     (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
@@ -22,7 +23,7 @@ const KINDS: [(RaftKind, MessageType); 12] = [
 ];
 
 pub(super) fn to_type(kind: RaftKind) -> MessageType {
-    KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind is listed").1
+    KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind that the crate sees is listed").1
 }
 
 pub(super) fn to_raft(message: RaftMessage) -> Message {
@@ -61,6 +62,7 @@ pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
         is_leadership_transfer: message.context == CAMPAIGN_TRANSFER,
         is_copying: false,
         is_full: false,
+        wants_receipt: false,
         stamp_ms: 0,
         everywhere: 0,
         entries: message.entries.iter().map(from_entry).collect(),

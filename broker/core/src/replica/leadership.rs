@@ -48,6 +48,19 @@ pub(super) struct Leadership {
     lease_from_ms: u64,
     /// The time of the last heartbeats that a request has asked for.
     pub(super) asked_ms: u64,
+    /// How far the leader's own disk is behind its log, as of the last tick.
+    own_lag: Lag,
+    pub(super) receipts: Receipts,
+}
+
+/// What a leader knows about the entries in its followers' memory, in one term.
+#[derive(Default)]
+pub(super) struct Receipts {
+    /// The last entry for which the leader wants receipts.
+    pub(super) wanted: u64,
+    pub(super) by_follower: BTreeMap<ReplicaId, u64>,
+    /// The entries up to this index may be acknowledged.
+    pub(super) received: u64,
 }
 
 #[derive(Default)]
@@ -147,11 +160,14 @@ impl Leadership {
             retry: (0, 0),
             lease_from_ms: 0,
             asked_ms: 0,
+            own_lag: Lag::default(),
+            receipts: Receipts::default(),
         }
     }
 
     /// Tells the crate which followers count towards the majority. Call it before each tick of the crate.
-    pub(super) fn tick(&mut self, node: &mut RawNode<Log>) {
+    pub(super) fn tick(&mut self, node: &mut RawNode<Log>, now_ms: u64) {
+        self.own_lag.note(node.raft.raft_log.persisted, node.raft.raft_log.last_index(), now_ms);
         self.search_ticks = self.search_ticks.saturating_sub(1);
         for (id, follower) in self.followers.iter_mut().filter(|(_, follower)| follower.active_ticks > 0) {
             follower.active_ticks -= 1;
@@ -221,6 +237,16 @@ impl Leadership {
 
     pub(super) fn is_in_sync(&self, id: ReplicaId, now_ms: u64) -> bool {
         self.followers.get(&id).is_some_and(|follower| follower.is_in_sync(now_ms))
+    }
+
+    /// Returns whether a follower has synced every entry that is `age_ms` old.
+    pub(super) fn has_synced(&self, id: ReplicaId, age_ms: u64, now_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.of_last.is_below(age_ms, now_ms))
+    }
+
+    /// Returns whether this leader has synced every entry that is `age_ms` old.
+    pub(super) fn has_synced_itself(&self, age_ms: u64, now_ms: u64) -> bool {
+        self.own_lag.is_below(age_ms, now_ms)
     }
 
     pub(super) fn note_differs(&mut self, id: ReplicaId, differs: bool) {

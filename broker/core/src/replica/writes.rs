@@ -21,6 +21,8 @@ pub(super) struct Writes {
     last: Mark,
     last_vote: Mark,
     last_snapshot: Mark,
+    /// An early acknowledgement may rely on the writes up to this one.
+    promised: Mark,
     flushed: Mark,
     /// The caller has taken the writes of all entries up to this index.
     pub(super) begun: u64,
@@ -122,6 +124,15 @@ impl Writes {
             last = Some(number);
         }
         last
+    }
+
+    /// Notes that an early acknowledgement may rely on all writes so far.
+    pub(super) fn promise_flush(&mut self) {
+        self.promised = self.last;
+    }
+
+    pub(super) fn owes_flush(&self) -> bool {
+        self.flushed < self.promised
     }
 
     pub(super) fn is_flushed(&self) -> bool {

@@ -3,12 +3,12 @@
 //! Kafka's own settings get their range from `kafka_keys`, which also says why some of them have no effect. Every other
 //! row has a rule. Constants only.
 
-use ouzel_protocol::{Codec, Durability};
+use ouzel_protocol::Codec;
 
 use super::tiering::LocalLimit;
 use super::value::{ConfigKind, Domain, Value};
 use super::warnings::{self, Obeyed, WarningContext};
-use super::{ACCEPT_LOSS, TopicRules};
+use super::{ACCEPT_LOSS, DURABILITY, TopicRules};
 use crate::kafka_keys::{KafkaKey, Treatment};
 use crate::limits;
 
@@ -234,12 +234,9 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Whether backups include the topic's records.")
         .does(|rules, value| rules.tiering.is_backed_up = value.number == 1)
         .unlisted(),
-    TopicSetting::new("ouzel.durability", "disk", Domain::Word(&["disk", "written"]))
-        .about("When a batch is acknowledged: after the fsync (disk) or after the write (written).")
-        .does(|rules, value| {
-            rules.durability = if value.text == "written" { Durability::Written } else { Durability::Disk };
-        })
-        .warns(warnings::written_with_replicas),
+    TopicSetting::new(DURABILITY, "disk", Domain::Word(&["disk", "replicated", "written"]))
+        .about("When a batch is acknowledged: after the fsync (disk), in all replicas' memory (replicated), or after the write (written).")
+        .warns(warnings::unreachable_durability),
     TopicSetting::new("ouzel.flush.interval.ms", "10", Domain::Time(1, limits::FLUSH_INTERVAL_MS_MAX as i64))
         .about("Maximum time from acknowledgement to fsync with ouzel.durability=written, in milliseconds.")
         .does(|rules, value| rules.flush_interval_ms = value.number as u32)
@@ -295,4 +292,9 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
     TopicSetting::of_kafka("unclean.leader.election.enable", "false")
         .about("Whether a replica that is missing acknowledged records may become the leader.")
         .of_broker("unclean.leader.election.enable"),
+    TopicSetting::new("write.caching", "false", Domain::Switch)
+        .about("Redpanda's name for ouzel.durability=replicated. It only applies if ouzel.durability is not set.")
+        .does(|rules, value| rules.is_write_cached = value.number == 1)
+        .warns(warnings::unused_write_caching)
+        .unlisted(),
 ];

@@ -8,6 +8,9 @@ use super::tiering::TieringRules;
 use super::value::Value;
 use crate::limits::MESSAGE_BYTES_MAX_MAX;
 
+const REPLICATED_WITHOUT_REPLICAS: &str = "has no effect: a topic with a single replica waits for the fsync; raise the \
+                                           replication factor, or use ouzel.durability=written";
+
 /// A setting whose value ouzel does not obey as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigWarning {
@@ -31,6 +34,8 @@ pub(super) enum Obeyed {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WarningContext {
     pub(super) durability: Durability,
+    /// Set if `ouzel.durability` itself is set.
+    pub(super) has_own_durability: bool,
     /// Value of `min.compaction.lag.ms`.
     pub(super) lag_ms_min: u64,
     /// `None` for the defaults of all topics.
@@ -66,8 +71,26 @@ pub(super) fn above_replication_factor(value: &Value, topic: WarningContext) -> 
 
 pub(super) fn written_with_replicas(_: &Value, topic: WarningContext) -> Option<String> {
     let is_replicated = topic.replication_factor.is_some_and(|factor| factor > 1);
-    (is_replicated && topic.durability == Durability::Written)
-        .then(|| "has no effect: a replicated topic always waits for the fsync".to_owned())
+    (is_replicated && topic.durability == Durability::Written).then(|| {
+        "has no effect: written only applies to a single replica, so this topic waits for the fsync; use \
+         ouzel.durability=replicated to acknowledge earlier"
+            .to_owned()
+    })
+}
+
+pub(super) fn unreachable_durability(value: &Value, topic: WarningContext) -> Option<String> {
+    // If `write.caching` has selected the level, that setting gets the warning.
+    if topic.durability == Durability::Replicated && topic.replication_factor == Some(1) && topic.has_own_durability {
+        return Some(REPLICATED_WITHOUT_REPLICAS.to_owned());
+    }
+    written_with_replicas(value, topic)
+}
+
+pub(super) fn unused_write_caching(_: &Value, topic: WarningContext) -> Option<String> {
+    if topic.durability != Durability::Replicated {
+        return Some(format!("has no effect: ouzel.durability is set to {}", topic.durability));
+    }
+    (topic.replication_factor == Some(1)).then(|| REPLICATED_WITHOUT_REPLICAS.to_owned())
 }
 
 pub(super) fn without_tiers(_: &Value, topic: WarningContext) -> Option<String> {

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use crate::set::{A, B, C, DiskState, Set};
 
 const STRANGER: NodeId = NodeId(77);
-const KINDS: [RaftKind; 12] = [
+const KINDS: [RaftKind; 13] = [
     RaftKind::Append,
     RaftKind::AppendResponse,
     RaftKind::Heartbeat,
@@ -24,6 +24,7 @@ const KINDS: [RaftKind; 12] = [
     RaftKind::TimeoutNow,
     RaftKind::Inquiry,
     RaftKind::InquiryResponse,
+    RaftKind::Receipt,
 ];
 
 #[test]
@@ -111,6 +112,7 @@ fn forge(set: &Set, rng: &mut SmallRng) -> RaftMessage {
         reject: rng.random(),
         reject_hint: near(last, rng),
         is_leadership_transfer: rng.random(),
+        wants_receipt: rng.random(),
         stamp_ms: near(1_000, rng),
         everywhere: near(last, rng),
         entries: (0..entry_count).map(|_| any_entry(term, rng)).collect(),

@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod differing;
+mod early_acks;
 mod fail_over;
 mod forgeries;
 mod links;

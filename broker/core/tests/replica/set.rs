@@ -229,6 +229,16 @@ impl Set {
         result
     }
 
+    /// Proposes an entry that may be acknowledged early.
+    pub(crate) fn propose_early(&mut self, node: NodeId) -> u64 {
+        let now_ms = self.now_ms;
+        let replica = &mut self.node(node).replica;
+        let index = replica.propose(now_ms, Payload::new("records")).expect("the node leads");
+        replica.request_receipts();
+        self.settle();
+        index
+    }
+
     pub(crate) fn tick(&mut self, count: usize) {
         for _ in 0..count {
             self.now_ms += TICK_MS;

@@ -435,7 +435,10 @@ impl Lifecycle {
                 tracing::warn!(shard, "connections still open were dropped");
             }
         }
-        self.member.iter().for_each(|member| member.stop());
+        if let Some(member) = &self.member {
+            cluster::sync_received(member).await;
+            member.stop();
+        }
         if let Some(running) = running {
             running.tasks.cancel();
         }

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use ouzel_broker_core::access::AccessChange;
 use ouzel_broker_core::limits::RESTORE_INCARNATION_COUNT;
-use ouzel_broker_core::{Command, MetadataImage};
+use ouzel_broker_core::{Command, MetadataImage, Partition, Topic};
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::{ClusterId, FeatureLevel, Incarnation, PartitionId, SetId};
+use ouzel_protocol::{ClusterId, Durability, FeatureLevel, Incarnation, NodeId, PartitionId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_storage::{
     AssignedIds, AssignmentEpoch, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard,
@@ -67,6 +67,8 @@ pub struct RecoverySummary {
     pub wraps: u64,
     /// Live partitions, empty ones included.
     pub partitions: usize,
+    /// Topics with the durability level `replicated` that have a replicated partition on this node.
+    pub early_ack_topics: usize,
     /// Duration of the recovery.
     pub elapsed: Duration,
 }
@@ -90,6 +92,13 @@ impl RecoverySummary {
                 journal_wraps = self.wraps,
                 "recovered after an unclean shutdown"
             ),
+        }
+        if matches!(self.after, PreviousShutdown::Crash | PreviousShutdown::Unknown) && self.early_ack_topics > 0 {
+            tracing::warn!(
+                topics = self.early_ack_topics,
+                "this node crashed while it had topics with ouzel.durability=replicated: nothing is lost if the other \
+                 replicas kept running, but if a majority crashed together, the last acknowledged records may be lost"
+            );
         }
     }
 }
@@ -200,6 +209,7 @@ pub(crate) async fn recover(
         unproven: report.unproven,
         wraps: report.wraps,
         partitions: recovered.partitions.len(),
+        early_ack_topics: image.topics().filter(|topic| acknowledges_early(image, topic, setup.node)).count(),
         elapsed: report.elapsed,
     };
     let incarnation = next_incarnation(shard, setup, image, origin).await?;
@@ -480,6 +490,13 @@ async fn expect(
     }
     progress.expect(last.shards.into(), file_bytes);
     Ok(())
+}
+
+/// Returns whether a node has a replica in which the topic's batches may be acknowledged before they are synced.
+fn acknowledges_early(image: &MetadataImage, topic: &Topic, node: NodeId) -> bool {
+    let is_replicated_here =
+        |partition: &Partition| partition.set.is_some() && image.replicas(partition).contains(&node);
+    topic.config.rules().durability == Durability::Replicated && topic.partitions.iter().any(is_replicated_here)
 }
 
 /// Logs how far recovery is.

@@ -207,6 +207,11 @@ impl SimulatedShard {
         self.0.replicas.borrow().values().any(|replica| replica.state().is_throttling())
     }
 
+    /// Returns whether an early acknowledgement may rely on an entry that this shard has not synced yet.
+    pub fn owes_sync(&self) -> bool {
+        self.0.replicas.borrow().values().any(|replica| replica.state().owes_sync())
+    }
+
     /// Returns the leader that this shard names to clients.
     pub fn leader(&self, set: SetId) -> Option<NodeId> {
         self.0.topics.leaders().leader(set)

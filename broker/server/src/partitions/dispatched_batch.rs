@@ -2,7 +2,7 @@
 //! (*produced*).
 
 use ouzel_protocol::holders::Holder;
-use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch};
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, LeaderEpoch, PartitionId};
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::oneshot;
 use ouzel_storage::Ack;
@@ -26,6 +26,8 @@ pub(crate) struct DispatchedBatch {
 pub(crate) enum PendingAck {
     Journal(Ack),
     Majority(PendingProposal),
+    /// Every replica has the batch of this partition in memory, or a majority has it on disk.
+    Receipts(PendingProposal, PartitionId),
     /// The batch was refused in this epoch. The refusal holds once a majority confirms the leader.
     Confirmation(PartitionRef, LeaderEpoch),
     /// The batch is part of a transaction, and a task of its own sends the outcome.
@@ -77,6 +79,7 @@ pub(crate) async fn produced(state: &ShardState, batches: &mut [impl AsMut<Dispa
         let outcome = match ack {
             PendingAck::Journal(ack) => ack.await.map_err(|error| error_map::of_storage(&error)),
             PendingAck::Majority(proposed) => proposed.committed().await.map(|()| Durability::Disk),
+            PendingAck::Receipts(proposed, id) => proposed.replicated(id).await,
             PendingAck::Confirmation(at, epoch) => {
                 let confirmed = leader_wait.get_or_insert_with(|| LeaderWait::begin(state)).confirmed(state, at).await;
                 let is_judge = confirmed.is_ok_and(|partition| partition.leader_epoch == epoch);

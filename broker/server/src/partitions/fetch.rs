@@ -51,6 +51,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     let FetchLimits { bytes_min, deadline, viewer, .. } = fetch_limits;
     let bytes_most = bytes_most(state, fetch_limits.bytes_max);
 
+    let arrived = state.shard.now();
     let mut seen = Vec::new();
     loop {
         let turn = connection.fetch_turn(deadline).await?;
@@ -77,7 +78,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
 
         let among_few = disk_turn(connection).await?;
         let (mut outcomes, permits) =
-            read_within_memory(connection, (&routes, viewer), requests, bytes_max, quota_bytes > 0).await?;
+            read_within_memory(connection, (&routes, viewer), arrived, requests, bytes_max, quota_bytes > 0).await?;
         drop(among_few);
         assert_eq!(outcomes.len(), requests.len());
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
@@ -154,6 +155,7 @@ pub(crate) fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, Erro
 async fn read_within_memory<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     (routes, viewer): Sources<'_>,
+    arrived: Instant,
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
@@ -167,7 +169,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
     if of_shard.is_none()
         && let Some(small) = memory.try_reserve_small_records()
     {
-        let outcomes = read(state, (routes, viewer), requests, bytes_max.min(small.count()), false).await;
+        let outcomes = read(state, (routes, viewer), arrived, requests, bytes_max.min(small.count()), false).await;
         if !is_left_out(requests, &outcomes, viewer) {
             return Ok((outcomes, (of_connection, small)));
         }
@@ -179,7 +181,7 @@ async fn read_within_memory<Read: AsRef<ReadRequest>>(
         None => wait_for_records(connection, bytes).await?,
     };
 
-    Ok((read(state, (routes, viewer), requests, bytes_max, at_least_one).await, (of_connection, of_shard)))
+    Ok((read(state, (routes, viewer), arrived, requests, bytes_max, at_least_one).await, (of_connection, of_shard)))
 }
 
 /// Lets fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
@@ -263,6 +265,7 @@ fn is_enough<Read: AsRef<ReadRequest>>(
 async fn read<Read: AsRef<ReadRequest>>(
     state: &Rc<ShardState>,
     (routes, viewer): Sources<'_>,
+    arrived: Instant,
     requests: &[Read],
     bytes_max: usize,
     at_least_one: bool,
@@ -273,7 +276,7 @@ async fn read<Read: AsRef<ReadRequest>>(
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
 
     let mut used = 0;
-    let leader_wait = LeaderWait::begin(state);
+    let leader_wait = LeaderWait::resume(state, arrived);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
     for (shard, indices) in by_shard(routes) {
         let requests: Vec<ReadRequest> = indices.iter().map(|index| *requests[*index].as_ref()).collect_paced().await;

@@ -217,7 +217,9 @@ impl PartitionLeader {
             return Err(ErrorCode::NotEnoughReplicas);
         }
 
-        let (staged, mut proposed) = replica.propose(batch.bytes.len(), |body| {
+        // A transaction must not commit with batches that can still be lost (rule X2).
+        let durability = if batch.header.is_transactional() { Durability::Disk } else { batch.durability };
+        let (staged, mut proposed) = replica.propose_at(durability, batch.bytes.len(), |body| {
             let staged = state.store.stage(set, &self.log, self.partition.leader_epoch, leader, batch.header);
             let staged = staged.map_err(|error| self.rejected(state, batch.header, &error))?;
             if !staged.is_duplicate {
@@ -227,11 +229,16 @@ impl PartitionLeader {
         })?;
         proposed.min_insync_replicas = min_insync_replicas;
 
+        let ack = if durability == Durability::Replicated {
+            PendingAck::Receipts(proposed, self.partition.partition_id)
+        } else {
+            PendingAck::Majority(proposed)
+        };
         Ok(Placement {
             base_offset: staged.header.base_offset,
             max_timestamp: staged.header.max_timestamp,
             log_start: staged.log_start,
-            ack: PendingAck::Majority(proposed),
+            ack,
         })
     }
 

@@ -168,9 +168,15 @@ pub(crate) fn try_dispatch<C: ProduceConnection>(
             Ok(header) => {
                 let log_append_ms = log_append_ms(topic, now_ms);
                 let header = stamp(header, bytes, inspected, log_append_ms);
-                let min_insync_replicas = min_insync_replicas(topic, pending.acks);
-                let checked =
-                    CheckedBatch { header: &header, bytes, holder, min_insync_replicas, log_append_ms, protocol: None };
+                let checked = CheckedBatch {
+                    header: &header,
+                    bytes,
+                    holder,
+                    min_insync_replicas: min_insync_replicas(topic, pending.acks),
+                    durability: topic.config.rules().durability,
+                    log_append_ms,
+                    protocol: None,
+                };
                 match partition.try_append(state, reserved, checked, taken) {
                     Ok(batch) => batch,
                     Err(error) => DispatchedBatch::refused_by_owner(state, at, holder, &header, error, taken),
@@ -295,7 +301,7 @@ pub(crate) async fn dispatch<C: ProduceConnection>(
 }
 
 /// Appends a batch that a node has made to a partition of this shard, as for a producer with `acks=all`. Waits until
-/// the batch is on disk, also at the durability `written`.
+/// the batch is on disk, whatever the topic's durability level.
 pub(crate) async fn append_durably(
     state: &Rc<ShardState>,
     topic: &Topic,
@@ -478,6 +484,7 @@ async fn check_whole(
         header,
         batch,
         min_insync_replicas,
+        durability: rules.durability,
         log_append_ms,
         protocol: None,
         refused_before: None,

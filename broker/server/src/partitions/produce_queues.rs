@@ -137,13 +137,15 @@ pub(crate) struct DispatchedProduce<R> {
 }
 
 /// Indices of a connection's queues: one for each durability level, and one for requests with batches of other shards.
+/// A request goes into the last queue that any of its batches needs.
 const WRITTEN: usize = 0;
-const DISK: usize = 1;
-const REMOTE: usize = 2;
+const REPLICATED: usize = 1;
+const DISK: usize = 2;
+const REMOTE: usize = 3;
 
 /// The queues of one connection.
 pub(crate) struct ProduceQueues<R> {
-    queues: [WorkQueue<DispatchedProduce<R>>; 3],
+    queues: [WorkQueue<DispatchedProduce<R>>; 4],
     spare: RefCell<Vec<Vec<PartitionAppend>>>,
 }
 
@@ -162,16 +164,16 @@ impl<R> ProduceQueues<R> {
     /// Queues a request after the connection's earlier ones. Returns the index of its queue if no task is serving that
     /// queue yet.
     fn push(&self, request: DispatchedProduce<R>) -> Option<usize> {
-        let is_disk =
-            |append: &PartitionAppend| {
-                append.batch.ack.as_ref().is_some_and(
-                    |ack| !matches!(ack, PendingAck::Journal(ack) if ack.durability() == Durability::Written),
-                )
-            };
-        let index = match () {
-            () if !request.remote.is_empty() => REMOTE,
-            () if request.appends.iter().any(is_disk) => DISK,
-            () => WRITTEN,
+        let queue_of = |append: &PartitionAppend| match &append.batch.ack {
+            None => WRITTEN,
+            Some(PendingAck::Journal(ack)) if ack.durability() == Durability::Written => WRITTEN,
+            Some(PendingAck::Receipts(..)) => REPLICATED,
+            Some(_) => DISK,
+        };
+        let index = if request.remote.is_empty() {
+            request.appends.iter().map(queue_of).max().unwrap_or(WRITTEN)
+        } else {
+            REMOTE
         };
         self.queues[index].push(request).then_some(index)
     }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::replica::Role;
-use ouzel_protocol::NodeId;
 use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::{Instant, timeout_at};
 
 use crate::peers::link::Link;
@@ -34,9 +34,12 @@ impl LocalReplica {
         false
     }
 
-    /// Returns whether this replica has applied every entry that it knows to be committed.
-    pub(crate) fn is_current(&self) -> bool {
-        self.state().applied() >= self.state().committed() || Mutation::ReadBeforeApply.is_active()
+    /// Returns whether this replica has applied every entry that it knows to be committed, and every batch of a
+    /// partition that it has acknowledged early.
+    pub(crate) fn is_current(&self, id: PartitionId) -> bool {
+        let applied = self.state().applied();
+        (applied >= self.state().committed() || Mutation::ReadBeforeApply.is_active())
+            && !self.early_acks.has_unapplied(id, applied)
     }
 
     /// Waits until the entries that are committed now are applied. A full disk ends the wait, because it must stop
@@ -44,7 +47,18 @@ impl LocalReplica {
     /// Cancel-safe.
     pub(crate) async fn becomes_current(&self, deadline: Instant) -> bool {
         let committed = self.state().committed();
-        while self.state().applied() < committed && !self.store.refuses_appends() {
+        self.leads_until(deadline, || self.state().applied() >= committed || self.store.refuses_appends()).await
+    }
+
+    /// Waits until a partition shows the batches that were acknowledged early by `since`. Returns false as
+    /// [`Self::becomes_current`] does. Cancel-safe.
+    pub(crate) async fn shows_acknowledged(&self, id: PartitionId, since: Instant, deadline: Instant) -> bool {
+        let index = self.acknowledged_by(id, since);
+        self.leads_until(deadline, || self.state().applied() >= index).await
+    }
+
+    async fn leads_until(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
+        while !is_done() {
             if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.moved.notified()).await.is_err() {
                 return false;
             }

@@ -8,12 +8,13 @@ use std::rc::{Rc, Weak};
 use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, operations};
-use ouzel_protocol::{ErrorCode, MetadataVersion, NodeId, ReplicaId, SetId};
+use ouzel_protocol::{Durability, ErrorCode, MetadataVersion, NodeId, ReplicaId, SetId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::Store;
 
 use crate::peers::link::Link;
+use crate::replication::early_acks::EarlyAcks;
 use crate::replication::machine::Machine;
 use crate::replication::pool::PoolShare;
 use crate::replication::proposals::{ProposalOutcome, Proposals};
@@ -35,6 +36,7 @@ pub(crate) struct LocalReplica {
     pub(crate) links: RefCell<BTreeMap<NodeId, Rc<Link>>>,
     pub(super) proposals: RefCell<Proposals>,
     pub(super) readers: Readers,
+    pub(super) early_acks: EarlyAcks,
     role: Cell<Role>,
     /// Set once the set is retired.
     is_ended: Cell<bool>,
@@ -60,8 +62,8 @@ pub(crate) struct LocalReplica {
 
 /// Operations that a leader has accepted.
 pub(crate) struct PendingProposal {
-    replica: Rc<LocalReplica>,
-    outcome: Rc<ProposalOutcome>,
+    pub(super) replica: Rc<LocalReplica>,
+    pub(super) outcome: Rc<ProposalOutcome>,
     /// Replicas that must have the operations, if that is more than a majority.
     pub(crate) min_insync_replicas: usize,
 }
@@ -85,6 +87,7 @@ impl LocalReplica {
             links: RefCell::default(),
             proposals: RefCell::default(),
             readers: Readers::default(),
+            early_acks: EarlyAcks::default(),
             role: Cell::new(Role::Following),
             is_ended: Cell::new(false),
             is_throttling: Cell::new(false),
@@ -161,6 +164,7 @@ impl LocalReplica {
         }
         self.log_recovery();
         self.forget_old_readers();
+        self.early_acks.trim(self.state().applied());
         if self.is_leader_delayed() {
             return;
         }
@@ -243,8 +247,12 @@ impl LocalReplica {
         let role = replica.role();
         let term = replica.term();
         let applied = replica.applied();
+        let received = replica.received();
         drop(replica);
         self.proposals.borrow_mut().decide(matches!(role, Role::Leading | Role::Elected).then_some(term), applied);
+        if received > applied {
+            self.proposals.borrow().note_received(received, || self.shard.now());
+        }
         if role != self.role() {
             self.change_role(role, term);
         }
@@ -384,6 +392,17 @@ impl LocalReplica {
         bytes: usize,
         write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
     ) -> Result<(T, PendingProposal), ErrorCode> {
+        self.propose_at(Durability::Disk, bytes, write)
+    }
+
+    /// Does the same as [`Self::propose`]. At the level `replicated`, also asks the followers to confirm the operations
+    /// as soon as they have them in memory.
+    pub(crate) fn propose_at<T>(
+        self: &Rc<Self>,
+        durability: Durability,
+        bytes: usize,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
+    ) -> Result<(T, PendingProposal), ErrorCode> {
         // A large batch is alone in its entry.
         let is_large = self.store.may_write_directly(bytes);
         if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
@@ -393,6 +412,9 @@ impl LocalReplica {
             return Err(ErrorCode::NotLeader);
         }
         let written = write(self.proposals.borrow_mut().body())?;
+        if durability == Durability::Replicated {
+            self.proposals.borrow_mut().request_receipts();
+        }
         let outcome = self.proposals.borrow().newest(self.state().applied());
         if is_large {
             self.close_entry();
@@ -405,11 +427,7 @@ impl LocalReplica {
         if self.proposals.borrow().open_bytes() == 0 {
             return;
         }
-        self.event(|replica| {
-            let propose =
-                |body| (replica.term(), replica.propose(self.now_ms(), body).expect("only a leader has operations"));
-            self.proposals.borrow_mut().close(self.shard.now(), propose);
-        });
+        self.event(|replica| self.proposals.borrow_mut().close(self.shard.now(), replica));
     }
 }
 

@@ -30,13 +30,25 @@ pub(crate) struct ProposalOutcome {
     index: Cell<Option<u64>>,
     /// The tick at which requests stop waiting. Set when the entry closes.
     deadline: Cell<Option<u64>>,
+    /// The index of the entry and the time, once every voter has it in memory (rule G33).
+    received: Cell<Option<(u64, Instant)>>,
     pub(super) decided: Event,
+    pub(super) received_or_decided: Event,
 }
 
 impl ProposalOutcome {
+    /// Returns the index of the entry if every voter has received it, unless it has been applied in its term.
+    pub(super) fn received_but_unapplied(&self) -> Option<u64> {
+        if self.index.get().is_some() {
+            return None;
+        }
+        self.received.get().map(|(index, _)| index)
+    }
+
     fn decide(&self, index: Option<u64>) {
         self.index.set(index);
         self.decided.set();
+        self.received_or_decided.set();
     }
 }
 
@@ -45,6 +57,8 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     buffers: Buffers,
     open_outcome: Rc<ProposalOutcome>,
+    /// Set if a batch in the open entry may be acknowledged early.
+    wants_receipts: bool,
     /// Term, index and outcome of each closed entry.
     closed: VecDeque<(u64, u64, Rc<ProposalOutcome>)>,
     /// Time and size of the last closed entry.
@@ -65,6 +79,11 @@ impl Proposals {
         &mut self.open
     }
 
+    /// Marks the open entry as one for which the followers should send receipts, unless it is empty.
+    pub(super) fn request_receipts(&mut self) {
+        self.wants_receipts = !self.open.is_empty();
+    }
+
     /// Returns the outcome of the newest operation, which is decided after all earlier ones.
     pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
         match self.closed.back() {
@@ -83,20 +102,25 @@ impl Proposals {
 
     /// Returns the time at which the open entry closes; `None` if it is empty.
     pub(super) fn closes_at(&self) -> Option<Instant> {
-        let last = self.last.filter(|_| !self.closed.is_empty());
+        let is_on_its_way = self.closed.back().is_some_and(|(.., outcome)| outcome.received.get().is_none());
+        let last = self.last.filter(|_| is_on_its_way);
         (!self.open.is_empty()).then(|| last.map_or(Instant::from_nanos(0), |(at, _)| at + ENTRY_PAUSE))
     }
 
-    /// Closes the open entry. `propose` returns its term and index.
-    pub(super) fn close(&mut self, now: Instant, propose: impl FnOnce(Payload) -> (u64, u64)) {
+    /// Closes the open entry and proposes it. `replica` must be leading.
+    pub(super) fn close(&mut self, now: Instant, replica: &mut Replica) {
         let mut body = std::mem::take(&mut self.open);
         if body.capacity() > 2 * body.len() {
             body.shrink_to_fit();
         }
         self.last = Some((now, body.len()));
-        let (term, index) = propose(Payload::new(self.buffers.lend(body.into())));
+        let body = Payload::new(self.buffers.lend(body.into()));
+        let index = replica.propose(now.as_nanos() / 1_000_000, body).expect("only a leader has operations");
+        if std::mem::take(&mut self.wants_receipts) {
+            replica.request_receipts();
+        }
         self.open_outcome.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
-        self.closed.push_back((term, index, std::mem::take(&mut self.open_outcome)));
+        self.closed.push_back((replica.term(), index, std::mem::take(&mut self.open_outcome)));
     }
 
     /// Ends the waits for entries whose deadline is this tick. The entries stay, because they may still be committed.
@@ -134,6 +158,7 @@ impl Proposals {
     /// Drops the open entry (rule G14).
     pub(super) fn abandon(&mut self) {
         self.open = Vec::new();
+        self.wants_receipts = false;
         std::mem::take(&mut self.open_outcome).decide(None);
     }
 
@@ -144,6 +169,22 @@ impl Proposals {
         {
             outcome.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
         }
+    }
+
+    /// Notes that every voter has the entries up to `received` in memory. Call it after [`Self::decide`].
+    pub(super) fn note_received(&self, received: u64, now: impl Fn() -> Instant) {
+        let all = self.closed.range(..self.closed.partition_point(|(_, index, _)| *index <= received));
+        let new_count = all.clone().rev().take_while(|(.., outcome)| outcome.received.get().is_none()).count();
+        for (_, index, outcome) in all.clone().skip(all.len() - new_count) {
+            outcome.received.set(Some((*index, now())));
+            outcome.received_or_decided.set();
+        }
+    }
+
+    /// Returns the last entry that every voter had received by `time` and that is not applied yet, or 0.
+    pub(super) fn received_by(&self, time: Instant) -> u64 {
+        let received = self.closed.iter().map_while(|(.., outcome)| outcome.received.get());
+        received.take_while(|(_, at)| *at <= time).last().map_or(0, |(index, _)| index)
     }
 
     /// Checks the entries against their replica, in constant time. Call it at the end of each event.

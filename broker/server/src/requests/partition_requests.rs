@@ -62,6 +62,9 @@ pub(crate) struct AppendRequest {
     pub(crate) batch: Bytes,
     /// Replicas that must have the batch before it is acknowledged.
     pub(crate) min_insync_replicas: usize,
+    /// The level at which a partition with several replicas acknowledges the batch. A single replica follows its
+    /// store's configuration instead.
+    pub(crate) durability: Durability,
     /// As `AppendOutcome::log_append_ms`.
     pub(crate) log_append_ms: i64,
     /// The protocol of a client's request. `None` for a batch of the broker itself, which needs no verification.
@@ -79,6 +82,7 @@ pub(crate) struct CheckedBatch<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) holder: &'a Holder,
     pub(crate) min_insync_replicas: usize,
+    pub(crate) durability: Durability,
     pub(crate) log_append_ms: i64,
     pub(crate) protocol: Option<TransactionProtocol>,
 }
@@ -92,6 +96,7 @@ impl AppendRequest {
             header,
             batch,
             min_insync_replicas: 1,
+            durability: Durability::Disk,
             log_append_ms: NO_STAMP,
             protocol: None,
             refused_before: None,
@@ -100,12 +105,13 @@ impl AppendRequest {
     }
 
     pub(crate) fn checked(&self) -> CheckedBatch<'_> {
-        let Self { min_insync_replicas, log_append_ms, protocol, .. } = *self;
+        let Self { min_insync_replicas, durability, log_append_ms, protocol, .. } = *self;
         CheckedBatch {
             header: &self.header,
             bytes: &self.batch,
             holder: &self.holder,
             min_insync_replicas,
+            durability,
             log_append_ms,
             protocol,
         }

@@ -24,6 +24,8 @@ const FOLLOWER_HOLD_MAX: Duration = Duration::from_millis(250);
 pub(crate) struct LeaderWait {
     /// A time after the arrival of the request.
     begun: Instant,
+    /// The request must see the batches that were acknowledged by this time, which is after its arrival too.
+    arrived: Instant,
 }
 
 impl LeaderWait {
@@ -33,7 +35,18 @@ impl LeaderWait {
 
     /// Returns the leader wait of a request that has arrived by `begun`.
     pub(crate) fn since(begun: Instant) -> Self {
-        Self { begun }
+        Self { begun, arrived: begun }
+    }
+
+    /// Begins a new wait for a request that may have been parked since it `arrived`. It does not wait for batches that
+    /// were acknowledged early in the meantime, because that would add an fsync to the latency of every long poll.
+    pub(crate) fn resume(state: &ShardState, arrived: Instant) -> Self {
+        Self { begun: state.shard.now(), arrived }
+    }
+
+    /// Returns the same wait for a request that does not have to see the batches that were acknowledged early.
+    pub(crate) fn ignoring_early_acks(self) -> Self {
+        Self { arrived: Instant::from_nanos(0), ..self }
     }
 
     /// Returns a partition that this shard leads. Waits only if the lease has lapsed.
@@ -72,7 +85,8 @@ impl LeaderWait {
         Ok(partition)
     }
 
-    /// Waits until the leader shows every record that a follower may have shown (rule G22).
+    /// Waits until the leader shows every record that a follower may have shown, or that was acknowledged before the
+    /// request arrived (rule G22).
     pub(crate) async fn until_applied(
         self,
         state: &ShardState,
@@ -80,7 +94,10 @@ impl LeaderWait {
         led: Partition,
     ) -> Result<(), ErrorCode> {
         let Some(replica) = state.trailing_replica(&led) else { return Ok(()) };
-        if !replica.becomes_current(self.begun + HOLD_MAX).await {
+        let deadline = self.begun + HOLD_MAX;
+        if !replica.shows_acknowledged(led.partition_id, self.arrived, deadline).await
+            || !replica.becomes_current(deadline).await
+        {
             return Err(ErrorCode::NotLeader);
         }
         state.topics.check_still_owned(at, led)

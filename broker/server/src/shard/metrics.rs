@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use ouzel_protocol::kafka::ApiKey;
 use ouzel_protocol::native::Api;
-use ouzel_protocol::{ErrorCode, TopicId, counters};
+use ouzel_protocol::{Durability, ErrorCode, TopicId, counters};
 use ouzel_runtime::{Histogram, HistogramCounts, Instant};
 use strum::{IntoStaticStr, VariantArray};
 
@@ -50,6 +50,7 @@ pub(crate) struct Metrics {
     stages: [Histogram; Stage::VARIANTS.len()],
     protocols: [Cell<ProtocolMetrics>; WireProtocol::VARIANTS.len()],
     hops: Cell<u64>,
+    early_acks: Cell<u64>,
     connections_refused: Cell<u64>,
     /// Batches that were not acknowledged, by error code.
     refused: RefCell<BTreeMap<u16, u64>>,
@@ -94,6 +95,7 @@ impl Default for Metrics {
             stages: std::array::from_fn(|_| Histogram::default()),
             protocols: Default::default(),
             hops: Cell::new(0),
+            early_acks: Cell::new(0),
             connections_refused: Cell::new(0),
             refused: RefCell::default(),
             topics: RefCell::default(),
@@ -157,6 +159,7 @@ impl Metrics {
     ) -> Option<Instant> {
         let mut slowest: Option<AppendTimes> = None;
         for outcome in outcomes {
+            add(&self.early_acks, u64::from(outcome.durability == Durability::Replicated));
             if !outcome.error.is_none() {
                 self.refused(outcome.error);
             } else if slowest.is_none_or(|times| times.committed < outcome.times.committed) {
@@ -262,6 +265,7 @@ impl Metrics {
             stages: self.stages.each_ref().map(Histogram::counts),
             protocols: self.protocols.each_ref().map(Cell::get),
             hops: self.hops.get(),
+            early_acks: self.early_acks.get(),
             connections_refused: self.connections_refused.get(),
             refused: self.refused.borrow().iter().map(|(error, count)| (*error, *count)).collect(),
         }
@@ -279,6 +283,8 @@ pub struct MetricsSnapshot {
     pub protocols: [ProtocolMetrics; WireProtocol::VARIANTS.len()],
     /// Parts of produce and fetch requests that were sent to another shard.
     pub hops: u64,
+    /// Batches that were acknowledged before they were committed, at the durability level `replicated`.
+    pub early_acks: u64,
     /// Connections that were closed because of a limit on their number.
     pub connections_refused: u64,
     /// Batches that were not acknowledged, by error code.

@@ -138,9 +138,9 @@ impl ShardState {
         self.bucket.as_ref().is_none_or(|bucket| !bucket.is_read_only())
     }
 
-    /// Returns this shard's replica of a partition, if it has yet to apply committed entries.
+    /// Returns this shard's replica of a partition, if it has yet to apply committed or acknowledged entries.
     pub(crate) fn trailing_replica(&self, partition: &Partition) -> Option<Rc<LocalReplica>> {
-        self.replica(partition.set?).filter(|replica| !replica.is_current())
+        self.replica(partition.set?).filter(|replica| !replica.is_current(partition.partition_id))
     }
 
     /// Returns the size of the largest batch of the cluster, or of this node if it is in none.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use ouzel_broker_core::{ClusterKey, LargestBatch, MetadataImage, Partition, ReplicaDisposition, Tier, Topic};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{SetStatus, write_barrier};
-use ouzel_protocol::{ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
+use ouzel_protocol::{Durability, ErrorCode, Incarnation, MetadataVersion, NodeId, PartitionId, ShardIndex, TopicId};
 use ouzel_runtime::Shard;
 use ouzel_runtime::sync::Notify;
 use ouzel_storage::producers::MISSING_BATCH_WAIT_MS;
@@ -458,7 +458,8 @@ pub(crate) fn partition_config(
 ) -> PartitionConfig {
     let rules = topic.config.rules();
     PartitionConfig {
-        durability: rules.durability,
+        // The store only acknowledges partitions with a single replica, where there is no other memory to rely on.
+        durability: if rules.durability == Durability::Replicated { Durability::Disk } else { rules.durability },
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes_max(),
         batch_bytes_max: rules.message_bytes_max,

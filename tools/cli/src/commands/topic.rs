@@ -244,8 +244,13 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let is_shown = |(key, _, is_default): &&(String, String, bool)| !is_default || MAIN_CONFIGS.contains(&&**key);
     let shown: Vec<_> = topic.configs.iter().filter(is_shown).collect();
     let left_out = topic.configs.len() - shown.len();
+    let has_write_caching = topic.configs.iter().any(|(key, value, _)| key == "write.caching" && value == "true");
     let configs = shown.into_iter().map(|(key, value, is_default)| {
-        let source = if *is_default { "default" } else { "topic" };
+        let source = match (key.as_str(), value.as_str(), is_default) {
+            (.., false) => "topic",
+            ("ouzel.durability", "replicated", true) if has_write_caching => "write.caching",
+            _ => "default",
+        };
         vec![key.clone(), value.clone(), source.to_string()]
     });
     let configs = table(&["config", "value", "from"], &[], configs);

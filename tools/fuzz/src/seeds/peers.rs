@@ -75,6 +75,7 @@ fn messages() -> Vec<Message> {
             is_leadership_transfer: false,
             is_copying: false,
             is_full: false,
+            wants_receipt: false,
             stamp_ms: 77,
             everywhere: 3,
             entries,

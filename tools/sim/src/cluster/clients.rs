@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{Api, ProducePartition, ProduceRequest, ProduceResponse};
+use ouzel_protocol::{Durability, ErrorCode};
 use ouzel_runtime::{Instant, Shard};
 
 use super::connection::{Connection, encoded};
@@ -31,6 +31,8 @@ pub(super) struct Clients {
     pub(super) node_count: usize,
     has_bucket: bool,
     pub(super) ledgers: RefCell<Vec<SharedLedger>>,
+    /// Set if new topics get the durability level `replicated`. The nemesis then never crashes a majority.
+    pub(super) acknowledges_early: Cell<bool>,
     /// Set when each producer should send one last batch.
     pub(super) is_ending: Cell<bool>,
     /// Tasks that have not ended.
@@ -55,7 +57,18 @@ impl Clients {
         let busy = Default::default();
         let sent = Default::default();
         let deceived_until = Cell::new(shard.now());
-        Rc::new(Self { shard, node_count, has_bucket, ledgers, is_ending, busy, sent, deceived_until })
+        let acknowledges_early = Cell::new(false);
+        Rc::new(Self {
+            shard,
+            node_count,
+            has_bucket,
+            ledgers,
+            acknowledges_early,
+            is_ending,
+            busy,
+            sent,
+            deceived_until,
+        })
     }
 
     /// Starts a task that must end once the cluster is whole and `is_ending` is set.
@@ -70,7 +83,11 @@ impl Clients {
 
     /// Returns the settings of a new topic in this cluster.
     pub(super) fn configs(&self, kind: Kind) -> Vec<(String, String)> {
-        if self.has_bucket { tiers::configs(kind) } else { admin::configs(kind) }
+        let mut configs = if self.has_bucket { tiers::configs(kind) } else { admin::configs(kind) };
+        if self.acknowledges_early.get() {
+            configs.push(("ouzel.durability".to_owned(), "replicated".to_owned()));
+        }
+        configs
     }
 
     /// Draws a number below `end`.
@@ -270,6 +287,9 @@ async fn deliver(
             tracing::debug!(kind = ?ledger.kind, producer, sequence, offset, node, "batch acknowledged");
             (0..records).for_each(|at| ledger.note(offset + u64::from(at), (producer, sequence + at)));
             ledger.note_leader(floor, node, result.leader_epoch.0);
+            if result.durability == Durability::Replicated {
+                events::count(events::EARLY_ACK, 1);
+            }
         }
         if pending.is_empty() {
             return;

@@ -20,6 +20,8 @@ const EXPLAINED: [&str; 5] = [
     "this node had the only replica",
     "backup failed",
 ];
+/// The event of a batch that was acknowledged before it was committed.
+pub(super) const EARLY_ACK: &str = "batch acknowledged early";
 /// The event of damage to a segment, and parts of the errors that it causes.
 pub(super) const ROT: &str = "segment damaged";
 const EXPLAINED_BY_ROT: [&str; 4] = ["damaged records", "damaged segment", "damaged side file", "corrupt segment"];

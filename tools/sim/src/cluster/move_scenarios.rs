@@ -84,6 +84,7 @@ move_scenarios! {
     a_node_forgets_the_groups_of_an_earlier_assignment: OldGroupSnapshot => assignment_epochs::old_groups;
     a_node_on_an_old_snapshot_elects_no_leader: HistoryNotChecked => mistakes::old_snapshot_in_an_outage;
     a_leader_with_a_stalled_disk_denies_no_offset_of_its_follower: ReadBeforeApply => follower_reads::stalled_leader;
+    a_read_waits_for_the_batches_that_were_acknowledged_early: ReadBeforeEarlyCommit => follower_reads::early_ack;
     a_late_batch_joins_no_transaction: AppendWithoutEnrolment => transactions::late_batch;
     an_acknowledged_batch_has_a_durable_verification: AckBeforeEnrolment => transactions::lost_verification;
     a_transactional_batch_is_durable_in_any_topic: TransactionAtWritten => transactions::power_cut_after_a_batch;

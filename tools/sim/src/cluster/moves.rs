@@ -38,6 +38,7 @@ pub(super) fn play(seed: u64, has_bucket: bool) -> u64 {
     let size = ShardSize { store: round::draw_store(seed, rng), ..ShardSize::smallest() };
     let bucket = has_bucket.then(|| tiers::draw_bucket(rng));
     let mut cluster = Cluster::found_for(seed, vec![rng.random_range(1..=2); count], vec![size; count], None, bucket);
+    cluster.clients.acknowledges_early.set(round::acknowledges_early(seed));
     tiers::start_faults(&cluster);
     mover::start(&cluster, MOVER_PAUSE_MS_MAX);
     let (nodes, kind) = (Rc::clone(&cluster.nodes), *KINDS.choose(rng).expect("there are kinds"));

@@ -1,8 +1,10 @@
 //! The faults. Several can last at the same time, and a cluster must survive all of them without a loss.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_broker::SimulatedShard;
 use ouzel_broker_core::Command;
 use ouzel_protocol::ErrorCode;
 use rand::RngExt;
@@ -23,6 +25,7 @@ const LEASE: Duration = Duration::from_millis(400);
 pub(super) enum Fault {
     Kill,
     PowerCut,
+    /// With early acknowledgement this may lose records, so all nodes stop in good order instead.
     PowerCutOfAll,
     /// The node loses power in its next start too.
     PowerCutInStart,
@@ -109,6 +112,7 @@ pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, n
     let peer = cluster.machines[other];
     match fault {
         Fault::Kill | Fault::PowerCut => crash(cluster, rng, node, fault, 30),
+        Fault::PowerCutOfAll if cluster.clients.acknowledges_early.get() => stop(cluster, 0..count),
         Fault::PowerCutOfAll => {
             crash(cluster, rng, node, fault, 30);
             (0..count).for_each(|node| cluster.count(node));
@@ -119,12 +123,7 @@ pub(super) fn inflict(cluster: &mut Cluster, rng: &mut SmallRng, fault: Fault, n
             restart(cluster, rng, node);
             crash(cluster, rng, node, fault, 600);
         }
-        Fault::Stop => {
-            cluster.count(node);
-            cluster.world.thaw(machine);
-            cluster.nodes.of(node).stop();
-            cluster.expect(|cluster| cluster.world.is_running(machine).then(|| format!("node {node} does not stop")));
-        }
+        Fault::Stop => stop(cluster, node..node + 1),
         Fault::Freeze => cluster.world.freeze(machine),
         Fault::DiskStall => cluster.world.stall_disk(machine, Duration::from_millis(rng.random_range(20..1_500))),
         Fault::FullDisk => cluster.world.disk(machine).fill_at_nth(rng.random_range(1..20)),
@@ -192,11 +191,8 @@ pub(super) fn rot_in_isolation(cluster: &mut Cluster, rng: &mut SmallRng) {
 pub(super) fn heal(cluster: &mut Cluster, rng: &mut SmallRng) {
     tracing::info!("faults healed");
     cluster.world.heal_links();
-    for (node, machine) in cluster.machines.clone().into_iter().enumerate() {
-        cluster.world.thaw(machine);
-        cluster.world.disk(machine).heal();
-        restart(cluster, rng, node);
-    }
+    unblock(cluster);
+    (0..cluster.node_count()).for_each(|node| restart(cluster, rng, node));
 }
 
 /// Starts a node unless it runs, sometimes with another number of shards.
@@ -228,13 +224,49 @@ fn crash(cluster: &mut Cluster, rng: &mut SmallRng, node: usize, fault: Fault, e
     let last = disk.stats().events + rng.random_range(0..events_max);
     cluster.world.run_until(Duration::from_millis(events_max), || disk.stats().events >= last);
     cluster.count(node);
-    if fault == Fault::Kill { cluster.world.kill(machine) } else { cluster.world.cut_power(machine) }
+    if fault == Fault::Kill {
+        cluster.world.kill(machine)
+    } else {
+        cluster.world.cut_power(machine)
+    }
+    sync_survivors(cluster);
+}
+
+/// Lets the running nodes sync the entries that were acknowledged early, so that the next crash counts as a new one.
+fn sync_survivors(cluster: &mut Cluster) {
+    let owes_sync = |cluster: &Cluster| cluster.nodes.shards().iter().any(SimulatedShard::owes_sync);
+    if owes_sync(cluster) {
+        unblock(cluster);
+        cluster.expect(|cluster| owes_sync(cluster).then(|| "an acknowledged entry is never synced".to_owned()));
+    }
+}
+
+/// Thaws all nodes, and gives their disks space.
+fn unblock(cluster: &mut Cluster) {
+    for machine in cluster.machines.clone() {
+        cluster.world.thaw(machine);
+        cluster.world.disk(machine).heal();
+    }
+}
+
+/// Stops nodes in good order, all at the same time.
+pub(super) fn stop(cluster: &mut Cluster, nodes: Range<usize>) {
+    for node in nodes.clone() {
+        cluster.count(node);
+        cluster.world.thaw(cluster.machines[node]);
+        cluster.nodes.of(node).stop();
+    }
+    cluster.expect(|cluster| {
+        let running = nodes.clone().find(|node| cluster.world.is_running(cluster.machines[*node]));
+        running.map(|node| format!("node {node} does not stop"))
+    });
 }
 
 /// Gives a node an empty disk. Later faults begin once it has joined, and may hit it while it catches up.
 fn replace_disk(cluster: &mut Cluster, rng: &mut SmallRng, node: usize) {
     cluster.count(node);
     cluster.world.replace_disk(cluster.machines[node]);
+    sync_survivors(cluster);
     if rng.random() {
         start_without_join(cluster, node);
     }

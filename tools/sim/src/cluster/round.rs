@@ -29,6 +29,7 @@ pub(super) fn play(seed: u64, wants_mistake: bool, has_bucket: bool) -> u64 {
     let rng = &mut SmallRng::seed_from_u64(seed);
     let bucket = has_bucket.then(|| tiers::draw_bucket(rng));
     let mut cluster = draw_cluster(seed, rng, if has_mistake { &MISTAKE_NODE_COUNTS } else { &NODE_COUNTS }, bucket);
+    cluster.clients.acknowledges_early.set(acknowledges_early(seed) && !has_mistake);
     tiers::start_faults(&cluster);
     let topics = rng.random_range(1..=3);
     // Few seeds have a heavy load, because it takes most of the time.
@@ -93,6 +94,11 @@ fn draw_cluster(seed: u64, rng: &mut SmallRng, node_counts: &[usize], bucket: Op
     let mut draw_size = || ShardSize { store: draw_store(seed, rng), ..ShardSize::smallest() };
     let sizes = if is_unequal { (0..count).map(|_| draw_size()).collect() } else { vec![draw_size(); count] };
     Cluster::found_for(rng.random(), shards, sizes, None, bucket)
+}
+
+/// Returns whether the topics of a seed have the durability level `replicated`.
+pub(super) fn acknowledges_early(seed: u64) -> bool {
+    seed % 7 < 2
 }
 
 fn has_direct_writes(seed: u64) -> bool {

@@ -2,6 +2,7 @@
 //! random seeds have found. A scenario of a rule also runs with the mutation that breaks the rule, and must fail then.
 
 mod damaged_starts;
+mod early_acks;
 mod history;
 mod links;
 mod repair;

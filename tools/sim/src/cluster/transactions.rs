@@ -92,7 +92,8 @@ fn create_topics(cluster: &mut Cluster, rng: &mut SmallRng, has_singles: bool) -
         let is_single = cluster.node_count() < 3 || (has_singles && rng.random());
         let mut configs = cluster.clients.configs(kind);
         // Transactions must ignore this setting (rule X2).
-        configs.extend(rng.random_ratio(1, 3).then(|| ("ouzel.durability".to_owned(), "written".to_owned())));
+        let level = if is_single { "written" } else { "replicated" };
+        configs.extend(rng.random_ratio(1, 3).then(|| ("ouzel.durability".to_owned(), level.to_owned())));
         let topic_id = TopicId(1 + kind as u128);
         let replication_factor = if is_single { 1 } else { 3 };
         let command = Command::CreateTopic {

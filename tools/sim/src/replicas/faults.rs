@@ -17,6 +17,8 @@ pub(super) enum Fault {
     Blackout,
     /// A node hands over and stops.
     Retire,
+    /// All nodes stop in good order at the same time.
+    RetireAll,
     Freeze,
     /// A node takes no records, as with a full disk.
     Unfit,
@@ -36,11 +38,12 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Kill,
         Self::PowerCut,
         Self::Blackout,
         Self::Retire,
+        Self::RetireAll,
         Self::Freeze,
         Self::Unfit,
         Self::StallDisk,
@@ -67,10 +70,8 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
         Fault::Kill => restart(world, node, true),
         Fault::PowerCut => restart(world, node, false),
         Fault::Blackout if world.rng.chance(25) => (0..count).for_each(|node| restart(world, node, false)),
-        Fault::Retire => {
-            world.change(node, Replica::retire);
-            world.at(until, node, Event::Stop);
-        }
+        Fault::Retire => retire(world, node, until),
+        Fault::RetireAll if world.rng.chance(25) => (0..count).for_each(|node| retire(world, node, world.now)),
         Fault::Freeze => world.process(node).frozen_until = until,
         Fault::Unfit => world.process(node).unfit_until = until,
         Fault::StallDisk => world.process(node).disk_stalled_until = until,
@@ -90,9 +91,10 @@ pub(super) fn inject(world: &mut World, fault: Fault) {
             restart(world, node, true);
             let loss = world.rng.pick(&[Loss::LastWrites, Loss::Entries, Loss::Effects]);
             world.nodes[node].lose(loss, &world.membership.replica_set().bootstrap_nodes);
+            world.history.early_acks.note_crash(node, u64::MAX, &world.nodes[node].disk);
             world.history.count("replicas in doubt");
         }
-        Fault::Blackout | Fault::Empty | Fault::Stranger | Fault::Forget => {}
+        Fault::Blackout | Fault::RetireAll | Fault::Empty | Fault::Stranger | Fault::Forget => {}
     }
 }
 
@@ -148,6 +150,13 @@ fn restart(world: &mut World, node: usize, is_refusing: bool) {
     if world.nodes[node].process.is_some() {
         world.crash(node, is_refusing);
         world.after_outage(node, Event::Start);
+    }
+}
+
+fn retire(world: &mut World, node: usize, stops_at: u64) {
+    if world.is_awake(node) {
+        world.change(node, Replica::retire);
+        world.at(stops_at, node, Event::Stop);
     }
 }
 

@@ -7,6 +7,7 @@ use ouzel_broker_core::replica::Role;
 use ouzel_protocol::ReplicaId;
 use ouzel_protocol::peer::Payload;
 
+use super::early_acks::EarlyAcks;
 use super::node::{Change, Node, Process};
 
 /// Most memory that a replica counts for one entry of a schedule.
@@ -25,6 +26,7 @@ pub(super) struct History {
     applied: u64,
     /// The last acknowledged index of each term.
     acknowledged: BTreeMap<u64, u64>,
+    pub(super) early_acks: EarlyAcks,
     /// Most entries in one message.
     pub(super) message_entries_max: usize,
     pub(super) counts: Counts,
@@ -32,7 +34,11 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn count(&mut self, name: &'static str) {
-        *self.counts.entry(name).or_default() += 1;
+        self.add(name, 1);
+    }
+
+    fn add(&mut self, name: &'static str, count: u64) {
+        *self.counts.entry(name).or_default() += count;
     }
 
     /// Returns the index of the last acknowledged proposal.
@@ -75,6 +81,12 @@ impl History {
                 role != Role::Leading || applied > earlier,
                 "a leader serves before it has applied entry {earlier}"
             );
+            let early_count = self.early_acks.acknowledge(&process.replica);
+            self.add("early acknowledgements", early_count);
+        }
+        if role == Role::Leading {
+            let lost_count = self.early_acks.check_before(term, &self.bodies);
+            self.add("early acknowledgements lost with a majority", lost_count);
         }
         process.proposals.retain(|(proposed_in, ..)| leads && *proposed_in == term);
         while let Some((_, index, body)) = process.proposals.pop_front_if(|(_, index, _)| *index <= applied) {

@@ -55,6 +55,8 @@ pub(super) struct World {
     pub(super) history: History,
     /// A hash of the course of the schedule.
     pub(super) trace: u64,
+    /// The share of the proposals that ask for receipts.
+    early_percent: u64,
     /// The node, its incarnation and the event, by time and number.
     events: BTreeMap<(u64, u64), (usize, u32, Event)>,
     event_count: u64,
@@ -74,6 +76,7 @@ impl World {
         let mut world = Self {
             nodes: (0..count).map(|node| Node::new(config(node), membership.plan())).collect(),
             now: 0,
+            early_percent: rng.pick(&[0, 50, 100]),
             rng,
             membership,
             links: Default::default(),
@@ -160,6 +163,12 @@ impl World {
 
     /// Ends a process. Any prefix of its writes and of its messages survives. Its port may refuse connections.
     pub(super) fn crash(&mut self, node: usize, is_refusing: bool) {
+        let last = self.process(node).replica.last();
+        self.end_process(node, is_refusing);
+        self.history.early_acks.note_crash(node, last, &self.nodes[node].disk);
+    }
+
+    fn end_process(&mut self, node: usize, is_refusing: bool) {
         let unflushed = self.process(node).unflushed.len();
         self.nodes[node].flush(self.rng.index(unflushed + 1));
         self.nodes[node].process = None;
@@ -181,6 +190,7 @@ impl World {
             return;
         }
         let body = Payload::new(self.rng.below(u64::MAX).to_le_bytes().repeat(self.rng.pick(&[1, 64])));
+        let wants_receipts = self.rng.chance(self.early_percent);
         let now = self.now;
         let bytes_max = self.nodes[node].config.pending_bytes_max + ENTRY_BYTES_MAX;
         let process = self.process(node);
@@ -192,7 +202,12 @@ impl World {
         );
         if let Ok(index) = result {
             assert!(process.replica.memory_bytes().0 <= bytes_max, "a leader takes entries without room");
-            process.proposals.push_back((process.replica.term(), index, body));
+            let term = process.replica.term();
+            process.proposals.push_back((term, index, body.clone()));
+            if wants_receipts {
+                process.replica.request_receipts();
+            }
+            self.history.early_acks.note_proposed(term, index, body);
         }
         self.advance(node);
     }
@@ -209,8 +224,9 @@ impl World {
         let Node { process: Some(process), plan, .. } = &mut self.nodes[node] else { return };
         match event {
             Event::Start => return,
+            Event::Stop if process.replica.owes_sync() => return self.at(self.now + MS, node, Event::Stop),
             Event::Stop => {
-                self.crash(node, true);
+                self.end_process(node, true);
                 return self.after_outage(node, Event::Start);
             }
             Event::Tick => {

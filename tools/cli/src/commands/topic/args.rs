@@ -16,7 +16,7 @@ pub(crate) enum TopicCommand {
     List,
     /// Create topics
     #[command(after_help = "Examples:\n  ouzel topic create orders --partitions 6\n  \
-                            ouzel topic create clicks views --config ouzel.durability=written")]
+                            ouzel topic create clicks views --config retention.ms=7d")]
     Create(TopicCreateArgs),
     /// Show a topic's partitions, replicas, offsets, size and configuration
     #[command(after_help = "Examples:\n  ouzel topic describe orders --json\n  ouzel topic describe 'shop[.].*'")]
@@ -25,7 +25,7 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "Examples:\n  \
                             ouzel topic alter orders --partitions 12\n  \
                             ouzel topic alter orders --replication-factor 3\n  \
-                            ouzel topic alter orders --config ouzel.durability=written\n  \
+                            ouzel topic alter orders --config ouzel.durability=replicated\n  \
                             ouzel topic alter orders --config ouzel.durability=      restore the default")]
     Alter(TopicAlterArgs),
     /// Move a partition to specific nodes
@@ -132,8 +132,8 @@ pub(crate) struct TopicCreateArgs {
     pub(crate) replication_factor: Option<u16>,
     /// Topic setting, such as cleanup.policy=compact (can be repeated)
     ///
-    /// Accepts Kafka's topic settings and ouzel's own, such as ouzel.durability (disk or written) and
-    /// ouzel.flush.interval.ms. To see them all, run `ouzel topic describe TOPIC --json`.
+    /// Accepts Kafka's topic settings and ouzel's own, such as ouzel.durability (disk, replicated or written)
+    /// and ouzel.flush.interval.ms. To see them all, run `ouzel topic describe TOPIC --json`.
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
     /// Succeed if the topic already exists

@@ -1,0 +1,100 @@
+//! Early acknowledgement, for the durability level `replicated` (rules G33 and G34).
+//!
+//! A follower normally confirms entries only after its fsync. If the leader asks, it also sends a *receipt* as soon as
+//! it has them in memory. Once every voter has an entry, any majority that elects a later leader includes a voter that
+//! still has it, unless that whole majority crashed before its writes finished. Raft never sees a receipt, so commits
+//! and elections work as they always do.
+
+use ouzel_protocol::mutation::Mutation;
+use ouzel_protocol::peer::{RaftKind, RaftMessage};
+
+use super::Replica;
+
+/// A leader stops acknowledging early while any voter has not synced an entry of this age. Idle followers only report
+/// their progress with every heartbeat, so this must be longer than two heartbeats.
+pub const UNSYNCED_MS_MAX: u64 = 250;
+
+impl Replica {
+    /// Asks the followers for receipts for the entry that was just proposed. Call it before [`Self::advance`]. Does
+    /// nothing while receipts could not lead to an early acknowledgement.
+    pub fn request_receipts(&mut self) {
+        let last = self.last();
+        if self.may_acknowledge_early()
+            && let Some(leadership) = &mut self.leadership
+        {
+            leadership.receipts.wanted = last;
+        }
+    }
+
+    /// Returns the index up to which this leader may acknowledge the entries of its term early, because every voter has
+    /// them in memory. Returns 0 on a follower.
+    pub fn received(&self) -> u64 {
+        self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.received)
+    }
+
+    /// Returns whether an early acknowledgement may rely on an entry that this replica has not synced yet. A node that
+    /// is stopping must [retire](Self::retire) and then wait until this is false (rule G34).
+    pub fn owes_sync(&self) -> bool {
+        self.writes.owes_flush() && !self.is_damaged && !Mutation::StopBeforeSync.is_active()
+    }
+
+    /// Returns whether an append to a follower should ask for a receipt.
+    pub(super) fn wants_receipt(&self, append: &RaftMessage) -> bool {
+        let wanted = self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.wanted);
+        !append.entries.is_empty() && append.index < wanted
+    }
+
+    /// Returns the receipt that goes ahead of a follower's response to an append, if it can promise to store the
+    /// entries.
+    pub(super) fn receipt_for(&mut self, response: &RaftMessage) -> Option<RaftMessage> {
+        let has_accepted = response.kind == RaftKind::AppendResponse && !response.reject;
+        if !has_accepted || !self.can_promise() {
+            return None;
+        }
+
+        self.writes.promise_flush();
+        Some(RaftMessage { kind: RaftKind::Receipt, ..response.clone() })
+    }
+
+    pub(super) fn handle_receipt(&mut self, receipt: &RaftMessage) {
+        let is_current = receipt.term == self.term() || Mutation::ReceiptOfOldTerm.is_active();
+        if !is_current || receipt.index > self.last() || !self.may_acknowledge_early() {
+            return;
+        }
+        let voters = &self.node.store().state.members.voters;
+        let Some(leadership) = self.leadership.as_mut().filter(|_| voters.contains(&receipt.from)) else { return };
+        let receipts = &mut leadership.receipts;
+        let known = receipts.by_follower.entry(receipt.from).or_default();
+        *known = receipt.index.max(*known);
+
+        let followers = voters.iter().filter(|id| **id != self.config.id);
+        let indexes = followers.map(|id| receipts.by_follower.get(id).copied().unwrap_or(0));
+        let received = if Mutation::MajorityInMemory.is_active() { indexes.max() } else { indexes.min() };
+        if let Some(received) = received.filter(|received| *received > receipts.received) {
+            receipts.received = received;
+            self.writes.promise_flush();
+        }
+    }
+
+    /// Returns whether this replica leads a set whose voters are settled, and whose disks all keep up.
+    fn may_acknowledge_early(&self) -> bool {
+        let Some(leadership) = &self.leadership else { return false };
+        let members = self.members();
+        let is_settled = !self.node.raft.has_pending_conf()
+            && members.voters.len() == self.plan.voters.len()
+            && members.voters.iter().all(|id| self.plan.voters.contains(id));
+        let mut followers = members.voters.iter().filter(|id| **id != self.config.id);
+        let disks_keep_up = leadership.has_synced_itself(UNSYNCED_MS_MAX, self.now_ms)
+            && followers.all(|id| leadership.has_synced(*id, UNSYNCED_MS_MAX, self.now_ms));
+        is_settled && self.can_promise() && (disks_keep_up || Mutation::EarlyAckDuringStall.is_active())
+    }
+
+    /// Returns whether this replica will sync the entries in its memory soon, and will vote by them until then.
+    fn can_promise(&self) -> bool {
+        self.writes.is_vote_flushed()
+            && !self.writes.is_installing()
+            && !self.is_recovering()
+            && self.elections.is_fit
+            && !self.elections.is_retired
+    }
+}
