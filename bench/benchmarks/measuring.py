@@ -172,6 +172,18 @@ class Machine:
         """Runs `ouzel bench` and returns its JSON report."""
         return json.loads(run([self.binary, "bench", kind, *words, "--json"]))
 
+    def suite(self, servers, *words):
+        """Runs `ouzel bench` against servers that take turns, and returns its JSON report. `servers` maps names to them."""
+        targets = [word for name, server in servers.items()
+                   for word in ("--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}")]
+        quick = ["--seconds", 0.5, "--warmup", 0.2, "--warmup-max", 0, "--stored-bytes", "32MiB"] if self.is_quick else []
+        command = [str(word) for word in (self.binary, "bench", *words, *targets, *quick, "--json")]
+        # The progress goes to our stderr, because warming up a JVM can take minutes.
+        done = subprocess.run(command, stdout=subprocess.PIPE, text=True, preexec_fn=pinned(GENERATOR_CORE), check=False, timeout=RUN_S_MAX)
+        if done.returncode != 0:
+            raise Missing(f"ouzel bench exited with {done.returncode}")
+        return json.loads(done.stdout)
+
     def fio(self, *words, seconds, **environment):
         """Runs a fio job on the broker's core. Jobs share a file whose blocks are written."""
         path = os.path.join(self.directory, "fio")

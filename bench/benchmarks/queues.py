@@ -1,7 +1,7 @@
-"""Starts ouzel and Apache Kafka on one core, and runs `ouzel bench run queue` against both from another core.
+"""Starts ouzel and Apache Kafka on one core, and runs `ouzel bench queue` against both from another core.
 
 Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka does not. Unmeasured turns come first, until
-the JVM has compiled its code. Further flags go to `ouzel bench run`, like --report FILE or --locks 4000. Exits with 1 if a
+the JVM has compiled its code. Further flags go to `ouzel bench`, like --report FILE or --locks 4000. Exits with 1 if a
 job is lost or repeated.
 """
 import contextlib
@@ -21,7 +21,7 @@ def main():
     asked, flags = measuring.parser("bench/queues", __doc__).parse_known_args()
     try:
         with measuring.prepared(asked) as machine, contextlib.ExitStack() as stack:
-            command = [machine.binary, "bench", "run", "queue", *flags]
+            command = [machine.binary, "bench", "queue", *flags]
             targets = []
             for name, server in started(machine, stack):
                 target = ["--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}"]

@@ -1,7 +1,6 @@
 //! The command line of `ouzel bench`: its loads, flags, defaults and examples. The loads run directly from these
 //! values.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,8 +12,7 @@ use ouzel_protocol::{Codec, Dialect, Durability, TopicId};
 use ouzel_toolkit::flags::{acks, codec, names, parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
 
-use crate::embedded::{EmbeddedOptions, own_binary};
-use crate::kafka::RunArgs;
+use crate::embedded::{EmbeddedOptions, own_binary, set_flags};
 use crate::load::{Limits, ProduceSettings};
 use crate::payload::Shape;
 
@@ -23,12 +21,10 @@ const SECONDS_DEFAULT: f64 = 10.0;
 /// Requests in flight that one connection can use. The broker reads no further ahead.
 const IN_FLIGHT_PER_CONNECTION: usize = 64;
 
-/// `ouzel bench ...`.
+/// The subcommands of `ouzel bench`.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Run standard workloads over the Kafka protocol to compare ouzel, Apache Kafka, Redpanda and others
-    Run(RunArgs),
-    /// Measure producer throughput and acknowledgement latency
+    /// Measure producer throughput and acknowledgement latency over ouzel's native protocol
     #[command(after_help = "Examples:\n  ouzel bench produce --embedded --seconds 5\n  \
                             ouzel bench produce --embedded --durability disk --partitions 1024 --seconds 5 --json\n  \
                             ouzel bench produce --embedded --shards 1 --warmup 5 --broker-cpu 0 --cpu 1\n  \
@@ -148,7 +144,7 @@ pub struct LoadArgs {
     /// Size of each record's value
     #[arg(long, value_name = "BYTES", default_value = "1024", value_parser = parse_size)]
     pub(crate) record_bytes: usize,
-    /// Batch size, counting only record values
+    /// Batch size, counting only record values; reduced if their framing would exceed the default max.message.bytes
     #[arg(long, value_name = "BYTES", default_value = "16KiB", value_parser = parse_size)]
     pub(crate) batch_bytes: usize,
     /// Compression codec
@@ -182,6 +178,9 @@ pub struct LoadArgs {
     /// Seconds of load before measuring starts
     #[arg(long, value_name = "S", default_value = "0", value_parser = parse_seconds)]
     pub(crate) warmup: f64,
+    /// Also report internals of the broker's storage, such as its commits and journal writes
+    #[arg(short, long)]
+    pub verbose: bool,
 }
 
 impl LoadArgs {
@@ -195,13 +194,12 @@ impl LoadArgs {
         if !self.embedded {
             return Ok(None);
         }
-        let flag = |(key, value): &(String, String)| [OsString::from("--set"), format!("{key}={value}").into()];
         Ok(Some(EmbeddedOptions {
             shards: self.shards,
             parent: self.dir.clone(),
-            cpu: self.broker_cpu,
+            cores: self.broker_cpu.into_iter().collect(),
             token_file: self.token_file.clone(),
-            arguments: self.set.iter().flat_map(flag).collect(),
+            arguments: set_flags(&self.set),
             ..EmbeddedOptions::new(own_binary()?)
         }))
     }
@@ -214,13 +212,16 @@ impl LoadArgs {
 
     /// Returns the number of records in a full batch. It is at least 1, even for a long record.
     pub(crate) fn records_per_batch(&self) -> u64 {
-        (self.batch_bytes / self.record_bytes).max(1) as u64
+        self.shape().records
     }
 
     /// Returns the form of the batches.
     pub(crate) fn shape(&self) -> Shape {
-        let Self { record_bytes, dialect, compression, .. } = *self;
-        Shape { record_bytes, records: self.records_per_batch(), dialect, compression }
+        Shape {
+            dialect: self.dialect,
+            compression: self.compression,
+            ..Shape::new(self.record_bytes, self.batch_bytes)
+        }
     }
 
     /// Returns the settings of a closed loop with acks=all over the partitions in turn.
@@ -232,7 +233,6 @@ impl LoadArgs {
             interval: None,
             phase: Duration::ZERO,
             batches_per_request: 1,
-            idempotence: !self.no_idempotence,
         }
     }
 
@@ -340,6 +340,7 @@ fn dialect() -> impl TypedValueParser<Value = Dialect> {
 fn durability() -> impl TypedValueParser<Value = Durability> {
     let levels = [
         ("disk", "Acknowledged when on disk: survives power loss"),
+        ("replicated", "Acknowledged when all replicas have it in memory: survives the crash of any minority"),
         ("written", "Acknowledged when written: survives kill -9"),
     ];
     names(levels).try_map(|name| name.parse::<Durability>())

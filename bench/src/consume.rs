@@ -17,8 +17,9 @@ use crate::progress::{Phase, Progress};
 use crate::report::Report;
 use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
 
-/// Records that are written first if the topic is empty and no number is given: 256 MiB at 1 KiB each.
-const FILL_RECORDS: u64 = 262_144;
+/// Limits on what is written first if the topic is empty and no number of records is given.
+const FILL_RECORDS_MAX: usize = 262_144;
+const FILL_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Longest wait of a fetch. The records are already there, so no fetch should wait.
 const WAIT_MS_MAX: u32 = 1_000;
 
@@ -32,7 +33,8 @@ pub fn run(args: &ConsumeArgs, progress: &Arc<Progress>) -> Result<Report> {
         let mut ranges = ranges(&mut session).await?;
         if ranges.values().all(Range::is_empty) {
             progress.enter(Phase::Filling);
-            fill(&mut session, load, load.records.unwrap_or(FILL_RECORDS), progress).await?;
+            let records = FILL_RECORDS_MAX.min(FILL_BYTES_MAX / load.record_bytes) as u64;
+            fill(&mut session, load, load.records.unwrap_or(records), progress).await?;
             progress.enter(Phase::Starting);
         }
         if args.cold {

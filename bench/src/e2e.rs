@@ -13,9 +13,9 @@ use crate::fetch::FetchSettings;
 use crate::load::{ProduceSettings, Run, pace};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
+use crate::session::{ReportHead, Session, block_on, connect_producers, connect_workers, report, run_workers};
 use crate::stamped::{self, Shared};
-use crate::stamps::STAMP_BYTES;
+use crate::stamps::{STAMP_BYTES, Stamper};
 
 /// Largest response to a fetch, in bytes.
 const FETCH_BYTES: u32 = 4 * 1024 * 1024;
@@ -38,17 +38,20 @@ pub fn run(args: &EndToEndArgs, progress: &Arc<Progress>) -> Result<Report> {
         let starts = session.topic.offsets(&session.admin, OffsetSpec::Latest).await?;
         let workers = session.workers(load, true);
         let consuming = connect_workers(workers.clone(), &load.security).await?;
-        let workers = connect_workers(workers, &load.security).await?;
+        let workers = connect_producers(workers, &load.security, !load.no_idempotence).await?;
+        let stampers: Vec<Stamper> = workers.iter().map(|_| Stamper::new(load.shape())).collect();
         let connections = workers.len();
         let shared = Rc::new(Shared::new(connections));
         // Acknowledgements have a run of their own, because only records that arrive count for the result.
         let acks = Rc::new(Run::start_hidden(load.limits(), progress.clone()));
         let run = Rc::new(Run::start_unlimited(&acks, progress.clone()));
         let mut tasks = Vec::new();
-        for (index, (worker, (mut fetched, wire))) in workers.into_iter().zip(consuming).enumerate() {
+        for (index, ((worker, stamper), (mut fetched, wire))) in
+            workers.into_iter().zip(stampers).zip(consuming).enumerate()
+        {
             let (interval, phase) = pace(args.rate, load.records_per_batch(), connections, index);
             let settings = ProduceSettings { interval, phase, ..load.produce_settings(session.topic.topic_id) };
-            tasks.push(stamped::produce(acks.clone(), worker, settings, load.shape(), shared.clone()));
+            tasks.push(stamped::produce(acks.clone(), worker, settings, stamper, shared.clone()));
             fetched.in_flight = FETCHES_PER_WORKER;
             let settings =
                 FetchSettings { topic_id: session.topic.topic_id, bytes_max: FETCH_BYTES, wait_ms_max: WAIT_MS_MAX };

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use ouzel_toolkit::host::default_parent;
-use rustix::thread::sched_setaffinity;
 use tempfile::TempDir;
 
 use crate::process;
@@ -30,6 +29,11 @@ pub(crate) fn own_binary() -> Result<PathBuf> {
     std::env::current_exe().context("cannot find the ouzel binary to start the broker")
 }
 
+/// Returns the arguments that pass these settings to `ouzel serve`.
+pub(crate) fn set_flags(settings: &[(String, String)]) -> Vec<OsString> {
+    settings.iter().flat_map(|(key, value)| ["--set".into(), format!("{key}={value}").into()]).collect()
+}
+
 /// Settings with which the broker is started.
 #[derive(Clone, Debug)]
 pub struct EmbeddedOptions {
@@ -39,8 +43,8 @@ pub struct EmbeddedOptions {
     pub shards: Option<u16>,
     /// Parent of the run's own directory. `None` uses the temporary directory, or the current one if that is in memory.
     pub parent: Option<PathBuf>,
-    /// Core on which the broker is kept. `None` lets the kernel choose.
-    pub cpu: Option<usize>,
+    /// Cores on which the broker is kept. If there are none, the kernel chooses.
+    pub cores: Vec<usize>,
     /// The broker's data directory. `None` uses the run's own directory.
     pub data_dir: Option<PathBuf>,
     /// The broker's token. With `None`, the broker inherits `OUZEL_TOKEN_FILE`, or is open.
@@ -58,7 +62,7 @@ impl EmbeddedOptions {
             binary: binary.into(),
             shards: None,
             parent: None,
-            cpu: None,
+            cores: Vec::new(),
             data_dir: None,
             token_file: None,
             arguments: Vec::new(),
@@ -70,6 +74,7 @@ impl EmbeddedOptions {
 /// The addresses of a broker's ready line. `None` if it printed `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ReadyLine {
+    kafka: Option<String>,
     native: Option<String>,
     admin: Option<String>,
 }
@@ -83,7 +88,7 @@ impl ReadyLine {
             let value = words.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='))?;
             (value != "-").then(|| value.to_string())
         };
-        Some(ReadyLine { native: address("native"), admin: address("admin") })
+        Some(ReadyLine { kafka: address("kafka"), native: address("native"), admin: address("admin") })
     }
 }
 
@@ -125,6 +130,11 @@ impl Embedded {
     /// Returns the address of the native listener, for a client's bootstrap.
     pub fn bootstrap(&self) -> &str {
         self.running().ready.native.as_deref().expect("a broker without a native listener is never kept")
+    }
+
+    /// Returns the address of the Kafka listener.
+    pub fn kafka(&self) -> Option<&str> {
+        self.running().ready.kafka.as_deref()
     }
 
     /// Returns the address of the admin listener.
@@ -255,12 +265,14 @@ impl Embedded {
         let spawn = |command: &mut Command| {
             command.spawn().with_context(|| format!("cannot start the broker {}", self.options.binary.display()))
         };
-        let Some(cpu) = self.options.cpu else { return spawn(&mut command) };
+        if self.options.cores.is_empty() {
+            return spawn(&mut command);
+        }
         // A child inherits the cores of the thread that starts it.
         let before = process::cores()?;
-        process::pin_to(cpu)?;
+        process::pin_to(&self.options.cores)?;
         let child = spawn(&mut command);
-        sched_setaffinity(None, &before)?;
+        process::pin_to(&before)?;
         child
     }
 

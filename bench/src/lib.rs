@@ -4,8 +4,8 @@
 //!
 //! Start in [`produce`], [`consume`] or [`e2e`]. Each opens a `session` on a `topic`, runs one *worker* for each
 //! connection, and ends with a [`report`]. The loops of a worker are in `load` and `fetch`. [`verify`] kills brokers
-//! and checks their records against a ledger. These loads use the native protocol. [`kafka`] compares any brokers
-//! through Kafka's protocol.
+//! and checks their records against a ledger. These subcommands use the native protocol. [`kafka`] is `ouzel bench`
+//! itself, which runs the standard suite and other workloads against any broker with Kafka's protocol.
 #![forbid(unsafe_code)]
 
 pub mod args;
@@ -15,6 +15,7 @@ pub mod e2e;
 pub mod embedded;
 mod fetch;
 pub mod hold;
+mod host;
 pub mod kafka;
 mod latencies;
 mod load;

@@ -30,6 +30,8 @@ use crate::timer::Timer;
 
 /// Requests that are combined into one write at most.
 const GATHER_MAX: usize = 32;
+/// A write takes no further request once it has this size, so that no request waits long for others to be built.
+const GATHER_BYTES: usize = 1024 * 1024;
 /// If no response arrives for this long, the run ends with an error.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Time limit of the broker for one request.
@@ -47,6 +49,15 @@ pub(crate) struct Worker {
     pub(crate) partitions: Vec<PartitionIndex>,
     /// Requests in flight at most.
     pub(crate) in_flight: usize,
+}
+
+/// A worker that is ready to produce.
+#[derive(Debug)]
+pub(crate) struct Producer {
+    pub(crate) worker: Worker,
+    pub(crate) wire: Wire,
+    /// The producer id, if the worker is idempotent.
+    pub(crate) id: Option<ProducerId>,
 }
 
 /// Limits of a run. It ends at the first one that is reached.
@@ -229,8 +240,6 @@ pub(crate) struct ProduceSettings {
     /// Batches in one request. Each is for the next partition of the order, so a request may contain several for the
     /// same one.
     pub(crate) batches_per_request: usize,
-    /// Whether each connection is an idempotent producer.
-    pub(crate) idempotence: bool,
 }
 
 /// A request without a response.
@@ -258,15 +267,12 @@ struct Slots {
 /// of the run, not an error.
 pub(crate) async fn produce_worker(
     run: Rc<Run>,
-    (worker, mut wire): (Worker, Wire),
+    Producer { worker, wire, id }: Producer,
     settings: ProduceSettings,
     mut source: impl BatchSource,
     acknowledged: impl Fn(PartitionIndex, u64),
 ) -> Result<()> {
-    let stamps = match settings.idempotence && settings.acks != 0 {
-        true => Some(Stamps::new(wire.producer_id().await?)),
-        false => None,
-    };
+    let stamps = id.map(Stamps::new);
     let slots = Slots {
         slots: RefCell::new(vec![None; worker.in_flight]),
         free: RefCell::new((0..worker.in_flight).rev().collect()),
@@ -305,7 +311,8 @@ async fn send_batches(
         }
         let mut parts = Vec::new();
         let mut pending = Vec::new();
-        for _ in 0..GATHER_MAX {
+        let mut gathered_bytes = 0;
+        while pending.len() < GATHER_MAX && gathered_bytes < GATHER_BYTES {
             let intended = if settings.interval.is_some() { next_intended } else { now };
             if intended > now {
                 break;
@@ -328,6 +335,7 @@ async fn send_batches(
                 if let Some(stamps) = stamps {
                     batch = stamps.stamped(partition, of_batch, &batch);
                 }
+                gathered_bytes += batch.len();
                 partitions.push(ProducePartition { topic_id: settings.topic_id, partition, batch });
             }
             let request =

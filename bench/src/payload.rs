@@ -3,9 +3,15 @@
 //! Half of a payload is random and half is repeated text, so that a codec reaches about the same ratio as with real
 //! events. Random bytes alone could not be compressed, and zeros would compress too well.
 
+use ouzel_protocol::limits::BATCH_BYTES_DEFAULT;
 use ouzel_protocol::{Codec, Dialect};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt, SeedableRng};
+
+/// Upper bound on what either batch format adds to a record that has no key or headers.
+const RECORD_OVERHEAD_BYTES: usize = 16;
+/// Upper bound on what either format adds to a batch.
+const BATCH_OVERHEAD_BYTES: usize = 256;
 
 /// The form of the batches of a load.
 #[derive(Clone, Copy, Debug)]
@@ -20,8 +26,18 @@ pub(crate) struct Shape {
     pub(crate) compression: Codec,
 }
 
-#[cfg(test)]
 impl Shape {
+    /// Returns the shape of uncompressed Kafka batches with `batch_bytes` of values, and at least one record.
+    ///
+    /// Small records can take more space for their framing than for their values. A batch therefore gets fewer records
+    /// if the framing would push it over the default `max.message.bytes`, where a broker would reject every batch.
+    pub(crate) fn new(record_bytes: usize, batch_bytes: usize) -> Shape {
+        let room = batch_bytes.max(BATCH_BYTES_DEFAULT) - BATCH_OVERHEAD_BYTES;
+        let records = (batch_bytes / record_bytes).min(room / record_bytes.saturating_add(RECORD_OVERHEAD_BYTES));
+        Shape { record_bytes, records: records.max(1) as u64, dialect: Dialect::Kafka2, compression: Codec::None }
+    }
+
+    #[cfg(test)]
     pub(crate) fn for_tests(record_bytes: usize, records: u64) -> Self {
         Self { record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None }
     }

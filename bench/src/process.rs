@@ -10,7 +10,7 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Ticks each second in `/proc/<pid>/stat`: the kernel's USER_HZ, which is 100 on every supported architecture.
-const TICKS_PER_SECOND: f64 = 100.0;
+pub(crate) const TICKS_PER_SECOND: f64 = 100.0;
 /// The unit of memory in `/proc/<pid>/status`.
 const KIB: u64 = 1024;
 
@@ -48,29 +48,79 @@ impl Usage {
     }
 }
 
-/// Returns the time for which the calling thread has run, or has waited for a core.
-pub(crate) fn thread_busy_time() -> Duration {
-    let running = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    // The second field is the time in a run queue. A kernel without CONFIG_SCHED_INFO does not have the file.
-    let statistics = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    let waiting_ns = statistics.split_ascii_whitespace().nth(1).and_then(|field| field.parse().ok());
-    running + Duration::from_nanos(waiting_ns.unwrap_or(0))
+/// The time that a thread has wanted a core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ThreadTime {
+    pub(crate) running: Duration,
+    /// Time for which the thread was ready to run, but its core was taken.
+    pub(crate) waiting: Duration,
 }
 
-/// Pins the calling thread to one core, and with it all threads and processes that it starts later.
-pub fn pin_to(cpu: usize) -> io::Result<()> {
-    let mut cores = CpuSet::new();
-    if cpu >= CpuSet::MAX_CPU {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("there is no core {cpu}")));
+impl ThreadTime {
+    /// Reads the times of the calling thread.
+    pub(crate) fn now() -> ThreadTime {
+        let running = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+        let statistics = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+        ThreadTime { running, waiting: parse_waiting(&statistics) }
     }
-    cores.set(cpu);
-    sched_setaffinity(None, &cores)
-        .map_err(|error| io::Error::new(error.kind(), format!("cannot run on core {cpu}: {error}")))
+
+    /// Adds the time between two readings.
+    pub(crate) fn add_between(&mut self, before: ThreadTime, after: ThreadTime) {
+        self.running += after.running.saturating_sub(before.running);
+        self.waiting += after.waiting.saturating_sub(before.waiting);
+    }
+
+    pub(crate) fn busy(self) -> Duration {
+        self.running + self.waiting
+    }
+}
+
+/// Returns the CPU seconds that these processes have used, or `None` if there are none or one has ended.
+pub(crate) fn total_cpu_s(pids: &[u32]) -> Option<f64> {
+    let sum: Option<f64> = pids.iter().map(|pid| Some(Usage::of(*pid).ok()?.cpu_s)).sum();
+    sum.filter(|_| !pids.is_empty())
+}
+
+/// Returns the CPU seconds that the JIT compiler threads of a JVM have used, which is 0 for any other process.
+pub(crate) fn compiler_cpu_s(pid: u32) -> f64 {
+    thread_files(pid, "stat").filter(|stat| stat.contains(" CompilerThre")).filter_map(|stat| parse_cpu_s(&stat)).sum()
+}
+
+/// Returns the seconds for which the threads of a process have waited for a core.
+pub(crate) fn waiting_s(pid: u32) -> f64 {
+    thread_files(pid, "schedstat").map(|statistics| parse_waiting(&statistics).as_secs_f64()).sum()
+}
+
+/// Pins the calling thread to these cores, and with it all threads and processes that it starts later.
+pub(crate) fn pin_to(cores: &[usize]) -> io::Result<()> {
+    let mut set = CpuSet::new();
+    for core in cores {
+        if *core >= CpuSet::MAX_CPU {
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("there is no core {core}")));
+        }
+        set.set(*core);
+    }
+    sched_setaffinity(None, &set).map_err(|error| {
+        let list: Vec<String> = cores.iter().map(usize::to_string).collect();
+        io::Error::new(error.kind(), format!("cannot run on core {}: {error}", list.join(",")))
+    })
 }
 
 /// Returns the cores on which the calling thread may run.
-pub(crate) fn cores() -> io::Result<CpuSet> {
-    Ok(sched_getaffinity(None)?)
+pub(crate) fn cores() -> io::Result<Vec<usize>> {
+    let set = sched_getaffinity(None)?;
+    Ok((0..CpuSet::MAX_CPU).filter(|core| set.is_set(*core)).collect())
+}
+
+/// Reads one file of `/proc` for each thread of a process.
+fn thread_files(pid: u32, name: &str) -> impl Iterator<Item = String> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    threads.filter_map(move |thread| fs::read_to_string(thread.path().join(name)).ok())
+}
+
+/// Returns the time in a run queue from the text of `schedstat`, which a kernel without CONFIG_SCHED_INFO does not have.
+fn parse_waiting(statistics: &str) -> Duration {
+    Duration::from_nanos(statistics.split_ascii_whitespace().nth(1).and_then(|field| field.parse().ok()).unwrap_or(0))
 }
 
 /// Returns user plus system seconds from the text of `/proc/<pid>/stat`. The command name may contain spaces and
@@ -85,7 +135,7 @@ fn parse_cpu_s(stat: &str) -> Option<f64> {
 }
 
 /// Returns the first number after `name` at the start of a line.
-fn field(text: &str, name: &str) -> Option<u64> {
+pub(crate) fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.starts_with(name))?;
     line[name.len()..].split_ascii_whitespace().next()?.parse().ok()
 }

@@ -10,7 +10,7 @@ use crate::args::{LoadArgs, ProduceArgs};
 use crate::load::{Limits, ProduceSettings, Run, pace};
 use crate::progress::Progress;
 use crate::report::Report;
-use crate::session::{ReportHead, Session, block_on, connect_workers, report, run_workers};
+use crate::session::{ReportHead, Session, block_on, connect_producers, report, run_workers};
 use crate::templates::{self, Templates};
 use crate::transactions;
 
@@ -23,9 +23,10 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
     let batches_per_request = args.batches_per_request as usize;
     block_on(async {
         let mut session = Session::open(load).await?;
-        let workers = connect_workers(session.workers(load, false), &load.security).await?;
+        let is_idempotent = !load.no_idempotence && args.acks != 0;
+        let workers = connect_producers(session.workers(load, false), &load.security, is_idempotent).await?;
         let connections = workers.len();
-        let templates = Rc::new(Templates::build(load.shape())?);
+        let templates = Rc::new(Templates::build(load.shape(), load.records)?);
         let run = Rc::new(Run::start(load.limits(), progress.clone()));
         let mut tasks = Vec::with_capacity(connections);
         for (index, worker) in workers.into_iter().enumerate() {
@@ -57,10 +58,10 @@ pub fn run(args: &ProduceArgs, progress: &Arc<Progress>) -> Result<Report> {
 /// Writes `records` records to the session's topic at full speed.
 pub(crate) async fn fill(session: &mut Session, load: &LoadArgs, records: u64, progress: &Arc<Progress>) -> Result<()> {
     let limits = Limits { records: Some(records), ..Limits::default() };
-    let workers = connect_workers(session.workers(load, false), &load.security).await?;
-    let templates = Rc::new(Templates::build(load.shape())?);
+    let workers = connect_producers(session.workers(load, false), &load.security, false).await?;
+    let templates = Rc::new(Templates::build(load.shape(), Some(records))?);
     let run = Rc::new(Run::start(limits, progress.clone()));
-    let settings = ProduceSettings { idempotence: false, ..load.produce_settings(session.topic.topic_id) };
+    let settings = load.produce_settings(session.topic.topic_id);
     let workers = workers
         .into_iter()
         .enumerate()

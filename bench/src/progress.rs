@@ -2,6 +2,10 @@
 //! slows a loop down. The generator's thread and the thread that draws the progress line share it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Time between two checks whether the run was cancelled.
+const CANCEL_POLL: Duration = Duration::from_millis(100);
 
 /// The progress of a run. Cheap to update; a watcher reads it a few times a second.
 #[derive(Debug, Default)]
@@ -78,6 +82,13 @@ impl Progress {
     /// Returns whether the run was asked to stop early.
     pub fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Relaxed)
+    }
+
+    /// Completes soon after the run was asked to stop early. Cancel-safe.
+    pub(crate) async fn cancelled(&self) {
+        while !self.is_cancelled() {
+            tokio::time::sleep(CANCEL_POLL).await;
+        }
     }
 
     /// Reads all counters, one after another. The result is good for a display, but not for arithmetic.

@@ -1,6 +1,7 @@
 //! The report of a run: one flat object, used for the table and for `--json`. It never prints. Runs on
 //! the generator's thread, once, at the end.
 
+use anyhow::{Result, bail};
 use ouzel_protocol::units::counted;
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
@@ -53,6 +54,8 @@ pub struct Report {
     pub record_bytes: usize,
     /// Target size of the values in one batch.
     pub batch_bytes: usize,
+    /// Records in a full batch.
+    pub batch_records: u64,
     /// Connections of the generator.
     pub connections: usize,
     /// Requests in flight at most, over all connections.
@@ -100,8 +103,25 @@ pub(crate) fn is_client_bound(generator_cpu_share: f64) -> bool {
 }
 
 impl Report {
-    /// Returns the names and values of the table's rows.
-    pub fn rows(&self) -> Vec<(String, String)> {
+    /// Fails if no record was measured, because a table of zeros looks like a result.
+    pub fn check_measured(&self) -> Result<()> {
+        if self.records > 0 {
+            return Ok(());
+        }
+        match &self.first_error {
+            Some(first) => {
+                bail!("nothing was measured, because of {} errors; the first was: {first}", grouped(self.errors))
+            }
+            None if self.cancelled => bail!("nothing was measured, because the run was interrupted"),
+            None => bail!(
+                "nothing was measured, because no record completed after the warm-up; raise --seconds, --records or \
+                 --rate, or lower --warmup"
+            ),
+        }
+    }
+
+    /// Returns the names and values of the table's rows. `is_verbose` adds the internals of the broker's storage.
+    pub fn rows(&self, is_verbose: bool) -> Vec<(String, String)> {
         let mut rows = vec![
             ("records".to_string(), grouped(self.records)),
             ("seconds".to_string(), format!("{:.2}", self.seconds)),
@@ -126,6 +146,22 @@ impl Report {
         if let Some(bytes) = self.broker_rss_bytes {
             rows.push(("broker memory".to_string(), format!("{:.1} MB", bytes as f64 / 1e6)));
         }
+        if is_verbose {
+            rows.extend(self.storage_rows());
+        }
+        let mut generator = format!("{:.0} % of a core", self.generator_cpu_share * 100.0);
+        if self.client_bound {
+            generator.push_str(", client-bound");
+        }
+        rows.push(("generator CPU".to_string(), generator));
+        rows.push(("durability".to_string(), self.durability.clone()));
+        rows.push(("load".to_string(), self.load_line()));
+        rows.push(("errors".to_string(), grouped(self.errors)));
+        rows
+    }
+
+    fn storage_rows(&self) -> Vec<(String, String)> {
+        let mut rows = Vec::new();
         if let Some(bytes) = self.broker_device_bytes.filter(|_| self.bytes > 0) {
             let ratio = bytes as f64 / self.bytes as f64;
             rows.push(("device bytes".to_string(), format!("{:.1} MB ({ratio:.2} x payload)", bytes as f64 / 1e6)));
@@ -156,14 +192,6 @@ impl Report {
         if self.storage.is_none() {
             rows.push(("storage".to_string(), "unknown; specify the broker's admin port with --admin".to_string()));
         }
-        let mut generator = format!("{:.0} % of a core", self.generator_cpu_share * 100.0);
-        if self.client_bound {
-            generator.push_str(", client-bound");
-        }
-        rows.push(("generator CPU".to_string(), generator));
-        rows.push(("durability".to_string(), self.durability.clone()));
-        rows.push(("load".to_string(), self.load_line()));
-        rows.push(("errors".to_string(), grouped(self.errors)));
         rows
     }
 
@@ -173,13 +201,17 @@ impl Report {
             None => "closed loop".to_string(),
         };
         format!(
-            "{}, {}, {} B records, {} B batches ({}), {} per request, {}, {} in flight, {pace}",
+            "{}, {}, {} B records, {} per batch (compression: {}), {} per request, {}, {} in flight, {pace}",
             counted(self.partitions, "partition"),
             counted(self.shards, "shard"),
             self.record_bytes,
-            self.batch_bytes,
+            counted(grouped(self.batch_records), "record"),
             self.compression,
-            self.batches_per_request,
+            if self.batches_per_request == 1 {
+                "1 batch".to_owned()
+            } else {
+                format!("{} batches", self.batches_per_request)
+            },
             counted(self.connections, "connection"),
             self.in_flight
         )

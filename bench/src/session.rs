@@ -7,13 +7,14 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::Http;
 use ouzel_client::{Admin, Client, ClientSecurity};
+use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use ouzel_toolkit::wire::{Wire, client_config};
 use tokio::task::{JoinSet, LocalSet};
 
 use crate::args::LoadArgs;
 use crate::embedded::Embedded;
 use crate::latencies::{Latencies, rounded};
-use crate::load::{Run, RunResult, Worker, WorkerTask};
+use crate::load::{Producer, Run, RunResult, Worker, WorkerTask};
 use crate::measurement::{BrokerProbe, Cost, Measurement, measure};
 use crate::progress::Progress;
 use crate::report::{Report, cpu_s_per_gb, is_client_bound};
@@ -37,10 +38,12 @@ impl Session {
     /// Starts the broker if the flags say so, connects, and finds or creates the topic.
     pub(crate) async fn open(args: &LoadArgs) -> Result<Session> {
         ensure!(args.in_flight > 0, "--in-flight must be at least 1");
+        ensure!(args.record_bytes <= BATCH_BYTES_MAX, "--record-bytes must be at most {BATCH_BYTES_MAX}");
+        ensure!(args.batch_bytes <= BATCH_BYTES_MAX, "--batch-bytes must be at most {BATCH_BYTES_MAX}");
         let embedded = args.embedded()?.map(Embedded::start).transpose()?;
         // The generator is pinned after the broker was started, because a child inherits the cores of its parent.
         if let Some(cpu) = args.cpu {
-            crate::process::pin_to(cpu)?;
+            crate::process::pin_to(&[cpu])?;
         }
         let broker_pid = embedded.as_ref().map(Embedded::pid).or(args.broker_pid);
         let bootstrap = embedded.as_ref().map_or_else(|| args.bootstrap(), |own| own.bootstrap().to_owned());
@@ -99,6 +102,20 @@ pub(crate) async fn connect_workers(workers: Vec<Worker>, security: &ClientSecur
         connected.push((worker, wire));
     }
     Ok(connected)
+}
+
+/// Connects producing workers and gets their producer ids, which can take a disk write, before the clock starts.
+pub(crate) async fn connect_producers(
+    workers: Vec<Worker>,
+    security: &ClientSecurity,
+    is_idempotent: bool,
+) -> Result<Vec<Producer>> {
+    let mut producers = Vec::with_capacity(workers.len());
+    for (worker, mut wire) in connect_workers(workers, security).await? {
+        let id = if is_idempotent { Some(wire.producer_id().await?) } else { None };
+        producers.push(Producer { worker, wire, id });
+    }
+    Ok(producers)
 }
 
 /// Runs `main` on a new runtime on this thread.
@@ -186,6 +203,7 @@ pub(crate) fn report(
         first_error: result.first_error.clone(),
         record_bytes: args.record_bytes,
         batch_bytes: args.batch_bytes,
+        batch_records: args.records_per_batch(),
         connections: head.connections,
         in_flight: args.in_flight,
         shards: session.topic.shards,

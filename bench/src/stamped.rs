@@ -12,8 +12,7 @@ use ouzel_protocol::{ErrorCode, Offset, PartitionIndex};
 use ouzel_toolkit::wire::Wire;
 
 use crate::fetch::{FetchSettings, FetchSink, fetch_worker};
-use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
-use crate::payload::Shape;
+use crate::load::{BatchSource, ProduceSettings, Producer, Run, Worker, WorkerTask, produce_worker};
 use crate::stamps::{Finding, Position, Stamper};
 
 /// Acknowledged records count as lost if nothing has arrived in their partition for this long.
@@ -48,13 +47,13 @@ pub(crate) fn consume(
 /// Returns the loop of one producer.
 pub(crate) fn produce(
     run: Rc<Run>,
-    worker: (Worker, Wire),
+    worker: Producer,
     settings: ProduceSettings,
-    shape: Shape,
+    stamper: Stamper,
     shared: Rc<Shared>,
 ) -> WorkerTask {
     Box::pin(async move {
-        let source = StampedSource::new(shape, run.start);
+        let source = StampedSource::new(stamper, run.start);
         let result = produce_worker(run, worker, settings, source, |partition, records| {
             *shared.acknowledged.borrow_mut().entry(partition).or_default() += records;
         });
@@ -67,21 +66,19 @@ pub(crate) fn produce(
 /// A source of batches with numbered, stamped records.
 struct StampedSource {
     stamper: Stamper,
-    records_per_batch: u64,
     start: Instant,
     numbers: BTreeMap<PartitionIndex, u64>,
 }
 
 impl StampedSource {
-    fn new(shape: Shape, start: Instant) -> StampedSource {
-        let stamper = Stamper::new(shape);
-        StampedSource { stamper, records_per_batch: shape.records, start, numbers: BTreeMap::new() }
+    fn new(stamper: Stamper, start: Instant) -> StampedSource {
+        StampedSource { stamper, start, numbers: BTreeMap::new() }
     }
 }
 
 impl BatchSource for StampedSource {
     fn records_per_batch(&self) -> u64 {
-        self.records_per_batch
+        self.stamper.records_per_batch
     }
 
     fn batch(&mut self, partition: PartitionIndex, records: u64, intended: Instant) -> Result<Bytes> {
@@ -168,6 +165,7 @@ mod tests {
 
     use super::*;
     use crate::load::Limits;
+    use crate::payload::Shape;
 
     const PARTITION: PartitionIndex = PartitionIndex(3);
 
@@ -185,7 +183,7 @@ mod tests {
 
     /// Returns batches of two records each, at consecutive offsets.
     fn batches_from(start: u64, count: u64) -> Vec<Vec<u8>> {
-        let mut source = StampedSource::new(Shape::for_tests(64, 2), Instant::now());
+        let mut source = StampedSource::new(Stamper::new(Shape::for_tests(64, 2)), Instant::now());
         (0..count)
             .map(|index| {
                 let mut bytes = source.batch(PARTITION, 2, Instant::now()).expect("batch").to_vec();

@@ -17,10 +17,14 @@ use crate::payload::{Payloads, Shape};
 pub(crate) const STAMP_BYTES: usize = 16;
 /// Number of values that are used in turn, so that building a batch only copies bytes.
 const VALUES: usize = 64;
+/// Large records get fewer values, so that they take about this much memory.
+const VALUES_BYTES: usize = 1024 * 1024;
 
 /// A builder of batches with such records.
 #[derive(Debug)]
 pub(crate) struct Stamper {
+    /// Records in a full batch.
+    pub(crate) records_per_batch: u64,
     /// Payloads with room for a stamp at their start.
     values: Vec<Vec<u8>>,
     builder: BatchBuilder,
@@ -30,8 +34,10 @@ impl Stamper {
     /// Creates a builder for records of at least [`STAMP_BYTES`].
     pub(crate) fn new(shape: Shape) -> Stamper {
         let mut payloads = Payloads::new(0);
+        let count = (VALUES_BYTES / shape.record_bytes).clamp(1, VALUES);
         Stamper {
-            values: (0..VALUES).map(|_| payloads.make(shape.record_bytes)).collect(),
+            records_per_batch: shape.records,
+            values: (0..count).map(|_| payloads.make(shape.record_bytes)).collect(),
             builder: BatchBuilder::new(shape.dialect, shape.compression, None),
         }
     }
@@ -46,7 +52,8 @@ impl Stamper {
         let timestamp = now_ms();
         for number in numbers {
             let nanos = u64::try_from(intended(number).as_nanos()).unwrap_or(u64::MAX);
-            let value = &mut self.values[number as usize % VALUES];
+            let index = number as usize % self.values.len();
+            let value = &mut self.values[index];
             value[..8].copy_from_slice(&number.to_le_bytes());
             value[8..STAMP_BYTES].copy_from_slice(&nanos.to_le_bytes());
             self.builder.push(timestamp, None, Some(value), &[]);

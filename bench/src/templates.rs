@@ -8,9 +8,8 @@ use anyhow::{Context, Result};
 use bytes::Bytes;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
 use ouzel_toolkit::host::now_ms;
-use ouzel_toolkit::wire::Wire;
 
-use crate::load::{BatchSource, ProduceSettings, Run, Worker, WorkerTask, produce_worker};
+use crate::load::{BatchSource, ProduceSettings, Producer, Run, WorkerTask, produce_worker};
 use crate::payload::{Payloads, Shape};
 
 /// Number of different batches that are sent in turn. Together they fit into a core's cache.
@@ -21,21 +20,24 @@ const TEMPLATES: u64 = 4;
 pub(crate) struct Templates {
     shape: Shape,
     full: Vec<Bytes>,
+    /// The shorter batch that ends a run with a fixed number of records.
+    last: Option<Bytes>,
 }
 
 impl Templates {
-    /// Builds the batches. Fails if they are too large.
-    pub(crate) fn build(shape: Shape) -> Result<Templates> {
-        let records = shape.records;
-        let full = (0..TEMPLATES).map(|seed| build_batch(shape, seed, records)).collect::<Result<_>>()?;
-        Ok(Templates { shape, full })
+    /// Builds the batches for a run that sends at most `records_max` records. Fails if they are too large.
+    pub(crate) fn build(shape: Shape, records_max: Option<u64>) -> Result<Templates> {
+        let full = (0..TEMPLATES).map(|seed| build_batch(shape, seed, shape.records)).collect::<Result<_>>()?;
+        let rest = records_max.unwrap_or(0) % shape.records;
+        let last = (rest > 0).then(|| build_batch(shape, TEMPLATES, rest)).transpose()?;
+        Ok(Templates { shape, full, last })
     }
 }
 
 /// Returns the loop of one connection, which sends the templates from number `turn` on.
 pub(crate) fn produce(
     run: &Rc<Run>,
-    worker: (Worker, Wire),
+    worker: Producer,
     settings: ProduceSettings,
     templates: &Rc<Templates>,
     turn: usize,
@@ -44,7 +46,7 @@ pub(crate) fn produce(
     Box::pin(produce_worker(run.clone(), worker, settings, source, |_, _| {}))
 }
 
-/// A source that returns the templates in turn. It builds the last, shorter batch of a run on demand.
+/// A source that returns the templates in turn.
 #[derive(Debug)]
 struct TemplateSource {
     templates: Rc<Templates>,
@@ -58,14 +60,15 @@ impl BatchSource for TemplateSource {
 
     fn batch(&mut self, _partition: PartitionIndex, records: u64, _intended: Instant) -> Result<Bytes> {
         if records < self.records_per_batch() {
-            return build_batch(self.templates.shape, TEMPLATES, records);
+            return Ok(self.templates.last.clone().expect("only the last batch of a limited run is short"));
         }
         self.turn = (self.turn + 1) % self.templates.full.len();
         Ok(self.templates.full[self.turn].clone())
     }
 }
 
-fn build_batch(shape: Shape, seed: u64, records: u64) -> Result<Bytes> {
+/// Builds a batch of `records` records, whose values depend on the seed.
+pub(crate) fn build_batch(shape: Shape, seed: u64, records: u64) -> Result<Bytes> {
     let mut payloads = Payloads::new(seed);
     let mut builder = BatchBuilder::new(shape.dialect, shape.compression, None);
     let now_ms = now_ms();
@@ -77,18 +80,33 @@ fn build_batch(shape: Shape, seed: u64, records: u64) -> Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use ouzel_protocol::check_produced;
+    use ouzel_protocol::limits::BATCH_BYTES_DEFAULT;
+    use ouzel_protocol::{Dialect, check_produced};
 
     use super::*;
 
     #[test]
     fn templates_are_valid_batches() {
         let shape = Shape::for_tests(1024, 16);
-        let mut source = TemplateSource { templates: Rc::new(Templates::build(shape).expect("templates")), turn: 0 };
+        let mut source =
+            TemplateSource { templates: Rc::new(Templates::build(shape, Some(55)).expect("templates")), turn: 0 };
         for records in [16, 16, 16, 7] {
             let batch = source.batch(PartitionIndex(0), records, Instant::now()).expect("batch");
             let header = check_produced(&batch).expect("valid");
             assert_eq!(u64::from(header.record_count), records);
+        }
+    }
+
+    #[test]
+    fn a_batch_of_any_record_size_fits_the_default_limit_of_a_broker() {
+        for dialect in [Dialect::Kafka2, Dialect::Native] {
+            for record_bytes in [1, 8, 63, 64, 100, 1_000, 8_192, 500_000] {
+                for batch_bytes in [1, 16_384, 1_000_000, 1 << 20] {
+                    let shape = Shape { dialect, ..Shape::new(record_bytes, batch_bytes) };
+                    let bytes = build_batch(shape, 0, shape.records).expect("a batch").len();
+                    assert!((batch_bytes * 2 / 5..=BATCH_BYTES_DEFAULT).contains(&bytes), "{bytes} bytes: {shape:?}");
+                }
+            }
         }
     }
 }

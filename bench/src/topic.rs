@@ -26,6 +26,10 @@ pub(crate) struct Topic {
 impl Topic {
     /// Finds the topic, or creates it. Fails if an existing topic has another durability level than requested.
     pub(crate) async fn open(admin: &Admin, args: &LoadArgs) -> Result<Topic> {
+        if args.embedded && args.durability == Some(Durability::Replicated) {
+            bail!("--durability replicated has no effect on a single node; use --bootstrap to measure a cluster");
+        }
+
         let is_temporary = args.topic.is_none();
         let name = args.topic.clone().unwrap_or_else(temporary_name);
         create(admin, &name, args).await?;
@@ -119,7 +123,8 @@ async fn create(admin: &Admin, name: &str, args: &LoadArgs) -> Result<()> {
 
 type TopicLocation = (TopicId, Vec<(PartitionIndex, String)>, u16);
 
-async fn locate(admin: &Admin, name: &str) -> Result<TopicLocation> {
+/// Returns the id of a topic, the address that serves each partition, and the number of shards.
+pub(crate) async fn locate(admin: &Admin, name: &str) -> Result<TopicLocation> {
     let response = admin.metadata(Some(vec![name.to_string()])).await?;
     let topic = response.topics.iter().find(|topic| topic.name == name).context("the response omits the topic")?;
     if topic.error != ErrorCode::None {

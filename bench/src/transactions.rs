@@ -44,14 +44,15 @@ pub(crate) async fn run(args: &ProduceArgs, records: u64, progress: &Arc<Progres
         producers.push(session.connect_client().await?.transactional_producer(&id, config.clone()).await?);
     }
     let connections = producers.len();
+    let values: Vec<_> = (0..connections as u64).map(|seed| Payloads::new(seed).make(load.record_bytes)).collect();
     let run = Rc::new(Run::start(load.limits(), progress.clone()));
-    let tasks = (0..).zip(producers).map(|(index, producer)| {
+    let tasks = (0..).zip(producers).zip(values).map(|((index, producer), value)| {
         let workload = Workload {
             topic: session.topic.name.clone(),
             partitions: session.topic.partitions.len() as u64,
             transaction_records: records,
             batch_records: load.records_per_batch(),
-            value: Payloads::new(index).make(load.record_bytes),
+            value,
             batch: index,
         };
         Box::pin(workload.commit_until_over(Rc::clone(&run), producer)) as WorkerTask

@@ -69,6 +69,36 @@ def peer_bar(name, load, peer, bound, key="mb_per_s"):
     return Bar(name, f"{'>=' if is_rate else '<='} {bound} x {peer}", (load,), judge)
 
 
+def suite_bar(name, bound):
+    """Returns a bar on a workload of `ouzel bench`, in which ouzel must be `bound` times as fast as Kafka."""
+    def judge(rounds):
+        taken = [samples[name] for samples in rounds]
+        speedup = median(taken, lambda s: s["ratios"][0]["speedup"])
+        own, other = (comparison.number(median(taken, lambda s, at=at: s["summaries"][at]["figure"]["median"])) for at in (0, 1))
+        text = f"{speedup:.2f} ({own} against {other} {taken[0]['metric']})"
+
+        def flaws(sample):
+            # A slow generator or a cold broker only understates that side, so it cannot explain every verdict.
+            excused = "ouzel" if speedup >= bound else "Kafka"
+            return [f"{side['target']} {flaw['cause']}" for side in sample["summaries"] for flaw in side["invalid"]
+                    if side["target"] != excused or flaw["cause"] not in ("generator-bound", "warming-up")]
+        invalid = [found for found in map(flaws, taken) if found]
+        if 2 * len(invalid) >= len(taken):
+            return Verdict("void", f"{text}, {', '.join(invalid[0])}")
+
+        factor = spread([s["summaries"][1]["figure"]["median"] for s in taken])
+        if factor > REFERENCE_SPREAD_MAX:
+            return Verdict("void", f"{text}, Kafka's spread {factor:.2f} x")
+        return verdict(speedup >= bound, text)
+    return Bar(name, f">= {bound} x as fast as Kafka", (name,), judge)
+
+
+def judge_native_reads(rounds):
+    ratio = median(rounds, lambda s: s["native-reads"][0] / s["native-reads"][1])
+    native, kafka = (1000 * median(rounds, lambda s, at=at: s["native-reads"][at]) for at in (0, 1))
+    return verdict(ratio <= 0.8, f"{ratio:.2f} ({native:.0f} of {kafka:.0f} ns per record)")
+
+
 def judge_written_once(rounds):
     written = median(rounds, lambda s: s["large-batches"]["ouzel"]["written_per_byte"])
     return verdict(written <= 1.15, f"{written:.2f}")
@@ -143,6 +173,12 @@ def judge_cluster_latency(rounds):
     return verdict(three <= 3 * one, f"{three / one:.2f} ({three:.2f} of {one:.2f} ms; p99 {three_p99:.2f} of {one_p99:.2f} ms)")
 
 
+def judge_early_acks(rounds):
+    ratio = median(rounds, lambda s: s["early-acks"]["replicated"] / s["early-acks"]["disk"])
+    early, default = (median(rounds, lambda s, at=at: s["early-acks"][at]) / 1000 for at in ("replicated", "disk"))
+    return verdict(ratio <= 0.25, f"{ratio:.2f} ({early:.2f} of {default:.2f} ms, with fsyncs of {cluster.FLUSH_MS} ms)")
+
+
 def judge_cluster_partitions(rounds):
     idle, seconds, count = (median(rounds, lambda s, at=at: s["three-nodes-partitions"][at]) for at in ("idle_cpu", "fail_over_s", "partitions"))
     return verdict(idle < 0.03 and seconds < 2.0, f"{idle:.2%} idle on the busiest node, {count:.0f} partitions fail over in {seconds:.2f} s")
@@ -166,6 +202,10 @@ BARS = [
     Bar("second-reader", "<= 0.05 device bytes per byte", ("second-reader-large",), judge_second_reader),
     peer_bar("second-reader-rate", "second-reader-large", "Kafka", 0.65),
     Bar("ten-readers", ">= 0.7 of the reads hit the cache", ("ten-readers",), judge_ten_readers),
+    suite_bar("small-requests", 1.5),
+    suite_bar("small-fetches", 0.8),
+    suite_bar("cached-reads", 0.5),
+    Bar("native-reads", "client CPU <= 0.8 x Kafka protocol", ("native-reads",), judge_native_reads),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
@@ -174,6 +214,7 @@ BARS = [
     Bar("volume-write-back", "p99 <= 30 ms at 20 of 125 MB/s", ("volume-even",), judge_volume_write_back),
     Bar("tls", "CPU <= 3 x plain, 2 x for a fetch", ("tls",), judge_tls),
     Bar("cluster-latency", "p50 <= 3 x one node", ("cluster-latency",), judge_cluster_latency),
+    Bar("early-acks", "p50 <= 0.25 x the default level", ("early-acks",), judge_early_acks),
     Bar("cluster-partitions", "< 3 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),
     Bar("cluster-catch-up", "<= 4 x the outage, under full load", ("three-nodes-catch-up",), judge_cluster_catch_up),
 ]

@@ -9,7 +9,7 @@ import time
 from benchmarks.bars.fixtures import on
 from benchmarks.bars.slices import Probe
 from benchmarks.measuring import Missing
-from harness import nodes, vdisk, wire
+from harness import command, nodes, vdisk, wire
 
 TOPIC = "load"
 # Records of 1 KiB that fill the journal three times (rule M2).
@@ -20,6 +20,8 @@ FAIL_OVER_S_MAX = 30
 OUTAGE_S, CATCH_UP_S_MAX = 3, 20
 # A round of copies that takes longer than this puts the follower out of sync.
 STEADY_S = 3
+# The time that an fsync takes on the slow disks.
+FLUSH_MS = 2
 
 
 @contextlib.contextmanager
@@ -87,6 +89,31 @@ def wait_for_writes(cluster):
         before = written
         time.sleep(0.1)
     raise Missing("the nodes keep writing without a load")
+
+
+@contextlib.contextmanager
+def on_slow_disks(machine):
+    """Starts three nodes whose fsyncs are slow, with a topic for each durability level."""
+    if why := vdisk.missing():
+        raise Missing(why)
+    program = command.built("ouzel-vdisk", "ouzel-vdisk", "release")
+    with machine.new_directory() as directory, contextlib.ExitStack() as stack:
+        disks = [stack.enter_context(vdisk.Disk(program, f"{directory}/disk-{number}")) for number in range(3)]
+        cluster = stack.enter_context(nodes.Cluster(machine.binary, directory, 3, disks=disks, settings=vdisk.SETTINGS))
+        for level in ("disk", "replicated"):
+            cluster.run("topic", "create", level, "--config", f"ouzel.durability={level}")
+        cluster.wait_until_whole()
+        cluster.wait_for_preferred_leaders()
+        for disk in disks:
+            disk.send(f"latency flushes {FLUSH_MS}")
+        yield cluster
+
+
+@on(on_slow_disks)
+def early_acks(machine, cluster):
+    """Sends one record at a time to each topic in turn. Returns the median latency of each, in microseconds."""
+    load = "--bootstrap", cluster.native, "--connections", 1, "--in-flight", 1, "--record-bytes", 100, "--batch-bytes", 100
+    return {level: machine.bench("produce", "--topic", level, *load, "--seconds", machine.seconds)["p50_us"] for level in ("disk", "replicated")}
 
 
 def many_partitions(machine):
@@ -176,6 +203,7 @@ def acknowledged(node, topic, partitions):
 
 SAMPLES = {
     "cluster-latency": latency,
+    "early-acks": early_acks,
     "three-nodes-partitions": many_partitions,
     "three-nodes-catch-up": catch_up,
 }

@@ -17,6 +17,24 @@ def against_kafka(name):
     return on(beside_kafka)(lambda machine, contest: contest.take(name))
 
 
+def suite_against_kafka(workload, *flags):
+    """Returns a sample that runs one round of a workload of `ouzel bench` against ouzel, and Kafka without fsync."""
+    @on(beside_kafka)
+    def sample(machine, contest):
+        for mode in contest.modes:
+            contest.warm_up(mode, None)
+        report = machine.suite({mode.name: mode.server for mode in contest.modes}, workload, *flags, "--rounds", 1)
+        return {key: report["workloads"][0][key] for key in ("metric", "ratios", "summaries")}
+    return sample
+
+
+def native_reads(machine):
+    """Returns the client's CPU time per small record in microseconds, over the native protocol and over Kafka's."""
+    load = "--record-bytes", 100, "--batch-bytes", "16KiB", "--stored-bytes", "64MiB"
+    report = machine.bench("reads", "--native", *load, "--rounds", 1, "--warmup-max", 0, "--dir", machine.directory)
+    return [summary["generator_cpu_us_per_record"]["median"] for summary in report["workloads"][0]["summaries"]]
+
+
 def empty_broker(machine):
     with machine.new_directory() as data_dir, Serve(machine, data_dir) as broker:
         time.sleep(1)
@@ -79,5 +97,9 @@ SAMPLES = {
     "unfinished requests": hold("header-only", 1_000),
     "slow readers": hold("slow-reader", 200, fill_records=1_000_000),
     "producers": produce_memory,
+    "small-requests": suite_against_kafka("small-requests"),
+    "small-fetches": suite_against_kafka("reads", "--batch-bytes", "16KiB", "--fetch-bytes", "20KiB"),
+    "cached-reads": suite_against_kafka("reads"),
+    "native-reads": native_reads,
     **{name: against_kafka(name) for name in loads.LOADS},
 }

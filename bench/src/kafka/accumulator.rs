@@ -246,7 +246,7 @@ mod tests {
             ("--linger 5", 5, "0..3 0..3"),
             ("--linger 50 --batch-bytes 2KiB", 2, "0..2 0..1"),
         ] {
-            let mut accumulator = accumulator(&format!("latency --rate 1000 --partitions 2 {flags}"));
+            let mut accumulator = accumulator(&format!("fixed-rate --rate 1000 --partitions 2 {flags}"));
             assert_eq!(
                 (accumulator.ready_at(OLD, ms(0)), accumulator.ready_at(NEW, ms(0))),
                 (Some(ms(ready_ms)), None)
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_gets_all_batches_again_in_order_after_the_old_one_has_responded() {
-        let mut accumulator = accumulator("latency --rate 1000 --partitions 1");
+        let mut accumulator = accumulator("fixed-rate --rate 1000 --partitions 1");
         assert_eq!([0, 1].map(|now| request(&mut accumulator, OLD, now)), ["0..1", ""], "the first batch goes alone");
         assert_eq!(accumulator.settle(0, Verdict::Stored, ms(1)).map(|batch| batch.numbers), Some(0..1));
         assert_eq!([2, 3].map(|now| request(&mut accumulator, OLD, now)), ["1..3", "3..4"]);
@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn overdue_records_are_sent_for_two_more_seconds() {
-        let mut accumulator = accumulator("latency --rate 1000 --partitions 1");
+        let mut accumulator = accumulator("fixed-rate --rate 1000 --partitions 1");
         assert_eq!(request(&mut accumulator, OLD, 2_999), "0..128");
         assert_eq!(accumulator.settle(0, Verdict::Stored, ms(2_999)).map(|batch| batch.built_at), Some(ms(2_999)));
         assert!(!accumulator.is_done(ms(2_999)) && accumulator.is_done(ms(3_000)));

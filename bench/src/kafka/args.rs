@@ -1,42 +1,45 @@
-//! The flags of `ouzel bench run`. The defaults of each workload are in `load`.
+//! The flags of `ouzel bench` without a subcommand. The defaults of each workload are in `load`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum, value_parser};
-use ouzel_client::Address;
+use ouzel_client::{Address, ClientSecurity};
 use ouzel_protocol::units::parse_ms;
 use ouzel_toolkit::flags::{parse_pair, parse_seconds, parse_size};
 use serde::Serialize;
 
 /// The heading of the flags that replace a default of the workload.
 const LOAD: &str = "Load (the defaults depend on the workload)";
+const EMBEDDED: &str = "Temporary broker";
 
-/// `ouzel bench run`.
+/// `ouzel bench` without a subcommand.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "The targets take turns, each time on a temporary topic. Press Ctrl-C to stop and report \
-                        the results so far.\n\nExamples:\n  \
-                        ouzel bench run latency --rounds 1 --seconds 5\n  \
-                        ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html\n  \
-                        ouzel bench run max-rate --p99 20ms --target staging --target prod    two profiles\n  \
-                        ouzel bench run throughput -b a.lan:9093 --user alice --password-file alice.pass --tls\n  \
-                        ouzel bench run steady --rate 50000 --report steady.html")]
 pub struct RunArgs {
-    /// Workloads to run
-    #[arg(value_name = "WORKLOAD", default_values = ["throughput", "latency"], value_delimiter = ',')]
+    /// Workloads to run; the default is the standard suite
+    #[arg(value_name = "WORKLOAD", value_delimiter = ',')]
+    #[arg(default_values = ["small-requests", "large-batches", "latency", "reads"])]
     pub(crate) workloads: Vec<Workload>,
-    /// Cluster to compare, may be repeated: either a profile, or NAME=HOST:PORT with credentials from the flags
+    /// Cluster to measure, may be repeated: NAME=HOST:PORT, HOST:PORT or a profile [default: a temporary broker]
     #[arg(long = "target", value_name = "TARGET", value_parser = parse_target)]
     #[arg(conflicts_with_all = ["bootstrap", "profile"])]
     pub targets: Vec<TargetName>,
-    /// Kafka bootstrap servers, to test a single cluster [env: OUZEL_BOOTSTRAP] [default: 127.0.0.1:9092]
+    /// Kafka bootstrap servers of a single cluster to measure
     #[arg(short, long, value_name = "HOST:PORT")]
     pub bootstrap: Option<String>,
-    /// Test only the cluster in this profile [env: OUZEL_PROFILE]
+    /// Measure the cluster in this profile
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
+    /// Compare ouzel's native protocol with Kafka's on the first target, including the cost of building and decoding
+    /// every record
+    #[arg(long)]
+    pub(crate) native: bool,
     /// Write an HTML page with tables and plots to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
+    /// Also show each warm-up turn, and how busy the generator and its host were
+    #[arg(short, long)]
+    pub verbose: bool,
     /// How many times to run each workload on each target [default: 3; 1 for steady]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: Option<u32>,
@@ -50,19 +53,40 @@ pub struct RunArgs {
     /// Replication factor [default: 3, or the number of nodes if that is less]
     #[arg(long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
     pub(crate) replication_factor: Option<i16>,
-    /// Topic setting for all targets, may be repeated; flush.messages=1 makes Apache Kafka fsync
-    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
-    pub(crate) configs: Vec<(String, String)>,
-    /// Process id of a target's local broker, so that the queue workload can report its CPU time; may be repeated
+    /// Topic setting for all targets or for one, may be repeated; flush.messages=1 makes Apache Kafka fsync
+    #[arg(long = "config", value_name = "[TARGET:]KEY=VALUE", value_parser = parse_config)]
+    pub(crate) configs: Vec<TopicConfig>,
+    /// Process id of a target's local broker, to report its CPU time and recognize a cold JVM; may be repeated
     #[arg(long = "broker-pid", value_name = "TARGET=PID", value_parser = parse_broker_pid)]
     pub(crate) broker_pids: Vec<(String, u32)>,
+    /// Longest wait for a target to stop getting faster, in seconds, before each workload of the standard suite
+    #[arg(long, value_name = "S", default_value = "60", value_parser = parse_seconds)]
+    pub(crate) warmup_max: f64,
+    /// Measure a temporary broker as well as the targets
+    #[arg(long, help_heading = EMBEDDED)]
+    pub(crate) embedded: bool,
+    /// Number of shards, each of which gets a core of its own
+    #[arg(long, help_heading = EMBEDDED, value_name = "N", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    pub(crate) shards: u16,
+    /// Directory in which to create its data [default: the temporary directory, unless that is in memory]
+    #[arg(long, help_heading = EMBEDDED, value_name = "DIR")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Broker setting, may be repeated
+    #[arg(long = "set", help_heading = EMBEDDED, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub(crate) set: Vec<(String, String)>,
+    /// TLS and the login at the temporary broker. The caller sets this field from its own flags.
+    #[arg(skip)]
+    pub security: ClientSecurity,
+    /// The token of the temporary broker.
+    #[arg(skip)]
+    pub token_file: Option<PathBuf>,
     /// Seconds to measure in each turn
     #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
     pub(crate) seconds: Option<f64>,
-    /// Seconds of load in each turn before measuring starts
+    /// Seconds of load in each turn before measuring starts; 0 turns off all warming up
     #[arg(long, help_heading = LOAD, value_name = "S", value_parser = parse_seconds)]
     pub(crate) warmup: Option<f64>,
-    /// Target rate in records/s; max-rate starts its search here, and throughput ignores it
+    /// Records per second in the workloads with a fixed rate; max-rate starts its search here
     #[arg(long, help_heading = LOAD, value_name = "RECORDS", value_parser = value_parser!(u64).range(1..=RATE_MAX))]
     pub(crate) rate: Option<u64>,
     /// Number of partitions
@@ -74,10 +98,22 @@ pub struct RunArgs {
     /// Maximum batch size, counting only record values
     #[arg(long, help_heading = LOAD, value_name = "BYTES", value_parser = parse_size)]
     pub(crate) batch_bytes: Option<usize>,
+    /// Maximum bytes that a fetch returns per partition
+    #[arg(long, help_heading = LOAD, value_name = "BYTES", default_value = "1MiB", value_parser = parse_size)]
+    pub(crate) fetch_bytes: usize,
+    /// How much data the reads workload writes first, and then reads repeatedly
+    #[arg(long, help_heading = LOAD, value_name = "BYTES", default_value = "512MiB", value_parser = parse_size)]
+    pub(crate) stored_bytes: usize,
+    /// Number of connections in the standard suite, each of which uses one partition
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
+    pub(crate) connections: Option<u32>,
+    /// Produce requests in flight on each of those connections
+    #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
+    pub(crate) in_flight: Option<u32>,
     /// How long to wait for a batch to fill
     #[arg(long = "linger", help_heading = LOAD, value_name = "TIME", value_parser = parse_ms)]
     pub(crate) linger_ms: Option<u64>,
-    /// Number of producer threads, which split the partitions between them
+    /// Number of producer threads; in the standard suite, the threads that share the connections
     #[arg(long, help_heading = LOAD, value_name = "N", value_parser = value_parser!(u32).range(1..=64))]
     pub(crate) producers: Option<u32>,
     /// Number of consumer threads per subscription, which split the partitions between them
@@ -96,6 +132,26 @@ pub struct RunArgs {
     pub(crate) locks: u32,
 }
 
+impl RunArgs {
+    /// Returns whether the run starts a temporary broker. The environment and the active profile are ignored on
+    /// purpose, so that a bare `ouzel bench` never saturates a production cluster.
+    pub fn has_embedded(&self) -> bool {
+        self.embedded || !self.has_targets()
+    }
+
+    /// Returns whether the flags name a running cluster.
+    pub fn has_targets(&self) -> bool {
+        !self.targets.is_empty() || self.bootstrap.is_some() || self.profile.is_some()
+    }
+
+    /// Returns the topic settings of a target. Its own settings override those for all targets.
+    pub(crate) fn configs_of(&self, target: &str) -> BTreeMap<String, String> {
+        let shared = self.configs.iter().filter(|config| config.target.is_none());
+        let own = self.configs.iter().filter(|config| config.target.as_deref() == Some(target));
+        shared.chain(own).map(|config| (config.key.clone(), config.value.clone())).collect()
+    }
+}
+
 /// Highest rate in records a second.
 const RATE_MAX: u64 = 100_000_000;
 
@@ -103,10 +159,18 @@ const RATE_MAX: u64 = 100_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// Produce as fast as the target allows
+    /// Many connections send one small record per request, as fast as the target allows
+    SmallRequests,
+    /// A few connections send batches of almost 1 MB, as fast as the target allows
+    LargeBatches,
+    /// One connection sends one small record, and waits for its acknowledgement before it sends the next
+    Latency,
+    /// A few connections read older records from the broker's caches, as fast as the target allows
+    Reads,
+    /// Produce as fast as the target allows, while consumers verify every record
     Throughput,
     /// A fixed rate with no linger
-    Latency,
+    FixedRate,
     /// A fixed rate over 1,000 partitions
     Partitions,
     /// A fixed rate; the consumers pause for half of the time, and then catch up
@@ -151,6 +215,24 @@ fn parse_target(text: &str) -> Result<TargetName, &'static str> {
     Ok(TargetName { name: name.to_owned(), bootstrap: bootstrap.map(str::to_owned) })
 }
 
+/// The value of a `--config`.
+#[derive(Clone, Debug)]
+pub(crate) struct TopicConfig {
+    /// `None` if the setting applies to all targets.
+    pub(crate) target: Option<String>,
+    key: String,
+    value: String,
+}
+
+fn parse_config(text: &str) -> Result<TopicConfig, String> {
+    let (key, value) = parse_pair(text)?;
+    // The name of a target may contain colons, but a key never does.
+    Ok(match key.rsplit_once(':') {
+        Some((target, key)) => TopicConfig { target: Some(target.to_owned()), key: key.to_owned(), value },
+        None => TopicConfig { target: None, key, value },
+    })
+}
+
 fn parse_broker_pid(text: &str) -> Result<(String, u32), &'static str> {
     let parsed = text.rsplit_once('=').and_then(|(name, pid)| Some((name.to_owned(), pid.parse().ok()?)));
     parsed.ok_or("expected the name of a target and a process id, like kafka=4711")
@@ -160,7 +242,7 @@ fn parse_broker_pid(text: &str) -> Result<(String, u32), &'static str> {
 impl RunArgs {
     /// Parses the words after the name of the command.
     pub(crate) fn of(line: &str) -> RunArgs {
-        let command = RunArgs::augment_args(clap::Command::new("run").no_binary_name(true));
+        let command = RunArgs::augment_args(clap::Command::new("bench").no_binary_name(true));
         let matches = command.try_get_matches_from(line.split_whitespace()).expect("valid flags");
         clap::FromArgMatches::from_arg_matches(&matches).expect("matches of this command")
     }
@@ -169,6 +251,13 @@ impl RunArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_setting_of_one_target_overrides_that_of_all() {
+        let args = RunArgs::of("--config h:1:a=own:1 --config a=shared --config other:b=2");
+        assert_eq!(Vec::from_iter(args.configs_of("h:1")), [("a".to_owned(), "own:1".to_owned())]);
+        assert_eq!(Vec::from_iter(args.configs_of("other").into_values()), ["shared", "2"]);
+    }
 
     #[test]
     fn a_target_is_a_list_of_addresses_or_a_profile() {

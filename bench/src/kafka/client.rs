@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use super::load::Load;
 use super::tally::{Tally, Window};
-use crate::process::thread_busy_time;
+use crate::process::ThreadTime;
 use crate::progress::Progress;
 
 /// Time after which a loop notices a new leader, the end of the turn, or Ctrl-C.
@@ -94,8 +94,8 @@ impl<'a> Client<'a> {
         let mut refreshing = pin!(self.refresh_layout(role, cluster));
         let mut links = FuturesUnordered::new();
         let mut linked = BTreeSet::new();
-        let (mut measured, mut busy) = (Duration::ZERO, Duration::ZERO);
-        let mut last = (self.now(), thread_busy_time());
+        let (mut measured, mut busy) = (Duration::ZERO, ThreadTime::default());
+        let mut last = (self.now(), ThreadTime::now());
         while !role.is_done(self) && !self.stage.progress.is_cancelled() {
             links.extend(
                 self.leaders().into_iter().filter(|node| linked.insert(*node)).map(|node| self.link(role, node)),
@@ -106,16 +106,15 @@ impl<'a> Client<'a> {
                 Some(never) = links.next() => match never {},
                 never = &mut refreshing => match never {},
             }
-            let next = (self.now(), thread_busy_time());
+            let next = (self.now(), ThreadTime::now());
             if role.is_measured(self, last.0) {
                 measured += next.0 - last.0;
-                busy += next.1.saturating_sub(last.1);
+                busy.add_between(last.1, next.1);
             }
             last = next;
         }
         role.finish(self);
-        let busy_share = busy.div_duration_f64(measured.max(TICK)).min(1.0);
-        Tally { busy_share, ..self.tally.borrow().clone() }
+        self.tally.borrow().clone().with_thread_time(busy, measured.max(TICK))
     }
 
     /// Returns the start of the turn.

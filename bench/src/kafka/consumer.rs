@@ -17,8 +17,6 @@ use crate::stamps::{Finding, Position};
 
 /// Largest response, as in Kafka's consumer.
 const FETCH_BYTES: i32 = 50 * 1024 * 1024;
-/// Largest part of a response for one partition, as in Kafka's consumer.
-const PARTITION_BYTES: i32 = 1024 * 1024;
 /// Longest wait of a fetch for records. A partition with a new leader joins the next fetch.
 pub(crate) const WAIT_MS_MAX: i32 = 100;
 
@@ -40,12 +38,17 @@ struct Cursor {
     is_closed: bool,
 }
 
-/// Returns a fetch of these partitions, from these offsets.
-pub(crate) fn fetch_request<'a>(topic: &'a str, from: &[(PartitionIndex, Offset)], wait_ms: i32) -> FetchRequest<'a> {
+/// Returns a fetch of these partitions from these offsets, with up to `partition_bytes` of each.
+pub(crate) fn fetch_request<'a>(
+    topic: &'a str,
+    from: &[(PartitionIndex, Offset)],
+    partition_bytes: usize,
+    wait_ms: i32,
+) -> FetchRequest<'a> {
     let partitions = from.iter().map(|(partition, offset)| FetchPartition {
         partition: partition.0.cast_signed(),
         fetch_offset: offset.0.cast_signed(),
-        partition_max_bytes: PARTITION_BYTES,
+        partition_max_bytes: i32::try_from(partition_bytes).unwrap_or(i32::MAX),
         ..Default::default()
     });
     let topics = [FetchTopic { topic, partitions: partitions.collect(), ..Default::default() }].into();
@@ -72,7 +75,8 @@ impl Role for Consumer {
             }
             let first = from.partition_point(|(partition, _)| *partition <= last_read);
             from.rotate_left(first);
-            let response = connection.call(&fetch_request(client.stage.topic, &from, WAIT_MS_MAX)).await?;
+            let request = fetch_request(client.stage.topic, &from, client.stage.load.fetch_bytes, WAIT_MS_MAX);
+            let response = connection.call(&request).await?;
             let now = client.now();
             let fetched: FetchResponse<'_> = response.decode()?;
             RunError::check(ApiKey::Fetch, fetched.error_code, None)?;

@@ -4,23 +4,27 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ouzel_protocol::units::{counted, human_bytes};
-use ouzel_protocol::{Codec, Dialect};
 use ouzel_toolkit::kafka::RunError;
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::args::{RunArgs, Workload};
 use crate::payload::Shape;
+use crate::report::human_us;
 use crate::stamps::STAMP_BYTES;
 
 const RECORD_BYTES_MAX: usize = 1024 * 1024;
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 const SECONDS_MIN: f64 = 0.1;
 const LINGER_MS_MAX: u64 = 1_000;
+/// The default number of threads in a closed loop is half of the host's cores, up to this limit.
+const THREADS_MAX: usize = 8;
 
 /// The load of one turn.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Load {
+    #[serde(skip)]
+    pub(crate) workload: Workload,
     /// Records a second. `None` sends as many as the target acknowledges.
     pub(crate) rate: Option<u64>,
     pub(crate) seconds: f64,
@@ -31,15 +35,63 @@ pub(crate) struct Load {
     pub(crate) partitions: u32,
     pub(crate) record_bytes: usize,
     pub(crate) batch_bytes: usize,
+    pub(crate) fetch_bytes: usize,
     pub(crate) linger_ms: u64,
+    /// Threads of the producers, or of a closed loop.
     pub(crate) producers: u32,
     /// Consumers of each subscription.
     pub(crate) consumers: u32,
     pub(crate) subscriptions: u32,
     /// The workers that start after the producers have ended.
     pub(crate) workers: Option<Workers>,
-    /// Settings of the topic.
+    /// Set in the workloads of the standard suite.
+    pub(crate) closed_loop: Option<ClosedLoop>,
+    /// Topic settings that the workload needs. `--config` overrides them.
     pub(crate) configs: BTreeMap<String, String>,
+}
+
+/// Connections that each keep a fixed number of requests in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub(crate) struct ClosedLoop {
+    pub(crate) connections: u32,
+    /// Requests in flight on each connection.
+    pub(crate) in_flight: u32,
+    /// If set, the connections read this much data repeatedly instead of producing.
+    pub(crate) stored_bytes: Option<usize>,
+    /// Whether the generator builds every batch and decodes every record, as a real client does.
+    pub(crate) is_per_record: bool,
+}
+
+/// The figure that sums up a workload.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Metric {
+    RequestsPerS,
+    RecordsPerS,
+    MbPerS,
+    CatchUpMbPerS,
+    JobsPerS,
+    /// The median latency: to the receipt, or to the acknowledgement if there are no consumers.
+    P50Us,
+}
+
+impl Metric {
+    /// Converts a figure into one for which higher is better.
+    pub(crate) fn speed(self, figure: f64) -> f64 {
+        if self == Metric::P50Us { 1.0 / figure } else { figure }
+    }
+
+    /// Formats a figure with its unit.
+    pub(crate) fn text(self, figure: f64) -> String {
+        let number = if figure < 100.0 { format!("{figure:.1}") } else { grouped(figure.round() as u64) };
+        match self {
+            Metric::RequestsPerS => format!("{number} requests/s"),
+            Metric::RecordsPerS => format!("{number} records/s"),
+            Metric::MbPerS | Metric::CatchUpMbPerS => format!("{number} MB/s"),
+            Metric::JobsPerS => format!("{number} jobs/s"),
+            Metric::P50Us => format!("{} at p50", human_us(figure)),
+        }
+    }
 }
 
 /// The members of a share group.
@@ -51,26 +103,41 @@ pub(crate) struct Workers {
 }
 
 impl Load {
-    /// Returns the load of a workload with these flags.
-    pub(crate) fn new(workload: Workload, args: &RunArgs) -> Result<Load, RunError> {
+    /// Returns the load of a workload with these flags, on a host with this many cores.
+    pub(crate) fn new(workload: Workload, args: &RunArgs, cores: usize) -> Result<Load, RunError> {
         let default = Load::of_workload(workload);
-        let partitions = args.partitions.unwrap_or(default.partitions);
+        let closed_loop = default.closed_loop.map(|default| ClosedLoop {
+            connections: args.connections.unwrap_or(default.connections),
+            in_flight: if workload == Workload::Reads { 1 } else { args.in_flight.unwrap_or(default.in_flight) },
+            stored_bytes: (workload == Workload::Reads).then_some(args.stored_bytes),
+            is_per_record: args.native,
+        });
+        let connections = closed_loop.map(|closed_loop| closed_loop.connections);
+        let partitions = args.partitions.unwrap_or(default.partitions).min(connections.unwrap_or(u32::MAX));
+        let producers = match connections {
+            Some(connections) => args.producers.unwrap_or((cores / 2).clamp(1, THREADS_MAX) as u32).min(connections),
+            None => args.producers.unwrap_or(default.producers).min(partitions),
+        };
+        let record_bytes = args.record_bytes.unwrap_or(default.record_bytes);
         let seconds = args.seconds.unwrap_or(default.seconds);
         let load = Load {
+            workload,
             rate: default.rate.map(|rate| args.rate.unwrap_or(rate)),
             seconds,
             warmup_s: args.warmup.unwrap_or(default.warmup_s),
             pause_s: (workload == Workload::Backlog).then_some(seconds / 2.0),
             rounds: args.rounds.unwrap_or(default.rounds),
             partitions,
-            record_bytes: args.record_bytes.unwrap_or(default.record_bytes),
-            batch_bytes: args.batch_bytes.unwrap_or(default.batch_bytes),
+            record_bytes,
+            batch_bytes: args.batch_bytes.unwrap_or(default.batch_bytes).max(record_bytes),
+            fetch_bytes: args.fetch_bytes,
             linger_ms: args.linger_ms.unwrap_or(default.linger_ms),
-            producers: args.producers.unwrap_or(default.producers).min(partitions),
+            producers,
             consumers: args.consumers.unwrap_or(default.consumers).min(partitions),
-            subscriptions: args.subscriptions.unwrap_or(default.subscriptions),
+            subscriptions: if closed_loop.is_some() { 0 } else { args.subscriptions.unwrap_or(default.subscriptions) },
             workers: (workload == Workload::Queue).then_some(Workers { count: args.workers, locks: args.locks }),
-            configs: default.configs.into_iter().chain(args.configs.iter().cloned()).collect(),
+            closed_loop,
+            configs: default.configs,
         };
         match load.problem() {
             Some(problem) => Err(RunError::Flags { problem }),
@@ -80,8 +147,26 @@ impl Load {
 
     /// Returns the form of a full batch.
     pub(crate) fn shape(&self) -> Shape {
-        let records = (self.batch_bytes / self.record_bytes).max(1) as u64;
-        Shape { record_bytes: self.record_bytes, records, dialect: Dialect::Kafka2, compression: Codec::None }
+        Shape::new(self.record_bytes, self.batch_bytes)
+    }
+
+    /// Returns the figure that sums up this load.
+    pub(crate) fn metric(&self) -> Metric {
+        let is_per_record = self.closed_loop.is_some_and(|closed_loop| closed_loop.is_per_record);
+        match self.workload {
+            Workload::SmallRequests => Metric::RequestsPerS,
+            Workload::LargeBatches | Workload::Reads if is_per_record => Metric::RecordsPerS,
+            Workload::LargeBatches | Workload::Reads | Workload::Throughput => Metric::MbPerS,
+            Workload::Latency | Workload::FixedRate | Workload::Partitions | Workload::Steady => Metric::P50Us,
+            Workload::Backlog => Metric::CatchUpMbPerS,
+            Workload::MaxRate => Metric::RecordsPerS,
+            Workload::Queue => Metric::JobsPerS,
+        }
+    }
+
+    /// Returns the name of the latency that ends when a consumer receives a record.
+    pub(crate) fn receipt_name(&self) -> &'static str {
+        if self.workload == Workload::Reads { "fetch" } else { "end-to-end" }
     }
 
     /// Returns the time from the start of a turn to the end of its measurement.
@@ -95,10 +180,34 @@ impl Load {
     }
 
     /// Describes the load in one line.
-    pub(crate) fn line(&self, workload: Workload) -> String {
+    pub(crate) fn line(&self) -> String {
+        let traffic = self.closed_loop.map_or_else(|| self.clients_text(), |settings| self.closed_loop_text(settings));
+        format!(
+            "{traffic}, {} of {} s after {} s of warm-up",
+            counted(self.rounds, "round"),
+            self.seconds,
+            self.warmup_s
+        )
+    }
+
+    fn closed_loop_text(&self, ClosedLoop { connections, in_flight, stored_bytes, .. }: ClosedLoop) -> String {
+        let requests = match stored_bytes {
+            Some(_) => format!("fetches of up to {}", human_bytes(self.fetch_bytes as u64)),
+            None => format!("{in_flight} in flight"),
+        };
+        format!(
+            "{} of {} per batch, {} with {requests}, {}",
+            counted(grouped(self.shape().records), "record"),
+            human_bytes(self.record_bytes as u64),
+            counted(connections, "connection"),
+            counted(self.partitions, "partition"),
+        )
+    }
+
+    fn clients_text(&self) -> String {
         let pace = match self.rate.map(grouped) {
             None => "unlimited rate".to_owned(),
-            Some(rate) if workload == Workload::MaxRate => format!("starting at {rate} records/s"),
+            Some(rate) if self.workload == Workload::MaxRate => format!("starting at {rate} records/s"),
             Some(rate) => format!("{rate} records/s"),
         };
         let readers = match (self.workers, self.subscriptions) {
@@ -109,21 +218,18 @@ impl Load {
             (None, count) => format!("{} of {}", counted(count, "subscription"), counted(self.consumers, "consumer")),
         };
         format!(
-            "{pace}, records of {}, batches up to {}, linger {} ms, {}, {}, {readers}, \
-             {} of {} s after {} s of warm-up",
+            "{pace}, records of {}, batches up to {}, linger {} ms, {}, {}, {readers}",
             human_bytes(self.record_bytes as u64),
             human_bytes(self.batch_bytes as u64),
             self.linger_ms,
             counted(grouped(self.partitions.into()), "partition"),
             counted(self.producers, "producer"),
-            counted(self.rounds, "round"),
-            self.seconds,
-            self.warmup_s,
         )
     }
 
     fn of_workload(workload: Workload) -> Load {
         let common = Load {
+            workload,
             rate: Some(10_000),
             seconds: 20.0,
             warmup_s: 10.0,
@@ -132,16 +238,27 @@ impl Load {
             partitions: 16,
             record_bytes: 1024,
             batch_bytes: 128 * 1024,
+            fetch_bytes: 0,
             linger_ms: 1,
             producers: 2,
             consumers: 2,
             subscriptions: 1,
             workers: None,
+            closed_loop: None,
             configs: BTreeMap::new(),
         };
+        let suite = |connections, in_flight| {
+            let closed_loop = Some(ClosedLoop { connections, in_flight, stored_bytes: None, is_per_record: false });
+            Load { rate: None, seconds: 2.0, warmup_s: 1.0, linger_ms: 0, closed_loop, ..common.clone() }
+        };
         match workload {
+            Workload::SmallRequests => Load { seconds: 3.0, record_bytes: 100, batch_bytes: 0, ..suite(32, 5) },
+            Workload::LargeBatches => Load { batch_bytes: 960 * 1024, ..suite(4, 4) },
+            Workload::Latency => Load { warmup_s: 0.5, record_bytes: 100, batch_bytes: 0, ..suite(1, 1) },
+            // Four of these batches fit into a fetch of the default size.
+            Workload::Reads => Load { warmup_s: 0.5, batch_bytes: 240 * 1024, ..suite(4, 1) },
             Workload::Throughput => Load { rate: None, seconds: 10.0, warmup_s: 5.0, ..common },
-            Workload::Latency => Load { linger_ms: 0, ..common },
+            Workload::FixedRate => Load { linger_ms: 0, ..common },
             Workload::Partitions => Load { partitions: 1_000, ..common },
             Workload::Backlog => Load { rate: Some(50_000), seconds: 60.0, ..common },
             Workload::MaxRate => Load { seconds: 5.0, warmup_s: 2.0, ..common },
@@ -166,11 +283,11 @@ impl Load {
     }
 
     fn problem(&self) -> Option<String> {
-        Some(if !(STAMP_BYTES..=RECORD_BYTES_MAX).contains(&self.record_bytes) {
-            format!(
-                "--record-bytes must be between {STAMP_BYTES} (to fit a sequence number and a timestamp) and \
-                 {RECORD_BYTES_MAX}"
-            )
+        let has_stamps = self.closed_loop.is_none_or(|closed_loop| closed_loop.is_per_record);
+        Some(if self.record_bytes > RECORD_BYTES_MAX {
+            format!("--record-bytes must be at most {RECORD_BYTES_MAX}")
+        } else if has_stamps && self.record_bytes < STAMP_BYTES {
+            format!("--record-bytes must be at least {STAMP_BYTES}, to fit a sequence number and a timestamp")
         } else if self.batch_bytes > BATCH_BYTES_MAX {
             format!("--batch-bytes must be at most {BATCH_BYTES_MAX}")
         } else if self.seconds < SECONDS_MIN {
@@ -194,7 +311,7 @@ impl Load {
     /// Returns the load of the first workload in these flags.
     pub(crate) fn of(line: &str) -> Load {
         let args = RunArgs::of(line);
-        Load::new(args.workloads[0], &args).expect("a valid load")
+        Load::new(args.workloads[0], &args, 2).expect("a valid load")
     }
 }
 
@@ -204,9 +321,10 @@ mod tests {
 
     #[test]
     fn flags_replace_the_defaults_of_a_workload() {
-        let steady = Load::of("steady --rate 7 --partitions 1 --config retention.ms=5");
+        let steady = Load::of("steady --rate 7 --partitions 1");
         assert_eq!((steady.rate, steady.seconds, steady.producers, steady.consumers), (Some(7), 600.0, 1, 1));
-        assert_eq!((steady.configs["retention.ms"].as_str(), steady.configs.len()), ("5", 2));
+        let small = Load::of("small-requests --record-bytes 8 --connections 3 --producers 9");
+        assert_eq!((small.shape().records, small.partitions, small.producers), (1, 3, 3));
         assert_eq!(Load::of("throughput --rate 7").rate, None);
         assert_eq!(Load::of("backlog --seconds 8").pause_s, Some(4.0));
     }
@@ -214,7 +332,7 @@ mod tests {
     #[test]
     fn an_impossible_load_names_its_flag() {
         for flags in ["--record-bytes 15", "--batch-bytes 1GiB", "--seconds 0", "--linger 2s", "--subscriptions 0"] {
-            let error = Load::new(Workload::Backlog, &RunArgs::of(flags)).expect_err(flags).to_string();
+            let error = Load::new(Workload::Backlog, &RunArgs::of(flags), 2).expect_err(flags).to_string();
             assert!(error.contains(flags.split(' ').next().expect("a flag")), "{error}");
         }
     }

@@ -1,10 +1,11 @@
 //! The HTML report: one file with tables and plots, without scripts or links to other files. Pure.
 
 use chrono::DateTime;
-use ouzel_protocol::units::counted;
 
+use super::args::Workload;
 use super::plot::{COLORS, Line, Plot, Scale, escaped};
-use super::results::{Comparison, Summary, Table, WorkloadResult};
+use super::results::{Comparison, Table, WorkloadResult};
+use super::summary::Summary;
 use super::turn_result::{Sample, TurnResult};
 use crate::latencies::Latencies;
 
@@ -13,7 +14,7 @@ const STYLE: &str = include_str!("page.css");
 const NINES_MAX: f64 = 5.0;
 /// Points of a line of percentiles between two nines.
 const POINTS_PER_NINE: u32 = 20;
-const METHOD: &str = "The targets took turns in each round, each time on a new topic. Producers are idempotent and use \
+const METHOD: &str = "The targets took turns in each round, each time on a new topic. Producers use \
                       acks=all. At a fixed rate, latency is measured from the time a record was scheduled to be sent. \
                       Rates are medians across rounds, with the range in brackets, while percentiles cover all rounds \
                       together. Time series show one line per round. One MB is 1,000,000 bytes of record values.";
@@ -31,25 +32,21 @@ pub fn page(comparison: &Comparison) -> String {
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
-         <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}</h1>\n\
-         <p>Started {started} UTC, with ouzel bench {} on {}. {METHOD}</p>\n",
-        comparison.version,
-        counted(comparison.generator_cores, "core")
+         <title>{title}</title>\n<style>\n{STYLE}</style>\n<h1>{title}</h1>\n"
     );
     let cancelled = comparison.cancelled.then(|| "The run was interrupted, so the results are incomplete.".to_owned());
     html += &notes(comparison.failure.iter().map(|failure| format!("The run ended early: {failure}")).chain(cancelled));
-    html += &table(&comparison.targets_table());
+    html += &table(&comparison.summary_table(), names.len());
+    html += &notes(comparison.invalid_reasons().into_iter());
+    html += &format!("<p>{}, starting at {started} UTC. {METHOD}</p>\n", escaped(&comparison.host_line()));
+    html += &table(&comparison.targets_table(), names.len());
     for result in &comparison.workloads {
         let (name, description) = (result.workload.name(), result.workload.description());
         let configs: String = result.load.configs.iter().map(|(key, value)| format!(", {key}={value}")).collect();
-        html += &format!(
-            "<h2>{name}</h2>\n<p>{description}: {}{}.</p>\n",
-            result.load.line(result.workload),
-            escaped(&configs)
-        );
+        html += &format!("<h2>{name}</h2>\n<p>{description}: {}{}.</p>\n", result.load.line(), escaped(&configs));
         html.extend(result.load.workers.map(|_| QUEUE_METHOD));
         html += &notes(result.notes().into_iter());
-        html += &table(&result.table());
+        html += &table(&result.table(false), names.len());
         html += &format!(
             "<div class=\"plots\">\n{}</div>\n",
             plots(result).iter().map(|plot| plot.html(&legend)).collect::<String>()
@@ -70,8 +67,11 @@ fn colored(names: &[String], tag: &str) -> String {
     names.iter().enumerate().map(element).collect()
 }
 
-fn table(table: &Table) -> String {
-    let header = colored(&table.header[1..], "th");
+/// Returns a table whose first columns belong to this many targets.
+fn table(table: &Table, targets: usize) -> String {
+    let (names, others) = table.header[1..].split_at(targets);
+    let mut header = colored(names, "th");
+    header.extend(others.iter().map(|title| format!("<th>{}</th>", escaped(title))));
     let cells = |row: &Vec<String>| row.iter().map(|cell| format!("<td>{}</td>", escaped(cell))).collect::<String>();
     let rows: String = table.rows.iter().map(|row| format!("<tr>{}</tr>\n", cells(row))).collect();
     format!("<div class=\"table\"><table><tr><th></th>{header}</tr>\n{rows}</table></div>\n")
@@ -80,6 +80,12 @@ fn table(table: &Table) -> String {
 fn plots(result: &WorkloadResult) -> Vec<Plot> {
     if result.load.workers.is_some() {
         return Vec::new();
+    }
+    if result.workload == Workload::Reads {
+        return vec![
+            percentiles(result, "Fetch latency", |summary| &summary.end_to_end_latencies),
+            over_time(result, "Received MB/s", Scale::Linear, |sample| Some(sample.received_mb_per_s)),
+        ];
     }
     let mut plots = vec![
         percentiles(result, "Acknowledgement latency", |summary| &summary.ack_latencies),

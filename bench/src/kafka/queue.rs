@@ -20,7 +20,7 @@ use self::worker::Worker;
 use super::client::TurnState;
 use super::tally::Tally;
 use crate::latencies::rounded;
-use crate::process::{Usage, thread_busy_time};
+use crate::process::{ThreadTime, total_cpu_s};
 
 /// The figures of the workers, from their first response with jobs to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -40,7 +40,8 @@ pub(crate) async fn work(
     tally: &mut Tally,
 ) -> Result<Option<JobFigures>, RunError> {
     let member_ids = group.join().await?;
-    let read = || Reading { at: Instant::now(), busy: thread_busy_time(), broker_cpu_s: cpu_s(broker_pids) };
+    let read =
+        || Reading { at: Instant::now(), busy: ThreadTime::now().busy(), broker_cpu_s: total_cpu_s(broker_pids) };
     let ledger = RefCell::new(Ledger::new(stage.acknowledged.iter().map(|jobs| jobs.load(Ordering::SeqCst)), &read));
     let partitions = (0..stage.load.partitions).map(PartitionIndex).cycle();
     let workers = member_ids.iter().zip(partitions);
@@ -61,10 +62,4 @@ pub(crate) async fn work(
         jobs_per_s: rounded(span.jobs as f64 / time.as_secs_f64(), 1),
         broker_cpu_us_per_job: cpu_s.map(|cpu_s| rounded(cpu_s * 1e6 / span.jobs as f64, 3)),
     }))
-}
-
-/// Returns the CPU seconds of these processes, or `None` if there is none or one has ended.
-fn cpu_s(pids: &[u32]) -> Option<f64> {
-    let sum: Option<f64> = pids.iter().map(|pid| Some(Usage::of(*pid).ok()?.cpu_s)).sum();
-    sum.filter(|_| !pids.is_empty())
 }

@@ -1,18 +1,23 @@
-//! The results of a whole run, for `--json`, the terminal and the HTML page. A rate is the median of the rounds.
-//! Percentiles are those of the records of all rounds together, so that no bad round is hidden.
+//! The results of a whole run, for `--json`, the terminal and the HTML page. Pure.
 
-use ouzel_protocol::units::counted;
+use std::collections::BTreeMap;
+
 use ouzel_toolkit::host::now_ms;
-use ouzel_toolkit::kafka::{Layout, Target};
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
 use super::args::Workload;
-use super::load::Load;
-use super::tally::Counts;
+use super::load::{Load, Metric};
+use super::summary::{Spread, Summary};
+use super::targets::TargetFacts;
 use super::turn_result::{Percentiles, TurnResult};
-use crate::latencies::{Latencies, rounded};
+use super::validity::Cause;
+use crate::host::Hardware;
+use crate::latencies::rounded;
 use crate::report::human_us;
+
+/// Targets that differ by less than this factor are reported as equal.
+const SAME_FACTOR: f64 = 1.05;
 
 /// The results of all workloads and targets.
 #[derive(Clone, Debug, Serialize)]
@@ -22,7 +27,10 @@ pub struct Comparison {
     pub(crate) version: &'static str,
     /// Milliseconds since 1970.
     pub(crate) started_ms: i64,
-    pub(crate) generator_cores: usize,
+    /// The generator's host, which is also that of the temporary broker.
+    hardware: Hardware,
+    /// Whether the run is complete, and every result can be trusted.
+    pub(crate) valid: bool,
     pub(crate) targets: Vec<TargetFacts>,
     /// The workloads of which a turn has finished.
     pub workloads: Vec<WorkloadResult>,
@@ -36,23 +44,14 @@ pub struct Comparison {
     pub cancelled: bool,
 }
 
-/// The description of a target.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct TargetFacts {
-    pub(crate) name: String,
-    bootstrap: String,
-    cluster_id: Option<String>,
-    nodes: usize,
-    replication_factor: i16,
-    tls: bool,
-    sasl: bool,
-}
-
 /// The results of one workload.
 #[derive(Clone, Debug, Serialize)]
 pub struct WorkloadResult {
     pub(crate) workload: Workload,
     pub(crate) load: Load,
+    metric: Metric,
+    /// How the first target compares with each of the others.
+    ratios: Vec<Ratio>,
     /// The limit of a search.
     pub(crate) p99_ms_max: Option<u64>,
     /// One for each target, in the order of the command line.
@@ -61,38 +60,15 @@ pub struct WorkloadResult {
     pub(crate) turns: Vec<TurnResult>,
 }
 
-/// The result of one target in one workload. A search contributes the highest rate that passed in each round.
+/// How one target compares with another.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Summary {
-    pub(crate) target: String,
-    rounds: usize,
-    /// In a search, the offered rate. A round in which no rate passed counts as 0.
-    records_per_s: Option<Spread>,
-    mb_per_s: Option<f64>,
-    catch_up_mb_per_s: Option<Spread>,
-    jobs: Option<Spread>,
-    jobs_per_s: Option<Spread>,
-    broker_cpu_us_per_job: Option<Spread>,
-    ack: Option<Percentiles>,
-    end_to_end: Option<Percentiles>,
-    /// The p99 of single rounds: to the receipt, or to the acknowledgement if there are no consumers.
-    round_p99_us: Option<Spread>,
-    errors: u64,
-    client_bound: bool,
-    /// The reasons to doubt these figures.
-    notes: Vec<String>,
-    #[serde(skip)]
-    pub(crate) ack_latencies: Latencies,
-    #[serde(skip)]
-    pub(crate) end_to_end_latencies: Latencies,
-}
-
-/// A figure over the rounds.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-struct Spread {
-    median: f64,
-    min: f64,
-    max: f64,
+struct Ratio {
+    target: String,
+    against: String,
+    /// Above 1 if `target` is better, for latencies too. Null if one of them has no result.
+    speedup: Option<f64>,
+    /// Whether both results are valid.
+    valid: bool,
 }
 
 /// A table with one column for each target, after the column of the names.
@@ -106,12 +82,13 @@ pub struct Table {
 
 impl Comparison {
     /// Starts the results of a run that begins now.
-    pub(crate) fn new(targets: Vec<TargetFacts>) -> Comparison {
+    pub(crate) fn new(hardware: Hardware, targets: Vec<TargetFacts>) -> Comparison {
         Comparison {
-            bench: "run",
+            bench: "workloads",
             version: env!("CARGO_PKG_VERSION"),
             started_ms: now_ms(),
-            generator_cores: std::thread::available_parallelism().map_or(1, usize::from),
+            hardware,
+            valid: true,
             targets,
             workloads: Vec::new(),
             errors: 0,
@@ -127,7 +104,49 @@ impl Comparison {
             let message = turn.counts.first_error.as_deref().unwrap_or_default();
             self.first_error.get_or_insert_with(|| format!("target {}: {message}", turn.target));
         }
+        self.valid &= result.summaries.iter().all(|summary| summary.invalid.is_empty());
         self.workloads.push(result);
+    }
+
+    /// Returns one row for each workload, with the main figure of each target and then the ratios.
+    pub fn summary_table(&self) -> Table {
+        let mut table = Table::new("summary", self.targets.iter().map(|target| &target.name));
+        let first = &self.targets[0].name;
+        table.header.extend(self.targets[1..].iter().map(|other| format!("{first} vs {}", other.name)));
+        for result in &self.workloads {
+            let mut row = vec![result.workload.name()];
+            for summary in &result.summaries {
+                let text = summary.figure.map_or("-".to_owned(), |figure| result.metric.text(figure.median));
+                row.push(if summary.invalid.is_empty() { text } else { format!("{text} (invalid)") });
+            }
+            row.extend(result.ratios.iter().map(Ratio::text));
+            table.rows.push(row);
+        }
+        table
+    }
+
+    /// Returns why results are invalid and what to do about it. Each cause gets one sentence, which lists the results
+    /// that it affects and describes the first of them.
+    pub fn invalid_reasons(&self) -> Vec<String> {
+        let mut by_cause: BTreeMap<Cause, (Vec<String>, &str)> = BTreeMap::new();
+        for result in &self.workloads {
+            for Summary { target, invalid, .. } in &result.summaries {
+                for flaw in invalid {
+                    let (names, _) = by_cause.entry(flaw.cause).or_insert((Vec::new(), &flaw.message));
+                    names.push(format!("{} on {target}", result.workload.name()));
+                }
+            }
+        }
+        let sentence = |(mut names, message): (Vec<String>, &str)| {
+            names.dedup();
+            format!("{} {} invalid: {message}", names.join(", "), if names.len() == 1 { "is" } else { "are" })
+        };
+        by_cause.into_values().map(sentence).collect()
+    }
+
+    /// Describes the generator and its host in one line.
+    pub fn host_line(&self) -> String {
+        format!("Measured by ouzel {} on {}", self.version, self.hardware.line())
     }
 
     /// Returns the facts that make the targets comparable, or not.
@@ -135,67 +154,50 @@ impl Comparison {
         let turns = || self.workloads.iter().flat_map(|result| &result.turns);
         let mut table = Table::new("target", self.targets.iter().map(|target| &target.name));
         let mut row = |name: &str, cell: &dyn Fn(&TargetFacts) -> Option<String>| table.push(name, &self.targets, cell);
+        row("broker", &|target| target.software.clone());
+        if self.targets.iter().any(|target| target.native) {
+            row("protocol", &|target| Some(if target.native { "native" } else { "Kafka" }.to_owned()));
+        }
         row("bootstrap", &|target| Some(target.bootstrap.replace(',', ", ")));
         row("nodes", &|target| Some(target.nodes.to_string()));
         row("replication factor", &|target| Some(target.replication_factor.to_string()));
         row("security", &|target| Some(target.security_protocol().to_owned()));
+        row("topic settings", &|target| {
+            let settings: Vec<String> = target.configs.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            (!settings.is_empty()).then(|| settings.join(", "))
+        });
         row("acks=all", &|target| turns().find(|turn| turn.target == target.name).map(|turn| turn.durability.clone()));
         table
     }
 }
 
-impl TargetFacts {
-    pub(crate) fn new(target: &Target, layout: &Layout, replication_factor: i16) -> TargetFacts {
-        TargetFacts {
-            name: target.name.clone(),
-            bootstrap: target.bootstrap.clone(),
-            cluster_id: layout.cluster_id.clone(),
-            nodes: layout.nodes.len(),
-            replication_factor,
-            tls: target.security.tls.is_some(),
-            sasl: target.security.login.is_some(),
-        }
-    }
-
-    /// Returns the value of `security.protocol` in Kafka's clients.
-    fn security_protocol(&self) -> &'static str {
-        match (self.sasl, self.tls) {
-            (false, false) => "PLAINTEXT",
-            (false, true) => "SSL",
-            (true, false) => "SASL_PLAINTEXT",
-            (true, true) => "SASL_SSL",
-        }
-    }
-}
-
 impl WorkloadResult {
-    pub(crate) fn new(
-        workload: Workload,
-        load: Load,
-        p99_ms_max: Option<u64>,
-        targets: &[Target],
-        turns: Vec<TurnResult>,
-    ) -> Self {
-        let summary = |target: &Target| {
+    pub(crate) fn new(load: Load, p99_ms_max: Option<u64>, targets: &[TargetFacts], turns: Vec<TurnResult>) -> Self {
+        let summary = |target: &TargetFacts| {
             let own: Vec<&TurnResult> = turns.iter().filter(|turn| turn.target == target.name).collect();
             Summary::new(&target.name, &load, p99_ms_max, &own)
         };
-        WorkloadResult { workload, summaries: targets.iter().map(summary).collect(), load, p99_ms_max, turns }
+        let summaries: Vec<Summary> = targets.iter().map(summary).collect();
+        let metric = load.metric();
+        let ratios = summaries[1..].iter().map(|other| Ratio::new(metric, &summaries[0], other)).collect();
+        WorkloadResult { workload: load.workload, load, metric, ratios, p99_ms_max, summaries, turns }
     }
 
-    /// Returns the figures of all targets.
-    pub fn table(&self) -> Table {
+    /// Returns the figures of all targets. `is_verbose` adds how busy the generator and its host were.
+    pub fn table(&self, is_verbose: bool) -> Table {
         let mut table = Table::new(&self.workload.name(), self.summaries.iter().map(|summary| &summary.target));
         let mut row = |name: &str, cell: &dyn Fn(&Summary) -> Option<String>| table.push(name, &self.summaries, cell);
         let whole = |value: f64| grouped(value.round() as u64);
         let rate = self.p99_ms_max.map_or("records/s".to_owned(), |ms| format!("records/s within a p99 of {ms} ms"));
         row(&rate, &|summary| Some(summary.records_per_s?.text(whole)));
-        row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
+        if self.workload != Workload::Latency {
+            row("MB/s", &|summary| Some(format!("{:.1}", summary.mb_per_s?)));
+        }
         row("catch-up MB/s", &|summary| Some(summary.catch_up_mb_per_s?.text(|mb| format!("{mb:.1}"))));
         row("jobs per turn", &|summary| Some(summary.jobs?.text(whole)));
         row("jobs/s", &|summary| Some(summary.jobs_per_s?.text(whole)));
         row("broker CPU per job", &|summary| Some(summary.broker_cpu_us_per_job?.text(|us| format!("{us:.2} us"))));
-        let kinds: [(&str, PercentilesOf); 2] = [("ack", |of| of.ack), ("end-to-end", |of| of.end_to_end)];
+        let kinds: [(&str, PercentilesOf); 2] = [("ack", |of| of.ack), (self.load.receipt_name(), |of| of.end_to_end)];
         for (kind, of) in kinds {
             row(&format!("{kind} p50"), &|summary| Some(human_us(of(summary)?.p50_us)));
             row(&format!("{kind} p99"), &|summary| Some(human_us(of(summary)?.p99_us)));
@@ -203,11 +205,23 @@ impl WorkloadResult {
             row(&format!("{kind} max"), &|summary| Some(human_us(of(summary)?.max_us)));
         }
         row("p99 per round", &|summary| Some(summary.round_p99_us.filter(|_| summary.rounds > 1)?.text(human_us)));
+        if self.load.closed_loop.is_some() {
+            row("broker CPU per record", &|summary| Some(summary.broker_cpu_us_per_record?.text(cpu_time)));
+        }
+        if self.load.closed_loop.is_some_and(|closed_loop| closed_loop.is_per_record || is_verbose) {
+            row("client CPU per record", &|summary| Some(summary.generator_cpu_us_per_record?.text(cpu_time)));
+        }
         row("errors", &|summary| (summary.rounds > 0).then(|| grouped(summary.errors)));
+        for (name, share_of) in SHARES.iter().filter(|_| is_verbose) {
+            row(name, &|summary| {
+                let own = self.turns.iter().filter(|turn| turn.target == summary.target);
+                Some(Spread::of(own.filter_map(share_of))?.text(|share| format!("{:.0} %", share * 100.0)))
+            });
+        }
         table
     }
 
-    /// Returns the reasons to doubt the figures, one sentence each.
+    /// Returns the events that affect the figures without making them invalid, one sentence each.
     pub fn notes(&self) -> Vec<String> {
         let of = |summary: &Summary| summary.notes.iter().map(|note| format!("{}: {note}", summary.target)).collect();
         self.summaries.iter().flat_map::<Vec<_>, _>(of).collect()
@@ -215,123 +229,43 @@ impl WorkloadResult {
 }
 
 type PercentilesOf = fn(&Summary) -> Option<Percentiles>;
+type ShareOf = fn(&TurnResult) -> Option<f64>;
 
-impl Summary {
-    fn new(target: &str, load: &Load, p99_ms_max: Option<u64>, turns: &[&TurnResult]) -> Summary {
-        let mut rounds: Vec<&[&TurnResult]> = turns.chunk_by(|one, next| one.round == next.round).collect();
-        // An interrupted search has not found its rate.
-        if rounds.len() > 1 && turns.last().is_some_and(|turn| turn.is_search_open) {
-            rounds.pop();
-        }
-        // The rates that pass rise during a search, and those that fail fall. So the last of each kind decides.
-        let last = |round: &[&'_ TurnResult], is_pass: bool| {
-            round.iter().rposition(|turn| p99_ms_max.is_none_or(|ms| turn.passes(ms)) == is_pass)
-        };
-        let pick = |is_pass| rounds.iter().filter_map(move |round| Some(round[last(round, is_pass)?]));
-        let results: Vec<&TurnResult> = pick(true).collect();
-        let deciding: Vec<&TurnResult> = pick(true).chain(pick(false)).collect();
-        let rate = |turn: &&TurnResult| p99_ms_max.and(turn.rate).map_or(turn.records_per_s, |rate| rate as f64);
-        let records_per_s = Spread::of(results.iter().map(rate).chain(std::iter::repeat(0.0)).take(rounds.len()));
-        let records_per_s = records_per_s.filter(|_| load.workers.is_none());
-        let (mut ack_latencies, mut end_to_end_latencies) = (Latencies::new(), Latencies::new());
-        for turn in &results {
-            ack_latencies.add(&turn.ack_latencies);
-            end_to_end_latencies.add(&turn.end_to_end_latencies);
-        }
-        let mut counts = Counts::default();
-        turns.iter().for_each(|turn| counts.add(&turn.counts));
-        let mut notes = notes_of_counts(&counts);
-        notes.extend(note_of_generator(load, &deciding));
-        notes.extend(match p99_ms_max {
-            None if load.workers.is_some() => None,
-            None => note_of_pace(turns),
-            Some(_) if results.len() < rounds.len() => {
-                Some("no rate met the latency target in at least one round; raise --p99".to_owned())
-            }
-            Some(_) => (pick(false).count() < rounds.len())
-                .then(|| "the search ended before any rate failed, so the real maximum may be higher".to_owned()),
-        });
-        Summary {
-            target: target.to_owned(),
-            rounds: rounds.len(),
-            records_per_s,
-            mb_per_s: records_per_s.map(|rate| rounded(load.megabytes(rate.median), 3)),
-            catch_up_mb_per_s: Spread::of(results.iter().filter_map(|turn| turn.catch_up_mb_per_s)),
-            jobs: Spread::of(results.iter().filter_map(|turn| turn.jobs.map(|_| turn.counts.received as f64))),
-            jobs_per_s: Spread::of(results.iter().filter_map(|turn| Some(turn.jobs?.jobs_per_s))),
-            broker_cpu_us_per_job: Spread::of(results.iter().filter_map(|turn| turn.jobs?.broker_cpu_us_per_job)),
-            ack: Percentiles::of(&ack_latencies),
-            end_to_end: Percentiles::of(&end_to_end_latencies),
-            round_p99_us: Spread::of(results.iter().filter_map(|turn| turn.p99_us())),
-            errors: counts.errors(),
-            client_bound: deciding.iter().any(|turn| turn.client_bound),
-            notes,
-            ack_latencies,
-            end_to_end_latencies,
+/// The rows that `--verbose` adds.
+const SHARES: [(&str, ShareOf); 6] = [
+    ("broker CPU, of one core", |turn| turn.host.broker_cores_used),
+    ("JIT compilers, of broker CPU", |turn| turn.host.broker_cores_used.map(|_| turn.host.compiler_share)),
+    ("busiest generator thread", |turn| Some(turn.generator_busy_share)),
+    ("generator waiting for a core", |turn| Some(turn.generator_waiting_share)),
+    ("host CPU used before the turn", |turn| Some(turn.host.background_share)),
+    ("host CPU stolen", |turn| Some(turn.host.steal_share)),
+];
+
+fn cpu_time(micros: f64) -> String {
+    if micros < 1.0 { format!("{:.0} ns", micros * 1e3) } else { format!("{micros:.1} us") }
+}
+
+impl Ratio {
+    fn new(metric: Metric, own: &Summary, other: &Summary) -> Ratio {
+        let speed = |summary: &Summary| summary.figure.map(|figure| metric.speed(figure.median));
+        let speedup = speed(own).zip(speed(other)).map(|(own, other)| own / other);
+        Ratio {
+            target: own.target.clone(),
+            against: other.target.clone(),
+            speedup: speedup.filter(|speedup| speedup.is_normal()).map(|speedup| rounded(speedup, 4)),
+            valid: own.invalid.is_empty() && other.invalid.is_empty(),
         }
     }
-}
 
-fn notes_of_counts(counts: &Counts) -> Vec<String> {
-    let [failed, missing, misplaced, retries, throttled] =
-        [counts.failed, counts.missing, counts.misplaced, counts.retries, counts.throttled].map(grouped);
-    let first =
-        |message: &Option<String>| message.as_ref().map(|text| format!("; first error: {text}")).unwrap_or_default();
-    let errors =
-        format!("{failed} records failed, {missing} are missing, and {misplaced} were duplicated or out of order");
-    [
-        (counts.errors(), errors + &first(&counts.first_error)),
-        (counts.retries, format!("{} needed a retry{}", counted(retries, "error"), first(&counts.first_retry))),
-        (counts.throttled, format!("a quota throttled {}", counted(throttled, "response"))),
-    ]
-    .into_iter()
-    .filter_map(|(count, note)| (count > 0).then_some(note))
-    .collect()
-}
-
-fn note_of_generator(load: &Load, turns: &[&TurnResult]) -> Option<String> {
-    let bound = || turns.iter().filter(|turn| turn.client_bound);
-    let busy_share = Spread::of(bound().map(|turn| turn.generator_busy_share))?.max;
-    if load.workers.is_some() {
-        return Some(format!(
-            "the generator's worker thread was up to {:.0} % busy, so compare broker CPU rather than throughput",
-            busy_share * 100.0
-        ));
-    }
-    let delay_us = Spread::of(bound().map(|turn| turn.generator_wake_delay_p99_us))?.max;
-    Some(format!(
-        "the generator was a bottleneck in {} of {}: a thread was up to {:.0} % busy, and woke up {} late at p99; give \
-         it free cores, and more --producers and --consumers",
-        bound().count(),
-        counted(turns.len(), "turn"),
-        busy_share * 100.0,
-        human_us(delay_us),
-    ))
-}
-
-fn note_of_pace(turns: &[&TurnResult]) -> Option<String> {
-    let behind = turns.iter().filter(|turn| turn.has_fallen_behind()).count();
-    let mut note = format!("fell behind the offered rate in {behind} of {}", counted(turns.len(), "turn"));
-    let unsent: u64 = turns.iter().map(|turn| turn.counts.unsent).sum();
-    if unsent > 0 {
-        note +=
-            &format!("; {} records were never sent, and count as waiting until the end of the turn", grouped(unsent));
-    }
-    (behind > 0).then_some(note)
-}
-
-impl Spread {
-    fn of(values: impl Iterator<Item = f64>) -> Option<Spread> {
-        let mut values: Vec<f64> = values.collect();
-        values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
-        Some(Spread { median: values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]), min, max })
-    }
-
-    /// Returns the median, and the range if the rounds differ.
-    fn text(self, format: impl Fn(f64) -> String) -> String {
-        let [median, min, max] = [self.median, self.min, self.max].map(format);
-        if min == max { median } else { format!("{median} ({min} to {max})") }
+    /// Words the ratio. An invalid one shows no number, because people quote numbers without their footnotes.
+    fn text(&self) -> String {
+        match self.speedup {
+            None => "-".to_owned(),
+            Some(_) if !self.valid => "invalid".to_owned(),
+            Some(speedup) if speedup >= SAME_FACTOR => format!("{speedup:.1}x faster"),
+            Some(speedup) if speedup <= 1.0 / SAME_FACTOR => format!("{:.1}x slower", 1.0 / speedup),
+            Some(_) => "about the same".to_owned(),
+        }
     }
 }
 
@@ -354,12 +288,9 @@ impl Table {
 impl Comparison {
     /// Returns the results of one workload with these turns.
     pub(crate) fn sample(names: &[&str], p99_ms_max: Option<u64>, turns: Vec<TurnResult>) -> Comparison {
-        let target =
-            |name: &&str| Target { name: (*name).to_owned(), bootstrap: "h:1".to_owned(), security: <_>::default() };
-        let targets: Vec<Target> = names.iter().map(target).collect();
-        let mut comparison =
-            Comparison::new(targets.iter().map(|of| TargetFacts::new(of, &Layout::default(), 1)).collect());
-        comparison.add(WorkloadResult::new(Workload::Latency, Load::of("latency"), p99_ms_max, &targets, turns));
+        let targets: Vec<TargetFacts> = names.iter().map(|name| TargetFacts::named(name)).collect();
+        let mut comparison = Comparison::new(Hardware::default(), targets.clone());
+        comparison.add(WorkloadResult::new(Load::of("fixed-rate"), p99_ms_max, &targets, turns));
         comparison
     }
 }
@@ -377,11 +308,25 @@ mod tests {
         let turns = vec![TurnResult::sample("a", 1, 100, 2, |_| {}), lossy, TurnResult::sample("a", 3, 100, 2, |_| {})];
         let comparison = Comparison::sample(&["a", "b"], None, turns);
         assert_eq!((comparison.errors, comparison.first_error.as_deref()), (7, Some("target a: a gap")));
-        let table = comparison.workloads[0].table();
+        let table = comparison.workloads[0].table(false);
         let row = |name: &str| table.rows.iter().find(|row| row[0] == name).expect("a row")[1..].join(" | ");
         assert!(row("ack p99").starts_with("800.") && row("ack p50").starts_with("2.00 ms"), "{table:?}");
         assert_eq!((row("records/s"), row("errors")), ("100 | -".to_owned(), "7 | -".to_owned()));
-        assert!(matches!(&comparison.workloads[0].notes()[..], [note] if note.contains("7 are missing")));
+        assert!(comparison.workloads[0].notes().iter().any(|note| note.contains("7 are missing")));
+    }
+
+    #[test]
+    fn the_summary_has_a_ratio_only_if_both_results_are_valid() {
+        let names = ["a", "slow", "fast", "cold"];
+        let turn = |(name, latency_ms)| TurnResult::sample(name, 1, 100, latency_ms, |_| {});
+        let mut turns: Vec<TurnResult> = names.into_iter().zip([2, 6, 1, 64]).map(turn).collect();
+        turns[3].host.compiler_share = 0.6;
+        let comparison = Comparison::sample(&names, None, turns);
+
+        let row = &comparison.summary_table().rows[0];
+        assert_eq!(row[5..], ["3.0x faster", "2.0x slower", "invalid"]);
+        assert!(row[4].ends_with("(invalid)") && !row[1].contains("invalid") && !comparison.valid, "{row:?}");
+        assert!(matches!(&comparison.invalid_reasons()[..], [reason] if reason.contains("on cold is invalid")));
     }
 
     #[test]

@@ -1,119 +1,170 @@
-//! The order of the turns. In each round every target has a turn, and the target that goes first changes from round to
-//! round. The steps of a search alternate between the targets too. Runs on the main thread, and blocks it.
+//! The order of the turns. Each target first warms up in turns that do not count. Then every target has a turn in each
+//! round, and the target that goes first changes from round to round. The steps of a search alternate between the
+//! targets too. Runs on the main thread, and blocks it.
 
-use ouzel_toolkit::kafka::{Cluster, RunError, Target};
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use ouzel_protocol::units::counted;
+use ouzel_toolkit::kafka::{RunError, Target};
 
 use super::args::{RunArgs, Workload};
 use super::load::Load;
-use super::results::{Comparison, TargetFacts, WorkloadResult};
+use super::results::{Comparison, WorkloadResult};
 use super::search::Search;
-use super::turn::{self, Outcome, ReadyTarget};
+use super::software;
+use super::targets::{self, ReadyTarget, TargetFacts, of_target};
+use super::turn::{self, Measured, Outcome};
 use super::turn_result::TurnResult;
-use crate::process::Usage;
+use super::validity::is_warm;
+use crate::embedded::Embedded;
+use crate::host::Hardware;
 use crate::progress::Progress;
 
-/// Copies of each partition, if the target has that many nodes.
-const REPLICATION_FACTOR_DEFAULT: i16 = 3;
+/// Measured seconds of a warm-up turn.
+const WARM_UP_TURN_S: f64 = 1.0;
+/// Warm-up turns for a broker that may be a JVM whose compilers we cannot watch. Fewer could all be on one plateau.
+const UNKNOWN_BROKER_TURNS_MIN: usize = 6;
+/// Seconds of load before them, in which the broker sets up the new topic.
+const WARM_UP_LEAD_S: f64 = 0.2;
 
-/// Runs the workloads against the targets, and passes one line for each turn to `note`. A failure after the first turn
-/// ends the run and is part of the result, so that the finished turns are not lost.
-pub fn run(
-    args: &RunArgs,
-    targets: &[Target],
-    progress: &Progress,
-    note: &mut dyn FnMut(&str),
-) -> Result<Comparison, RunError> {
-    let loads = args.workloads.iter().map(|workload| Load::new(*workload, args)).collect::<Result<Vec<_>, _>>()?;
-    check_broker_pids(args, targets)?;
-    let (ready_targets, facts) = connect(args, targets)?;
-    let mut comparison = Comparison::new(facts);
-    let mut runner = Runner { args, ready_targets: &ready_targets, progress, note };
-    for (workload, load) in args.workloads.iter().zip(loads) {
-        (runner.note)(&format!("{}: {}", workload.name(), load.line(*workload)));
-        let mut turns = Vec::new();
-        let ended = (0..load.rounds).try_for_each(|round| runner.round(*workload, &load, round, &mut turns));
-        if !turns.is_empty() {
-            let p99_ms_max = (*workload == Workload::MaxRate).then_some(args.p99_ms_max);
-            comparison.add(WorkloadResult::new(*workload, load, p99_ms_max, targets, turns));
+/// Runs the workloads against the temporary broker, if the flags ask for one, and the `named` targets. Passes one line
+/// for each turn to `note`. A failure after the first turn ends the run and is part of the result, so that the finished
+/// turns are not lost.
+pub fn run(args: &RunArgs, named: &[Target], progress: &Progress, note: &mut dyn FnMut(&str)) -> Result<Comparison> {
+    let mut hardware = Hardware::read();
+    let loads = args.workloads.iter().map(|workload| Load::new(*workload, args, hardware.cores));
+    let loads = loads.collect::<Result<Vec<_>, _>>()?;
+    check_flags(args, &loads)?;
+
+    let mut embedded = args.has_embedded().then(|| targets::start_embedded(args)).transpose()?;
+    if let Some(embedded) = &embedded {
+        note(&format!("started a temporary broker in {}", embedded.data_dir().display()));
+        hardware = hardware.with_data_dir(&embedded.data_dir());
+        if hardware.is_data_in_memory() {
+            note("warning: that directory is in memory, so these results leave out the cost of the disk");
         }
-        match ended {
-            Err(error) if comparison.workloads.is_empty() => return Err(error),
-            Err(error) => comparison.failure = Some(error.to_string()),
-            Ok(()) => {}
+    }
+    let ready_targets = targets::connect(&turn::runtime()?, args, embedded.as_ref(), named)?;
+    let comparison = Comparison::new(hardware, ready_targets.iter().map(|ready| ready.facts.clone()).collect());
+
+    let mut runner = Runner { args, ready_targets: &ready_targets, progress, note, comparison };
+    for load in loads {
+        if let Err(error) = runner.workload(load) {
+            let failure = embedded.as_mut().and_then(crash_message).unwrap_or_else(|| error.to_string());
+            ensure!(!runner.comparison.workloads.is_empty(), failure);
+            runner.comparison.failure = Some(failure);
         }
-        comparison.cancelled = progress.is_cancelled();
-        if comparison.cancelled || comparison.failure.is_some() {
+        runner.comparison.cancelled = progress.is_cancelled();
+        if runner.comparison.cancelled || runner.comparison.failure.is_some() {
+            runner.comparison.valid = false;
             break;
         }
     }
-    Ok(comparison)
+    Ok(runner.comparison)
 }
 
-fn check_broker_pids(args: &RunArgs, targets: &[Target]) -> Result<(), RunError> {
-    for (name, pid) in &args.broker_pids {
-        let problem = if targets.iter().all(|target| target.name != *name) {
-            format!("--broker-pid refers to an unknown target: {name}; add --target {name}=HOST:PORT")
-        } else if let Err(error) = Usage::of(*pid) {
-            format!("cannot read process {pid}: {error}; --broker-pid needs a broker on this machine")
-        } else {
-            continue;
-        };
-        return Err(RunError::Flags { problem });
-    }
+/// Describes the end of the temporary broker, if it has ended by itself.
+fn crash_message(embedded: &mut Embedded) -> Option<String> {
+    let status = embedded.ended()?;
+    Some(format!("the temporary broker exited with {status}; its log ends with: {}", embedded.log_tail()))
+}
+
+/// Rejects flags that would have no effect, because the report would not show what the user thinks it does.
+fn check_flags(args: &RunArgs, loads: &[Load]) -> Result<()> {
+    ensure!(
+        args.rate.is_none() || loads.iter().any(|load| load.rate.is_some()),
+        "--rate needs a workload with a fixed rate, such as `ouzel bench fixed-rate`"
+    );
+    ensure!(
+        !args.native || loads.iter().all(|load| load.closed_loop.is_some()),
+        "--native only works with the workloads small-requests, large-batches, latency and reads"
+    );
+    ensure!(
+        args.connections.or(args.in_flight).is_none() || loads.iter().any(|load| load.closed_loop.is_some()),
+        "--connections and --in-flight only apply to the workloads small-requests, large-batches, latency and reads"
+    );
+    let has_client_flags = args.linger_ms.is_some() || args.consumers.or(args.subscriptions).is_some();
+    ensure!(
+        !has_client_flags || loads.iter().any(|load| load.closed_loop.is_none()),
+        "--linger, --consumers and --subscriptions do not apply to the standard suite; try `ouzel bench fixed-rate`"
+    );
+    ensure!(
+        args.has_embedded() || (args.shards == 1 && args.dir.is_none() && args.set.is_empty()),
+        "--shards, --dir and --set configure the temporary broker; add --embedded to measure one too"
+    );
     Ok(())
-}
-
-/// Connects to every target, so that a wrong address or login ends the run before its first turn.
-fn connect<'a>(args: &RunArgs, targets: &'a [Target]) -> Result<(Vec<ReadyTarget<'a>>, Vec<TargetFacts>), RunError> {
-    let runtime = turn::runtime()?;
-    let (mut ready_targets, mut facts) = (Vec::new(), Vec::new());
-    for target in targets {
-        if targets.iter().filter(|other| other.name == target.name).count() > 1 {
-            let problem = format!("two targets are named {}; give each a unique name with NAME=HOST:PORT", target.name);
-            return Err(RunError::Flags { problem });
-        }
-        let (cluster, layout) = runtime.block_on(Cluster::connect(target)).map_err(|error| of_target(target, error))?;
-        let nodes = i16::try_from(layout.nodes.len()).unwrap_or(i16::MAX);
-        let replication_factor = args.replication_factor.unwrap_or(nodes.clamp(1, REPLICATION_FACTOR_DEFAULT));
-        facts.push(TargetFacts::new(target, &layout, replication_factor));
-        let own_pids = args.broker_pids.iter().filter(|(name, _)| *name == target.name);
-        let broker_pids = own_pids.map(|(_, pid)| *pid).collect();
-        ready_targets.push(ReadyTarget { target, cluster: cluster.sibling(), replication_factor, broker_pids });
-    }
-    Ok((ready_targets, facts))
-}
-
-fn of_target(target: &Target, error: RunError) -> RunError {
-    RunError::Target { target: target.name.clone(), source: Box::new(error) }
 }
 
 struct Runner<'a> {
     args: &'a RunArgs,
-    ready_targets: &'a [ReadyTarget<'a>],
+    ready_targets: &'a [ReadyTarget],
     progress: &'a Progress,
     note: &'a mut dyn FnMut(&str),
+    comparison: Comparison,
 }
 
 impl Runner<'_> {
+    /// Runs one workload, and adds the turns that finished to the comparison.
+    fn workload(&mut self, load: Load) -> Result<(), RunError> {
+        (self.note)(&format!("{}: {}", load.workload.name(), load.line()));
+        // The other workloads have long turns, each of which includes its own warm-up.
+        let mut cold_targets = Vec::new();
+        if load.closed_loop.is_some() && load.warmup_s > 0.0 && self.args.warmup_max > 0.0 {
+            for ready_target in self.ready_targets {
+                if !self.warm_up(ready_target, &load)? {
+                    cold_targets.push(&ready_target.target.name);
+                }
+            }
+        }
+
+        let mut turns = Vec::new();
+        let ended = (0..load.rounds).try_for_each(|round| self.round(&load, round, &mut turns));
+        turns.iter_mut().for_each(|turn| turn.is_warm_up_unfinished = cold_targets.contains(&&turn.target));
+        if !turns.is_empty() {
+            let p99_ms_max = (load.workload == Workload::MaxRate).then_some(self.args.p99_ms_max);
+            self.comparison.add(WorkloadResult::new(load, p99_ms_max, &self.comparison.targets, turns));
+        }
+        ended
+    }
+
+    /// Runs short turns until the target stops getting faster, which takes a JVM much longer than other brokers. Returns
+    /// false if the time runs out first.
+    fn warm_up(&mut self, ready_target: &ReadyTarget, load: &Load) -> Result<bool, RunError> {
+        let seconds = load.seconds.min(WARM_UP_TURN_S);
+        let short = Load { seconds, warmup_s: load.warmup_s.min(WARM_UP_LEAD_S), ..load.clone() };
+        let started = Instant::now();
+        let mut turns = Vec::new();
+        let mut has_warmed_up = false;
+        while !has_warmed_up && started.elapsed().as_secs_f64() < self.args.warmup_max {
+            if self.turn(ready_target, &short, None, &mut turns)?.is_none() {
+                return Ok(false);
+            }
+            let is_known = self.facts(ready_target).is_ouzel() || !ready_target.broker_pids.is_empty();
+            has_warmed_up = is_warm(load, &turns) && (is_known || turns.len() >= UNKNOWN_BROKER_TURNS_MIN);
+        }
+
+        let state = if has_warmed_up { "warm" } else { "not yet warm" };
+        let time = counted(started.elapsed().as_secs(), "second");
+        (self.note)(&format!("  {} is {state} after {time}", ready_target.target.name));
+        Ok(has_warmed_up)
+    }
+
     /// Runs one round, and appends its turns.
-    fn round(
-        &mut self,
-        workload: Workload,
-        load: &Load,
-        round: u32,
-        turns: &mut Vec<TurnResult>,
-    ) -> Result<(), RunError> {
-        let mut order: Vec<&ReadyTarget<'_>> = self.ready_targets.iter().collect();
+    fn round(&mut self, load: &Load, round: u32, turns: &mut Vec<TurnResult>) -> Result<(), RunError> {
+        let mut order: Vec<&ReadyTarget> = self.ready_targets.iter().collect();
         order.rotate_left(round as usize % self.ready_targets.len().max(1));
-        let Some(first_rate) = load.rate.filter(|_| workload == Workload::MaxRate) else {
-            return order.iter().try_for_each(|ready_target| self.turn(ready_target, load, round, turns).map(drop));
+        let Some(first_rate) = load.rate.filter(|_| load.workload == Workload::MaxRate) else {
+            return order
+                .iter()
+                .try_for_each(|ready_target| self.turn(ready_target, load, Some(round), turns).map(drop));
         };
         let mut searches = vec![Search::new(first_rate, self.args.rate_max); order.len()];
         while searches.iter().any(|search| search.next_rate().is_some()) {
             for (ready_target, search) in order.iter().zip(&mut searches) {
                 let Some(rate) = search.next_rate() else { continue };
                 let step = Load { rate: Some(rate), ..load.clone() };
-                let Some(turn) = self.turn(ready_target, &step, round, turns)? else { return Ok(()) };
+                let Some(turn) = self.turn(ready_target, &step, Some(round), turns)? else { return Ok(()) };
                 search.record(turn.passes(self.args.p99_ms_max));
                 turn.is_search_open = search.next_rate().is_some();
             }
@@ -121,23 +172,44 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Runs one turn, appends it to `turns`, and returns it. Returns `None` after Ctrl-C.
+    /// Runs one turn of a round or of the warm-up, appends it to `turns`, and returns it. Returns `None` after Ctrl-C.
     fn turn<'t>(
         &mut self,
-        ready_target: &ReadyTarget<'_>,
+        ready_target: &ReadyTarget,
         load: &Load,
-        round: u32,
+        round: Option<u32>,
         turns: &'t mut Vec<TurnResult>,
     ) -> Result<Option<&'t mut TurnResult>, RunError> {
         if self.progress.is_cancelled() {
             return Ok(None);
         }
-        let target = ready_target.target;
+        let target = &ready_target.target;
         let outcome = turn::run(ready_target, load, self.progress).map_err(|error| of_target(target, error))?;
-        let Some(Outcome { tally, jobs, durability, left }) = outcome else { return Ok(None) };
-        let turn = TurnResult { jobs, ..TurnResult::new(&target.name, round + 1, load, tally, durability) };
-        (self.note)(&format!("  round {} of {}, {}", turn.round, load.rounds, turn.line()));
+        let Some(Outcome { measured: Measured { tally, host, jobs }, settings, left }) = outcome else {
+            return Ok(None);
+        };
+
+        if self.facts(ready_target).software.is_none() {
+            let software =
+                turn::runtime()?.block_on(software::identify(target, &settings, ready_target.metadata_level));
+            self.facts(ready_target).software = Some(software);
+        }
+        let durability = software::durability(&settings, ready_target.facts.replication_factor);
+        let number = round.map_or(0, |round| round + 1);
+        let turn = TurnResult { jobs, host, ..TurnResult::new(&target.name, number, load, tally, durability) };
+
+        if round.is_some() {
+            (self.note)(&format!("  round {number} of {}, {}", load.rounds, turn.line(load)));
+        } else if self.args.verbose {
+            (self.note)(&format!("  warm-up, {}", turn.line(load)));
+        }
         turns.push(turn);
         left.map_or(Ok(turns.last_mut()), |error| Err(of_target(target, error)))
+    }
+
+    /// Returns what the report says about a target.
+    fn facts(&mut self, ready_target: &ReadyTarget) -> &mut TargetFacts {
+        let mut all = self.comparison.targets.iter_mut();
+        all.find(|facts| facts.name == ready_target.target.name).expect("the report has every target")
     }
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::load::Load;
 use crate::latencies::Latencies;
+use crate::process::ThreadTime;
 
 /// Points of a plot over time at most.
 const SLICES_MAX: u32 = 120;
@@ -49,12 +50,21 @@ pub(crate) struct Flow {
     pub(crate) latencies: Latencies,
     /// The latencies of the records that have completed in each slice of the measured time.
     pub(crate) slices: Vec<Latencies>,
+    /// Records that completed after the measured time, and when the last of them did.
+    late_records: u64,
+    late_until: Duration,
 }
 
 impl Flow {
     fn new(window: &Window) -> Flow {
         let slices = vec![Latencies::coarse(); window.slices as usize];
-        Flow { window: window.clone(), latencies: Latencies::new(), slices }
+        Flow {
+            window: window.clone(),
+            latencies: Latencies::new(),
+            slices,
+            late_records: 0,
+            late_until: Duration::ZERO,
+        }
     }
 
     /// Counts records that have completed.
@@ -64,6 +74,9 @@ impl Flow {
             let index = (now - self.window.measured.start).as_nanos() / self.window.slice().as_nanos();
             let index = (index as usize).min(self.slices.len() - 1);
             self.slices[index].record(now.saturating_sub(intended), records);
+        } else if now >= self.window.measured.end {
+            self.late_records += records;
+            self.late_until = now;
         }
     }
 
@@ -79,7 +92,19 @@ impl Flow {
         self.slices.iter().map(Latencies::count).sum()
     }
 
+    /// Returns the records per second. If the target stalled for the whole measured time, that time is extended until
+    /// its responses arrived, so the result is only 0 if nothing completed after the warm-up.
+    pub(crate) fn rate(&self) -> f64 {
+        let Range { start, end } = self.window.measured;
+        match self.records() {
+            0 => self.late_records as f64 / (self.late_until.max(end) - start).as_secs_f64(),
+            records => records as f64 / (end - start).as_secs_f64(),
+        }
+    }
+
     fn add(&mut self, other: &Flow) {
+        self.late_records += other.late_records;
+        self.late_until = self.late_until.max(other.late_until);
         self.latencies.add(&other.latencies);
         self.slices.iter_mut().zip(&other.slices).for_each(|(slice, other)| slice.add(other));
     }
@@ -153,6 +178,8 @@ pub(crate) struct Tally {
     pub(crate) backlog_read_at: Duration,
     /// The share of the measured time in which the busiest thread ran, or waited for a core.
     pub(crate) busy_share: f64,
+    /// The largest share of the measured time in which a thread waited for a core.
+    pub(crate) waiting_share: f64,
 }
 
 impl Tally {
@@ -165,7 +192,14 @@ impl Tally {
             backlog_records: 0,
             backlog_read_at: Duration::ZERO,
             busy_share: 0.0,
+            waiting_share: 0.0,
         }
+    }
+
+    /// Adds how the client's thread spent the `measured` time.
+    pub(crate) fn with_thread_time(self, time: ThreadTime, measured: Duration) -> Tally {
+        let share = |part: Duration| part.div_duration_f64(measured).min(1.0);
+        Tally { busy_share: share(time.busy()), waiting_share: share(time.waiting), ..self }
     }
 
     /// Counts records that a consumer has received.
@@ -186,6 +220,7 @@ impl Tally {
         self.backlog_records += other.backlog_records;
         self.backlog_read_at = self.backlog_read_at.max(other.backlog_read_at);
         self.busy_share = self.busy_share.max(other.busy_share);
+        self.waiting_share = self.waiting_share.max(other.waiting_share);
     }
 }
 
@@ -199,12 +234,21 @@ mod tests {
 
     #[test]
     fn a_record_that_completes_after_the_end_counts_for_the_latency_but_not_for_the_rate() {
-        let mut flow = Flow::new(&Window::new(&Load::of("latency --warmup 1 --seconds 2")));
+        let mut flow = Flow::new(&Window::new(&Load::of("fixed-rate --warmup 1 --seconds 2")));
         flow.complete(ms(500), ms(600), 1);
         flow.complete(ms(900), ms(1_150), 10);
         flow.complete(ms(2_999), ms(7_999), 100);
         assert_eq!((flow.records(), flow.slices[1].count(), flow.latencies.count()), (10, 10, 100));
         assert!((flow.latencies.quantile_us(0.5) / 5e6 - 1.0).abs() < 0.01);
+    }
+
+    #[test]
+    fn a_stall_during_the_whole_measured_time_gives_a_low_rate_instead_of_none() {
+        let mut flow = Flow::new(&Window::new(&Load::of("latency --warmup 1 --seconds 2")));
+        flow.complete(ms(500), ms(600), 1);
+        assert_eq!(flow.rate(), 0.0);
+        flow.complete(ms(900), ms(5_000), 10);
+        assert_eq!(flow.rate(), 2.5);
     }
 
     #[test]

@@ -5,44 +5,48 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Barrier, OnceLock};
 use std::thread::ScopedJoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ouzel_protocol::kafka::{ApiKey, FetchResponse, KafkaError};
 use ouzel_protocol::{Offset, PartitionIndex};
-use ouzel_toolkit::kafka::{Cluster, Connection, DURABILITY_KEY, Layout, RunError, Target, retried};
+use ouzel_toolkit::kafka::{Cluster, Connection, Layout, RunError, retried};
 use tokio::runtime::Runtime;
 
+use super::args::Workload;
 use super::client::{Client, TICK, TurnState};
+use super::closed_loop::Plan;
 use super::consumer::{Consumer, fetch_request};
 use super::load::Load;
 use super::producer::Producer;
 use super::queue::{self, JobFigures, ShareGroup};
 use super::tally::{Tally, Window};
+use super::targets::{ReadyTarget, TargetFacts};
+use crate::host::{HostLoad, Reading, settle};
 use crate::progress::{Phase, Progress};
 use crate::topic::temporary_name;
 
-/// The settings of a topic that decide when a broker syncs: those of ouzel, Redpanda and Apache Kafka. A broker may
-/// list the later ones without obeying them.
-const SYNC_KEYS: [&str; 3] = [DURABILITY_KEY, "write.caching", "flush.messages"];
 const IN_SYNC_KEY: &str = "min.insync.replicas";
-
-/// A target that has responded.
-#[derive(Debug)]
-pub(crate) struct ReadyTarget<'a> {
-    pub(crate) target: &'a Target,
-    pub(crate) cluster: Cluster,
-    pub(crate) replication_factor: i16,
-    /// The processes of its brokers, if they run on this machine.
-    pub(crate) broker_pids: Vec<u32>,
-}
+/// The longest wait for a quiet host before a turn, as a multiple of the turn's warm-up.
+const SETTLE_PER_WARMUP: u32 = 3;
+/// The longest such wait in any case.
+const SETTLE_MAX: Duration = Duration::from_secs(3);
+/// The longest wait for the deletion of a topic after a failure or Ctrl-C.
+const HASTY_DELETE_MAX: Duration = Duration::from_secs(10);
 
 /// The measurements of a turn.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct Measured {
     pub(crate) tally: Tally,
+    pub(crate) host: HostLoad,
     pub(crate) jobs: Option<JobFigures>,
-    /// The settings of the topic that decide the meaning of an acknowledgement, as the broker has listed them.
-    pub(crate) durability: String,
+}
+
+/// A turn that ran to its end.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) measured: Measured,
+    /// The settings of the topic, as the broker has listed them.
+    pub(crate) settings: BTreeMap<String, String>,
     /// The failure to delete the topic.
     pub(crate) left: Option<RunError>,
 }
@@ -53,11 +57,7 @@ pub(crate) fn runtime() -> Result<Runtime, RunError> {
 }
 
 /// Runs one turn. Returns `None` after Ctrl-C.
-pub(crate) fn run(
-    ready_target: &ReadyTarget<'_>,
-    load: &Load,
-    progress: &Progress,
-) -> Result<Option<Outcome>, RunError> {
+pub(crate) fn run(ready_target: &ReadyTarget, load: &Load, progress: &Progress) -> Result<Option<Outcome>, RunError> {
     progress.enter(Phase::Starting);
     let runtime = runtime()?;
     let topic = temporary_name();
@@ -72,22 +72,20 @@ pub(crate) fn run(
         acknowledged: (0..load.partitions).map(|_| AtomicU64::new(0)).collect(),
         running_producers: AtomicU32::new(load.producers),
     };
-    let outcome = match runtime.block_on(create(&mut cluster, &stage, ready_target.replication_factor)) {
+    let outcome = match runtime.block_on(create(&mut cluster, &stage, &ready_target.facts)) {
         // The broker has refused the topic, so there is none to delete.
         Err(error @ RunError::Refused { .. }) if !error.is_retriable() => return Err(error),
-        created => created.and_then(|durability| {
+        created => created.and_then(|settings| {
             let Some(layout) = runtime.block_on(await_leaders(&mut cluster, &stage))? else { return Ok(None) };
-            let (tally, jobs) = run_load(&runtime, &stage, ready_target, &layout)?;
-            if tally.counts.acknowledged + tally.counts.failed == 0
-                && let Some(reason) = &tally.counts.first_retry
-            {
-                return Err(RunError::NothingSent { reason: reason.clone() });
-            }
-            Ok((!progress.is_cancelled()).then_some(Outcome { tally, jobs, durability, left: None }))
+            let measured = run_load(&runtime, &stage, ready_target, &layout)?;
+            let Some(measured) = measured.filter(|_| !progress.is_cancelled()) else { return Ok(None) };
+            check_measured(load, &measured)?;
+            Ok(Some(Outcome { measured, settings, left: None }))
         }),
     };
     progress.enter(Phase::Starting);
-    let Err(error) = runtime.block_on(retried(async || cluster.delete_topic(&topic).await)) else { return outcome };
+    let deleted = runtime.block_on(delete(&mut cluster, &stage, outcome.is_err()));
+    let Err(error) = deleted else { return outcome };
     let left = |source| RunError::TopicLeft { topic: topic.clone(), source: Box::new(source) };
     match outcome {
         Ok(Some(outcome)) => Ok(Some(Outcome { left: Some(left(error)), ..outcome })),
@@ -95,26 +93,51 @@ pub(crate) fn run(
     }
 }
 
-/// Creates the topic. Returns the settings that decide the meaning of an acknowledgement.
-async fn create(cluster: &mut Cluster, stage: &TurnState<'_>, replication_factor: i16) -> Result<String, RunError> {
+/// Creates the topic, and returns its settings.
+async fn create(
+    cluster: &mut Cluster,
+    stage: &TurnState<'_>,
+    facts: &TargetFacts,
+) -> Result<BTreeMap<String, String>, RunError> {
+    let replicas = facts.replication_factor;
     let mut configs = stage.load.configs.clone();
-    if replication_factor >= 3 {
-        configs.entry(IN_SYNC_KEY.to_owned()).or_insert_with(|| (replication_factor / 2 + 1).to_string());
+    configs.extend(facts.configs.clone());
+    if replicas >= 3 {
+        configs.entry(IN_SYNC_KEY.to_owned()).or_insert_with(|| (replicas / 2 + 1).to_string());
     }
-    let partitions = stage.load.partitions;
-    let listed = retried(async || cluster.create_topic(stage.topic, partitions, replication_factor, &configs).await);
-    Ok(durability(&listed.await?))
+    retried(async || cluster.create_topic(stage.topic, stage.load.partitions, replicas, &configs).await).await
 }
 
-fn durability(settings: &BTreeMap<String, String>) -> String {
-    let sync = SYNC_KEYS.iter().find_map(|key| settings.get_key_value(*key));
-    let Some((key, value)) = sync else { return "not listed by the broker".to_owned() };
-    let meaning = match (key.as_str(), value.as_str()) {
-        (DURABILITY_KEY, "disk") | ("write.caching", "false" | "disabled") | ("flush.messages", "1") => "with fsync",
-        _ => "without fsync",
+/// Deletes the topic. After a failure or Ctrl-C the broker may be gone, so the user does not have to wait for it long.
+async fn delete(cluster: &mut Cluster, stage: &TurnState<'_>, has_failed: bool) -> Result<(), RunError> {
+    let give_up = async {
+        if !has_failed {
+            stage.progress.cancelled().await;
+        }
+        tokio::time::sleep(HASTY_DELETE_MAX).await;
     };
-    let setting = if *value == i64::MAX.to_string() { format!("{key} is not set") } else { format!("{key}={value}") };
-    format!("{meaning} ({setting})")
+    tokio::select! {
+        deleted = retried(async || cluster.delete_topic(stage.topic).await) => deleted,
+        () = give_up => Err(RunError::Abandoned { seconds: HASTY_DELETE_MAX.as_secs() }),
+    }
+}
+
+/// Fails if a turn has no result and no errors that would explain why, so that a rate of 0 is never reported.
+fn check_measured(load: &Load, Measured { tally, jobs, .. }: &Measured) -> Result<(), RunError> {
+    let counts = &tally.counts;
+    if counts.acknowledged + counts.received + counts.failed == 0
+        && let Some(reason) = &counts.first_retry
+    {
+        return Err(RunError::NothingSent { reason: reason.clone() });
+    }
+    let reason = match load.workload {
+        _ if counts.errors() > 0 => return Ok(()),
+        Workload::Queue if jobs.is_none() => "all jobs arrived in one response; raise --seconds or --rate",
+        Workload::Queue => return Ok(()),
+        _ if tally.produced.rate() + tally.consumed.rate() > 0.0 => return Ok(()),
+        _ => "no record completed after the warm-up; raise --seconds or --rate",
+    };
+    Err(RunError::NothingMeasured { reason })
 }
 
 /// Waits until the leader of each partition handles fetches. Returns `None` after Ctrl-C.
@@ -134,7 +157,7 @@ async fn await_leaders(cluster: &mut Cluster, stage: &TurnState<'_>) -> Result<O
                 continue;
             }
             let mut connection = Connection::open(address, stage.security).await?;
-            let response = connection.call(&fetch_request(stage.topic, &from, 0)).await?;
+            let response = connection.call(&fetch_request(stage.topic, &from, 1, 0)).await?;
             for topic in &response.decode::<FetchResponse<'_>>()?.responses {
                 topic.partitions.iter().try_for_each(|one| RunError::check(ApiKey::Fetch, one.error_code, None))?;
             }
@@ -144,24 +167,34 @@ async fn await_leaders(cluster: &mut Cluster, stage: &TurnState<'_>) -> Result<O
     .await
 }
 
-/// Runs the clients, and then the workers if the load has any. Deletes their group whichever way they end.
+/// Runs the load on a topic that is ready. Returns `None` after Ctrl-C.
 fn run_load(
     runtime: &Runtime,
     stage: &TurnState<'_>,
-    ReadyTarget { cluster, broker_pids, .. }: &ReadyTarget<'_>,
+    ready_target: &ReadyTarget,
     layout: &Layout,
-) -> Result<(Tally, Option<JobFigures>), RunError> {
-    let Some(workers) = stage.load.workers else { return Ok((run_clients(stage, cluster, layout)?, None)) };
+) -> Result<Option<Measured>, RunError> {
+    let ReadyTarget { cluster, broker_pids, native_bootstrap, .. } = ready_target;
+    if let Some(settings) = stage.load.closed_loop {
+        let plan = runtime.block_on(Plan::prepare(stage, settings, layout, native_bootstrap.as_deref()))?;
+        let Some(plan) = plan else { return Ok(None) };
+        let threads = (0..stage.load.producers).collect();
+        return run_threads(stage, broker_pids, threads, |line, thread| run_lanes(stage, line, &plan, thread))
+            .map(Some);
+    }
+    let Some(workers) = stage.load.workers else { return run_clients(stage, ready_target, layout).map(Some) };
 
     let mut group = runtime.block_on(ShareGroup::configure(stage, cluster.sibling(), workers))?;
-    let measured = run_clients(stage, cluster, layout).and_then(|produced| {
+    let measured = run_clients(stage, ready_target, layout).and_then(|produced| {
         // The pace and the latencies of the producers are no part of the result.
-        let mut tally = Tally { counts: produced.counts, ..Tally::new(&stage.window) };
+        let mut tally = Tally { counts: produced.tally.counts, ..Tally::new(&stage.window) };
+        let before = Reading::now(broker_pids);
         let jobs = runtime.block_on(queue::work(stage, cluster, &mut group, broker_pids, &mut tally))?;
-        Ok((tally, jobs))
+        let host = Reading::now(broker_pids).since(before, produced.host.background_share);
+        Ok(Measured { tally, host, jobs })
     });
     let deleted = runtime.block_on(group.delete());
-    measured.and_then(|measured| deleted.map(|()| measured))
+    measured.and_then(|measured| deleted.map(|()| Some(measured)))
 }
 
 /// The point at which all threads wait until every client is connected.
@@ -180,8 +213,8 @@ impl ConnectBarrier {
     }
 }
 
-/// Runs all clients to their end, and returns the sum of their tallies.
-fn run_clients(stage: &TurnState<'_>, cluster: &Cluster, layout: &Layout) -> Result<Tally, RunError> {
+/// Runs the producers and consumers to their end.
+fn run_clients(stage: &TurnState<'_>, ready_target: &ReadyTarget, layout: &Layout) -> Result<Measured, RunError> {
     let load = stage.load;
     let shares = |clients: u32| {
         let share = move |first| (first..load.partitions).step_by(clients as usize).map(PartitionIndex).collect();
@@ -190,28 +223,62 @@ fn run_clients(stage: &TurnState<'_>, cluster: &Cluster, layout: &Layout) -> Res
     let producers = shares(load.producers).map(|partitions| (true, partitions));
     let consumers = (0..load.subscriptions).flat_map(|_| shares(load.consumers)).map(|partitions| (false, partitions));
     let clients: Vec<(bool, Vec<PartitionIndex>)> = producers.chain(consumers).collect();
-    let line = &ConnectBarrier { barrier: Barrier::new(clients.len() + 1), has_failure: AtomicBool::new(false) };
+    run_threads(stage, &ready_target.broker_pids, clients, |line, (is_producer, partitions)| {
+        run_client(stage, line, (ready_target.cluster.sibling(), layout), is_producer, partitions)
+    })
+}
+
+/// Runs one thread for each of `parts`, watches the host during the measured time, and sums up the threads' tallies.
+fn run_threads<P: Send>(
+    stage: &TurnState<'_>,
+    broker_pids: &[u32],
+    parts: Vec<P>,
+    run_part: impl Fn(&ConnectBarrier, P) -> Result<Option<Tally>, RunError> + Sync,
+) -> Result<Measured, RunError> {
+    let measured = &stage.window.measured;
+    let background_share = settle((measured.start * SETTLE_PER_WARMUP).min(SETTLE_MAX));
+    let line = &ConnectBarrier { barrier: Barrier::new(parts.len() + 1), has_failure: AtomicBool::new(false) };
+    let run_part = &run_part;
     std::thread::scope(|scope| {
-        let spawn = |(is_producer, partitions)| {
-            let cluster = cluster.sibling();
-            scope.spawn(move || run_client(stage, line, (cluster, layout), is_producer, partitions))
-        };
-        let threads: Vec<_> = clients.into_iter().map(spawn).collect();
+        let threads: Vec<_> = parts.into_iter().map(|part| scope.spawn(move || run_part(line, part))).collect();
         line.wait(stage, true);
         let start = stage.start.get().expect("the turn has started");
+        let read_at = |time: Duration| {
+            while start.elapsed() < time && !threads.iter().all(ScopedJoinHandle::is_finished) {
+                std::thread::sleep(time.saturating_sub(start.elapsed()).min(TICK));
+            }
+            Reading::now(broker_pids)
+        };
+
         stage.progress.enter(Phase::WarmingUp);
-        while start.elapsed() < stage.window.measured.start && !threads.iter().all(ScopedJoinHandle::is_finished) {
-            std::thread::sleep(TICK);
-        }
+        let before = read_at(measured.start);
         stage.progress.enter(Phase::Measuring);
+        let host = read_at(measured.end).since(before, background_share);
+
         let mut sum = Tally::new(&stage.window);
         for thread in threads {
             if let Some(tally) = thread.join().expect("no client panics")? {
                 sum.add(&tally);
             }
         }
-        Ok(sum)
+        Ok(Measured { tally: sum, host, jobs: None })
     })
+}
+
+/// Runs one thread's share of a closed loop. Returns `None` if another thread could not connect.
+fn run_lanes(
+    stage: &TurnState<'_>,
+    line: &ConnectBarrier,
+    plan: &Plan<'_>,
+    thread: u32,
+) -> Result<Option<Tally>, RunError> {
+    let prepared = runtime().and_then(|runtime| {
+        let lanes = runtime.block_on(plan.connect(thread))?;
+        Ok((runtime, lanes))
+    });
+    let are_all_ready = line.wait(stage, prepared.is_ok());
+    let (runtime, lanes) = prepared?;
+    are_all_ready.then(|| runtime.block_on(plan.run(lanes))).transpose()
 }
 
 /// Runs one client on this thread. Returns `None` if another client could not connect.
@@ -234,24 +301,4 @@ fn run_client(
         Some(producer) => runtime.block_on(client.run(&producer, cluster.sibling())),
         None => runtime.block_on(client.run(&Consumer::new(&client.partitions), cluster)),
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_setting_that_a_broker_obeys_decides_whether_it_syncs() {
-        let never = ("flush.messages", "9223372036854775807");
-        for (settings, expected) in [
-            (&[never, ("ouzel.durability", "disk")][..], "with fsync (ouzel.durability=disk)"),
-            (&[("write.caching", "true")], "without fsync (write.caching=true)"),
-            (&[("flush.messages", "1")], "with fsync (flush.messages=1)"),
-            (&[never], "without fsync (flush.messages is not set)"),
-            (&[], "not listed by the broker"),
-        ] {
-            let settings = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-            assert_eq!(durability(&settings), expected);
-        }
-    }
 }

@@ -3,9 +3,11 @@
 use ouzel_toolkit::numbers::grouped;
 use serde::Serialize;
 
-use super::load::Load;
+use super::args::Workload;
+use super::load::{Load, Metric};
 use super::queue::JobFigures;
-use super::tally::{Counts, Flow, Tally, Window};
+use super::tally::{Counts, Tally, Window};
+use crate::host::HostLoad;
 use crate::latencies::{Latencies, rounded};
 use crate::report::{human_us, is_client_bound};
 
@@ -22,14 +24,14 @@ pub(crate) struct TurnResult {
     pub(crate) round: u32,
     /// Records offered each second. Null without a limit, and for workers.
     pub(crate) rate: Option<u64>,
-    /// Records acknowledged each second.
+    /// Records acknowledged each second, or received in `reads`.
     pub(crate) records_per_s: f64,
     pub(crate) mb_per_s: f64,
     /// Summed over the subscriptions.
     pub(crate) received_mb_per_s: f64,
     /// From the intended send to the acknowledgement.
     pub(crate) ack: Option<Percentiles>,
-    /// From the intended send to the receipt.
+    /// From the intended send to the receipt. In `reads`, from the fetch to its response.
     pub(crate) end_to_end: Option<Percentiles>,
     /// The rate at which the consumers have read the backlog.
     pub(crate) catch_up_mb_per_s: Option<f64>,
@@ -40,7 +42,17 @@ pub(crate) struct TurnResult {
     pub(crate) durability: String,
     /// Share of the time in which the busiest thread of the generator ran, or waited for a core.
     pub(crate) generator_busy_share: f64,
+    /// The largest share of the time in which one of its threads waited for a core.
+    pub(crate) generator_waiting_share: f64,
     pub(crate) generator_wake_delay_p99_us: f64,
+    /// Whether those delays distort the latencies.
+    #[serde(skip)]
+    pub(crate) is_generator_late: bool,
+    #[serde(flatten)]
+    pub(crate) host: HostLoad,
+    /// Whether the target was still getting faster at the end of `--warmup-max`.
+    #[serde(skip)]
+    pub(crate) is_warm_up_unfinished: bool,
     /// Whether the generator may have limited the result.
     pub(crate) client_bound: bool,
     pub(crate) samples: Vec<Sample>,
@@ -77,7 +89,8 @@ pub(crate) struct Sample {
 impl TurnResult {
     pub(crate) fn new(target: &str, round: u32, load: &Load, tally: Tally, durability: String) -> TurnResult {
         let window = Window::new(load);
-        let mb_per_s = |flow: &Flow| rounded(load.megabytes(flow.records() as f64) / load.seconds, 3);
+        let records_per_s =
+            if load.workload == Workload::Reads { tally.consumed.rate() } else { tally.produced.rate() };
         let catch_up = window.pause.as_ref().and_then(|pause| tally.backlog_read_at.checked_sub(pause.end));
         let wake_delay_us = tally.wake_delays.quantile_us(0.99);
         let is_late = load.rate.is_some()
@@ -86,9 +99,9 @@ impl TurnResult {
             target: target.to_owned(),
             round,
             rate: load.rate.filter(|_| load.workers.is_none()),
-            records_per_s: rounded(tally.produced.records() as f64 / load.seconds, 1),
-            mb_per_s: mb_per_s(&tally.produced),
-            received_mb_per_s: mb_per_s(&tally.consumed),
+            records_per_s: rounded(records_per_s, 3),
+            mb_per_s: rounded(load.megabytes(records_per_s), 3),
+            received_mb_per_s: rounded(load.megabytes(tally.consumed.rate()), 3),
             ack: Percentiles::of(&tally.produced.latencies),
             end_to_end: Percentiles::of(&tally.consumed.latencies),
             catch_up_mb_per_s: catch_up
@@ -96,7 +109,11 @@ impl TurnResult {
             jobs: None,
             durability,
             generator_busy_share: rounded(tally.busy_share, 3),
+            generator_waiting_share: rounded(tally.waiting_share, 3),
             generator_wake_delay_p99_us: wake_delay_us,
+            is_generator_late: is_late,
+            host: HostLoad::default(),
+            is_warm_up_unfinished: false,
             client_bound: is_client_bound(tally.busy_share) || is_late,
             samples: samples(load, &window, &tally),
             is_search_open: false,
@@ -104,6 +121,28 @@ impl TurnResult {
             ack_latencies: tally.produced.latencies,
             end_to_end_latencies: tally.consumed.latencies,
         }
+    }
+
+    /// Returns the value of the load's [`Metric`].
+    pub(crate) fn figure(&self, load: &Load) -> Option<f64> {
+        match load.metric() {
+            Metric::RequestsPerS => Some(self.records_per_s / load.shape().records as f64),
+            Metric::RecordsPerS => Some(self.records_per_s),
+            Metric::MbPerS => Some(load.megabytes(self.records_per_s)),
+            Metric::CatchUpMbPerS => self.catch_up_mb_per_s,
+            Metric::JobsPerS => self.jobs.map(|jobs| jobs.jobs_per_s),
+            Metric::P50Us => self.end_to_end.or(self.ack).map(|percentiles| percentiles.p50_us),
+        }
+    }
+
+    /// Returns that value in a form for which higher is better.
+    pub(crate) fn speed(&self, load: &Load) -> Option<f64> {
+        self.figure(load).map(|figure| load.metric().speed(figure))
+    }
+
+    /// Returns the CPU time per record of a process that kept this many cores busy.
+    pub(crate) fn cpu_us_per_record(&self, cores_used: f64) -> Option<f64> {
+        (self.records_per_s > 0.0 && cores_used > 0.0).then(|| rounded(cores_used * 1e6 / self.records_per_s, 4))
     }
 
     /// Returns the p99 to the receipt, or to the acknowledgement if there are no consumers.
@@ -122,11 +161,14 @@ impl TurnResult {
     }
 
     /// Describes the turn in one line.
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn line(&self, load: &Load) -> String {
         let mut line = format!("{}: ", self.target);
         if let Some(jobs) = self.jobs {
             line += &format!("{} jobs/s", grouped(jobs.jobs_per_s.round() as u64));
             line.extend(jobs.broker_cpu_us_per_job.map(|us| format!(", {us:.2} us of broker CPU per job")));
+        } else if load.closed_loop.is_some() {
+            line.extend(self.figure(load).map(|figure| load.metric().text(figure)));
+            return line;
         } else {
             line += &format!("{} records/s", grouped(self.records_per_s.round() as u64));
             line.extend(self.rate.map(|rate| format!(" of {}", grouped(rate))));
@@ -171,7 +213,7 @@ fn samples(load: &Load, window: &Window, tally: &Tally) -> Vec<Sample> {
 impl TurnResult {
     /// Returns a turn of one second in which each record has this latency. `change` may alter its tally.
     pub(crate) fn sample(target: &str, round: u32, rate: u64, latency_ms: u64, change: fn(&mut Tally)) -> TurnResult {
-        let load = Load::of(&format!("latency --warmup 0 --seconds 1 --rate {rate}"));
+        let load = Load::of(&format!("fixed-rate --warmup 0 --seconds 1 --rate {rate}"));
         let mut tally = Tally::new(&Window::new(&load));
         let (intended, now) = (std::time::Duration::ZERO, std::time::Duration::from_millis(latency_ms));
         tally.produced.complete(intended, now, rate);

@@ -35,7 +35,8 @@ COMMANDS = [
     ("security status", ""), ("security enforce", ""), ("security replace-ca", "rotated --token-file token", "node 1 is down"),
     ("health", ""), ("top", "--once --interval-ms 100"), ("debug bundle", ""), ("profile export", "--for cli"),
     ("migration check", "--source-profile all", "same cluster"),
-    ("bench run", "latency --rate=100 --rounds=1 --warmup=0 --seconds=0.1"), ("bench hold", "--kind idle --connections 1 --seconds 0.1"),
+    ("bench", "fixed-rate --profile all --rate=100 --rounds=1 --warmup=0 --seconds=0.1"),
+    ("bench hold", "--kind idle --connections 1 --seconds 0.1"),
     ("bench produce", "--records 100"), ("bench consume", "--records 100"), ("bench e2e", "--records 100"),
 ]
 
@@ -47,7 +48,8 @@ def test_the_table_has_every_command_that_takes_a_profile(ouzel):
         if not below:
             return {name.strip()} if "--profile <" in text else set()
         return set().union(*(with_profile(f"{name} {word}") for word in below))
-    assert with_profile("") == {name for name, *_ in COMMANDS}
+    # `ouzel bench` also runs without a subcommand.
+    assert with_profile("") | {"bench"} == {name for name, *_ in COMMANDS}
 
 
 @pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["dead", "frozen"])

@@ -45,7 +45,7 @@ Examples:
   ouzel cluster try                                       run a three-node cluster on this host
   ouzel token create > token                              create a token to secure a cluster
   ouzel top                                               watch the broker live
-  ouzel bench e2e --embedded --records 1000000            benchmark a temporary broker
+  ouzel bench                                             benchmark a temporary broker
   ouzel inspect --verify ./ouzel-data                     check a data directory offline
   ouzel doctor --data-dir ./ouzel-data                    check that this host is ready for a broker
   ouzel config --explain                                  explain every setting and its default
@@ -154,9 +154,7 @@ pub(crate) enum Command {
     /// Save connection settings as profiles, or export them for other clients
     #[command(subcommand, after_help = "Examples:\n  ouzel profile set prod -b a.lan:9092\n  ouzel profile use prod")]
     Profile(ProfileCommand),
-    /// Run benchmarks and durability tests
-    #[command(after_help = "Examples:\n  ouzel bench run --target ouzel=a.lan:9092 --target kafka=b.lan:9092\n  \
-                            ouzel bench produce --embedded --seconds 5\n  ouzel bench verify --rounds 5")]
+    /// Benchmark ouzel on this machine, or compare it with any Kafka-compatible broker
     Bench(BenchArgs),
     /// Inspect or verify a data directory offline
     Inspect(InspectArgs),
@@ -221,7 +219,8 @@ mod tests {
             &["group", "list"],
             &["produce", "orders"],
             &["consume", "orders"],
-            &["bench", "run"],
+            &["bench"],
+            &["bench", "latency", "reads"],
             &["bench", "produce"],
             &["bench", "consume"],
             &["bench", "e2e"],

@@ -1,4 +1,4 @@
-//! The clock and the temporary directory of this host.
+//! The clock, the temporary directory and the file systems of this host.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,22 +14,23 @@ pub fn now_ms() -> i64 {
 /// and its figures would be meaningless (docs/rules.md M1), so the current directory is used.
 pub fn default_parent() -> PathBuf {
     let temporary = std::env::temp_dir();
-    let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-    let canonical = temporary.canonicalize().unwrap_or_else(|_| temporary.clone());
-    if lies_in_memory(&mounts, &canonical) { PathBuf::from(".") } else { temporary }
+    let is_in_memory = matches!(file_system(&temporary).as_deref(), Some("tmpfs" | "ramfs"));
+    if is_in_memory { PathBuf::from(".") } else { temporary }
 }
 
-/// Returns whether the longest mount point above `path` is a tmpfs or ramfs.
-fn lies_in_memory(mounts: &str, path: &Path) -> bool {
-    let mut longest = (0, false);
-    for line in mounts.lines() {
+/// Returns the type of the file system that holds `path`, such as `ext4`.
+pub fn file_system(path: &Path) -> Option<String> {
+    let mounts = fs::read_to_string("/proc/mounts").ok()?;
+    mounted_type(&mounts, &path.canonicalize().ok()?).map(str::to_owned)
+}
+
+/// Returns the type of the longest mount point above `path`. Of equal ones, the last hides the others.
+fn mounted_type<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
+    let entries = mounts.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace().skip(1);
-        let (Some(point), Some(kind)) = (fields.next(), fields.next()) else { continue };
-        if path.starts_with(point) && point.len() >= longest.0 {
-            longest = (point.len(), kind == "tmpfs" || kind == "ramfs");
-        }
-    }
-    longest.1
+        fields.next().zip(fields.next())
+    });
+    entries.filter(|(point, _)| path.starts_with(point)).max_by_key(|(point, _)| point.len()).map(|(_, kind)| kind)
 }
 
 #[cfg(test)]
@@ -37,10 +38,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_mount_point_decides_whether_a_path_is_in_memory() {
+    fn the_longest_mount_point_decides_the_file_system_of_a_path() {
         let mounts = "/dev/sda / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/sdb /tmp/disk xfs rw 0 0\n";
-        assert!(lies_in_memory(mounts, Path::new("/tmp/x")));
-        assert!(!lies_in_memory(mounts, Path::new("/tmp/disk/x")));
-        assert!(!lies_in_memory(mounts, Path::new("/var")));
+        assert_eq!(mounted_type(mounts, Path::new("/tmp/x")), Some("tmpfs"));
+        assert_eq!(mounted_type(mounts, Path::new("/tmp/disk/x")), Some("xfs"));
+        assert_eq!(mounted_type(mounts, Path::new("/var")), Some("ext4"));
     }
 }

@@ -5,7 +5,9 @@ mod connection;
 mod error;
 
 pub use cluster::{BACKOFF, Cluster, Layout, Target, node_id, retried};
-pub use connection::{Connection, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, SentRequest};
+pub use connection::{
+    Connection, DiscardedFetch, PATIENCE, REQUEST_TIMEOUT_MS, Requests, Response, Responses, SentRequest,
+};
 pub use error::RunError;
 
 /// The topic config for the durability level.

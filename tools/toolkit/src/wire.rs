@@ -16,7 +16,10 @@ use ouzel_protocol::native::{
     Api, ErrorResponse, FRAME_HEADER_BYTES, FrameHeader, decode_control_response, encode_control, request_frame,
 };
 use ouzel_protocol::{CorrelationId, ErrorCode, ProducerId};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
+use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedReadHalf;
 
 /// Time limit for TLS, the Hello and the login. It is long, because the broker may be under full load.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,6 +27,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(120);
 const READ_BYTES: usize = 256 * 1024;
 /// Parts of one vectored write at most. This is the limit of Linux (IOV_MAX).
 const WRITE_PARTS_MAX: usize = 1024;
+/// The flag of recv(2) that makes Linux drop the bytes of a TCP socket instead of copying them.
+const MSG_TRUNC: i32 = 0x20;
 
 /// The name of the generator in the logs and quotas of a broker.
 pub const CLIENT_ID: &str = "ouzel-bench";
@@ -53,8 +58,20 @@ pub struct FrameWriter {
     half: Box<dyn WriteHalf>,
 }
 
-trait ReadHalf: AsyncRead + Debug + Send + Sync + Unpin {}
-impl<T: AsyncRead + Debug + Send + Sync + Unpin> ReadHalf for T {}
+trait ReadHalf: AsyncRead + Debug + Send + Sync + Unpin {
+    /// Returns the socket, unless the connection uses TLS.
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+impl ReadHalf for tokio::io::ReadHalf<Stream> {}
+
+impl ReadHalf for OwnedReadHalf {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        Some(self.as_ref())
+    }
+}
 
 trait WriteHalf: AsyncWrite + Debug + Send + Sync + Unpin {}
 impl<T: AsyncWrite + Debug + Send + Sync + Unpin> WriteHalf for T {}
@@ -170,6 +187,39 @@ impl FrameReader {
                 return Ok(None);
             }
         }
+    }
+
+    /// Reads the start of the next Kafka frame into `head`, drops the rest, and returns the frame's size. Without TLS the
+    /// rest is never copied, so this is much cheaper than sending it was for the broker. Only one request may be in
+    /// flight. Not cancel-safe.
+    pub(crate) async fn discard_kafka(&mut self, head: &mut [u8]) -> Result<usize> {
+        if !self.buf.is_empty() {
+            bail!("the broker sent bytes that nobody asked for");
+        }
+        self.buf.resize(FRAME_LENGTH_BYTES + head.len(), 0);
+        self.half.read_exact(&mut self.buf).await.context("the connection was lost")?;
+        let frame_bytes = self.buf.get_u32() as usize;
+        self.buf.copy_to_slice(head);
+
+        self.buf.reserve(READ_BYTES);
+        let mut left = frame_bytes.checked_sub(head.len()).context("the broker sent a frame that is too short")?;
+        while left > 0 {
+            let wanted = left.min(READ_BYTES);
+            let dropped = match self.half.plain_socket() {
+                Some(socket) => {
+                    let unused = &mut self.buf.spare_capacity_mut()[..wanted];
+                    let receive = || SockRef::from(socket).recv_with_flags(unused, MSG_TRUNC);
+                    socket.async_io(Interest::READABLE, receive).await
+                }
+                None => (&mut self.half).take(wanted as u64).read_buf(&mut self.buf).await,
+            };
+            self.buf.clear();
+            match dropped.context("the connection was lost")? {
+                0 => bail!("the broker closed the connection in the middle of a frame"),
+                bytes => left -= bytes,
+            }
+        }
+        Ok(frame_bytes)
     }
 
     /// Reads into a buffer with room for `wanted` bytes. Returns `false` if the connection ended between two frames.

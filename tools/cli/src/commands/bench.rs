@@ -10,6 +10,7 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ouzel_bench::args::{BenchCommand, HoldArgs, VerifyArgs};
 use ouzel_bench::hold::HoldReport;
+use ouzel_bench::kafka::RunArgs;
 use ouzel_bench::progress::Progress;
 use ouzel_bench::report::Report;
 use ouzel_bench::verify::VerifyReport;
@@ -22,28 +23,62 @@ use crate::login::LoginArgs;
 use crate::output::{print_json, print_line, table};
 use crate::target::{SelectedCluster, Source};
 
+const AFTER_HELP: &str = "\
+Without arguments, this starts a temporary broker and runs the standard suite, which takes under two minutes. With \
+--target, it measures any Kafka-compatible broker instead. Several targets take turns, and the first is compared \
+with each of the others. Press Ctrl-C to stop and see the results so far.
+
+Examples:
+  ouzel bench                                             measure ouzel on this machine
+  ouzel bench --embedded --target kafka=localhost:9092    compare it with a local Kafka
+  ouzel bench --target ouzel=a.lan:9092 --target kafka=b.lan:9092 --report out.html
+  ouzel bench latency --target fsync=b.lan:9092 --config flush.messages=1
+  ouzel bench max-rate --target staging --target prod     compare two profiles
+  ouzel bench large-batches reads --native                compare the two protocols
+  ouzel bench produce --embedded --seconds 5
+  ouzel bench verify --rounds 5";
+
 /// `ouzel bench`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, after_help = AFTER_HELP)]
 pub(crate) struct BenchArgs {
     #[command(subcommand)]
-    command: BenchCommand,
+    command: Option<BenchCommand>,
+    #[command(flatten)]
+    workloads: Box<RunArgs>,
     #[command(flatten)]
     login: LoginArgs,
 }
 
 /// Runs one benchmark and prints its report.
-pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Result<()> {
+pub(crate) fn run(BenchArgs { command, mut workloads, login }: BenchArgs, json: bool) -> Result<()> {
+    let Some(mut command) = command else {
+        if workloads.has_embedded() {
+            // If there are other targets, the flags are their login.
+            let own = embedded_login(&if workloads.has_targets() { LoginArgs::default() } else { login.clone() })?;
+            (workloads.security, workloads.token_file) = (own.security()?, own.token_file);
+        }
+        return comparison::run(&workloads, &login, json);
+    };
+
     choose_brokers(&mut command, &login)?;
     let progress = Arc::new(Progress::default());
-    let report = match &command {
-        BenchCommand::Run(args) => return comparison::run(args, &login, json),
+    let (load, report) = match &command {
         BenchCommand::Verify(args) => return verify(args, json),
         BenchCommand::Hold(args) => return hold(args, json),
-        BenchCommand::Produce(args) => watched(&progress, args.load.records, |_| produce::run(args, &progress)),
-        BenchCommand::Consume(args) => watched(&progress, args.load.records, |_| consume::run(args, &progress)),
-        BenchCommand::EndToEnd(args) => watched(&progress, args.load.records, |_| e2e::run(args, &progress)),
-    }?;
-    print_report(&report, json)?;
+        BenchCommand::Produce(args) => {
+            (&args.load, watched(&progress, args.load.records, |_| produce::run(args, &progress))?)
+        }
+        BenchCommand::Consume(args) => {
+            (&args.load, watched(&progress, args.load.records, |_| consume::run(args, &progress))?)
+        }
+        BenchCommand::EndToEnd(args) => {
+            (&args.load, watched(&progress, args.load.records, |_| e2e::run(args, &progress))?)
+        }
+    };
+
+    report.check_measured()?;
+    print_report(&report, load.verbose, json)?;
     if report.errors > 0 {
         let first = report.first_error.unwrap_or_default();
         bail!("{} errors; the first was: {first}", grouped(report.errors));
@@ -53,7 +88,6 @@ pub(crate) fn run(BenchArgs { mut command, login }: BenchArgs, json: bool) -> Re
 
 fn choose_brokers(command: &mut BenchCommand, login: &LoginArgs) -> Result<()> {
     let load = match command {
-        BenchCommand::Run(_) => return Ok(()),
         BenchCommand::Verify(args) => {
             let login = embedded_login(login)?;
             (args.security, args.token_file) = (login.security()?, login.token_file);
@@ -86,11 +120,11 @@ fn embedded_login(flags: &LoginArgs) -> Result<LoginArgs> {
     Ok(LoginArgs::of_token(flags.token_file.clone().or(LoginArgs::of_environment().token_file)))
 }
 
-fn print_report(report: &Report, json: bool) -> Result<()> {
+fn print_report(report: &Report, is_verbose: bool, json: bool) -> Result<()> {
     if json {
         return print_json(report);
     }
-    let rows = report.rows().into_iter().map(|(name, value)| vec![name, value]);
+    let rows = report.rows(is_verbose).into_iter().map(|(name, value)| vec![name, value]);
     print_line(&table(&[&format!("bench {}", report.bench), ""], &[], rows))
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::common::{Broker, RunningCommand, assert_refused, directory, run, stdout_of};
+use crate::common::{Broker, RunningCommand, assert_refused, directory, run, stdout_of, words};
 
 /// Keys of the report that scripts rely on.
 const KEYS: &[&str] = &[
@@ -57,6 +57,46 @@ fn produce_sends_exactly_the_requested_number_of_records() {
 }
 
 #[test]
+fn every_load_measures_records_and_batches_of_any_size() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1", "--set", "memory.bytes.max=256MiB"]);
+    for (record_bytes, batch_bytes) in [(1, 1), (8, 1_000_000), (16, 1 << 20), (1_024, 1 << 20), (500_000, 16_384)] {
+        let sizes = format!("--record-bytes {record_bytes} --batch-bytes {batch_bytes} --partitions 2 --in-flight 2");
+        // The last batch is a short one.
+        let records = (batch_bytes / record_bytes).max(1) + 3;
+        let loads = ["produce", "produce --dialect kafka", "consume", "e2e"];
+        for load in loads.into_iter().filter(|load| *load != "e2e" || record_bytes >= 16) {
+            let report = broker.json(&words(&format!("bench {load} {sizes} --records {records}")));
+            assert_eq!(report["records"], records, "{load} {sizes}");
+        }
+
+        let line = format!("bench large-batches reads {SHORT} {sizes} --json -b {}", broker.kafka);
+        let report = parsed(&stdout_of(&run(&words(&line))));
+        assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 2, "{report}");
+    }
+    broker.stop();
+}
+
+#[test]
+fn a_run_that_measured_nothing_fails_and_prints_no_rate() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    for (line, reason) in [
+        ("produce --seconds 0", "--seconds"),
+        ("produce --records 10 --warmup 600", "--warmup"),
+        ("consume --records 10 --warmup 600", "--warmup"),
+        ("e2e --records 10 --warmup 600", "--warmup"),
+        ("produce --records 1 --record-bytes 2MiB", "errors; the first"),
+        ("queue --rounds 1 --rate 1 --seconds 0.1 --linger 0 --workers 1", "one response"),
+    ] {
+        let output = run(&words(&format!("bench {line} -b {}", broker.kafka)));
+        assert_refused(&output, &["nothing was measured", reason]);
+        assert!(output.stdout.is_empty(), "{line}");
+    }
+    broker.stop();
+}
+
+#[test]
 fn an_open_loop_offers_its_rate_and_no_more() {
     let report =
         embedded(&["produce", "--seconds", "0.5", "--rate", "2000", "--partitions", "2", "--dialect", "kafka"]);
@@ -84,15 +124,100 @@ fn a_running_broker_is_measured_and_left_as_it_was() {
     for word in ["records/s", "p99.9", "durability", "errors"] {
         assert!(table.contains(word), "{table}");
     }
+    assert!(!table.contains("storage") && broker.stdout(&words("bench produce --records 9 -v")).contains("storage"));
     broker.stop();
 }
 
-/// Returns the words of a light `bench run`.
+/// Flags that shorten the standard suite.
+const SHORT: &str = "--rounds 1 --warmup 0 --seconds 0.3 --stored-bytes 4MiB";
+
+/// Returns the main figure of each target in each workload.
+fn figures(report: &Value) -> Vec<f64> {
+    let workloads = report["workloads"].as_array().expect("workloads");
+    let summaries = workloads.iter().flat_map(|workload| workload["summaries"].as_array().expect("summaries"));
+    summaries.map(|summary| summary["figure"]["median"].as_f64().expect("a figure")).collect()
+}
+
+/// Runs a short standard suite with a temporary broker, and returns its stdout.
+fn with_temporary_broker(flags: &str) -> String {
+    let directory = directory();
+    let path = directory.path().to_str().expect("path");
+    let stdout = stdout_of(&run(&[&words(&format!("bench {SHORT} {flags}")), &["--dir", path][..], SMALL].concat()));
+    assert_eq!(std::fs::read_dir(path).expect("directory").count(), 0, "the run leaves nothing behind");
+    stdout
+}
+
+#[test]
+fn the_standard_suite_compares_a_temporary_broker_with_targets_that_have_their_own_settings() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    let target = &broker.kafka;
+
+    let flags = format!("--embedded --target {target} --config {target}:ouzel.durability=written");
+    let stdout = with_temporary_broker(&flags);
+
+    let lines: Vec<&str> = stdout.lines().map(str::trim).collect();
+    assert!(lines[0].starts_with("summary") && lines[0].ends_with(&format!("ouzel vs {target}")), "{stdout}");
+    for (line, workload) in lines[1..].iter().zip(["small-requests", "large-batches", "latency", "reads"]) {
+        assert!(line.starts_with(workload), "{stdout}");
+    }
+    let durabilities = ["with fsync (ouzel.durability=disk)", "without fsync (ouzel.durability=written)"];
+    for text in [" of memory, Linux ", "(temporary, 1 shard)"].iter().chain(&durabilities) {
+        assert!(stdout.contains(text), "{text} in {stdout}");
+    }
+    let brokers = lines.iter().find(|line| line.starts_with("broker ")).expect("a row for the brokers");
+    assert!(brokers.ends_with(concat!("ouzel ", env!("CARGO_PKG_VERSION"))), "{stdout}");
+    assert!(topics(&broker.native).is_empty());
+    broker.stop();
+}
+
+#[test]
+fn throttled_reads_are_invalid() {
+    let directory = directory();
+    let broker = Broker::start(directory.path(), &["--shards", "1"]);
+    broker.stdout(&words("quota set --client-id ouzel-bench --consume 4MiB"));
+
+    let flags = format!("bench reads --json --rounds 1 --warmup 0 --seconds 2 --stored-bytes 4MiB -b {}", broker.kafka);
+    let report = parsed(&stdout_of(&run(&words(&flags))));
+
+    assert!(report["valid"] == false && report["workloads"][0]["turns"][0]["throttled"].as_u64() > Some(0), "{report}");
+    broker.stop();
+}
+
+#[test]
+fn both_protocols_are_measured_on_one_broker_with_the_cpu_time_of_both_sides() {
+    let report = parsed(&with_temporary_broker("--native --json --shards 2"));
+
+    assert_eq!(figures(&report).iter().filter(|figure| **figure > 0.0).count(), 8, "{report}");
+    assert_eq!([&report["targets"][0]["native"], &report["targets"][1]["native"]], [true, false]);
+    let summary = &report["workloads"][3]["summaries"][0];
+    for key in ["broker_cpu_us_per_record", "generator_cpu_us_per_record"] {
+        assert!(summary[key]["median"].is_number(), "{summary}");
+    }
+}
+
+#[test]
+fn a_signal_removes_the_temporary_broker() {
+    let directory = directory();
+    let path = directory.path().to_str().expect("path");
+    let running =
+        RunningCommand::start(&[&words("bench latency --seconds 600 --json --dir"), &[path][..], SMALL].concat());
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while std::fs::read_dir(path).expect("directory").count() == 0 {
+        assert!(Instant::now() < deadline, "the run has started no broker");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+
+    signal(running.pid().into(), Signal::TERM);
+
+    let report = parsed(&running.rest().0);
+    assert_eq!([&report["cancelled"], &report["valid"]], [true, false]);
+    assert_eq!(std::fs::read_dir(path).expect("directory").count(), 0);
+}
+
+/// Returns the words of a light workload with a fixed rate.
 fn light_run(flags: &str) -> Vec<&str> {
-    "bench run --json --warmup 0 --rate 500 --record-bytes 100 --partitions 6"
-        .split(' ')
-        .chain(flags.split(' '))
-        .collect()
+    "bench --json --warmup 0 --rate 500 --record-bytes 100 --partitions 6".split(' ').chain(flags.split(' ')).collect()
 }
 
 fn parsed(stdout: &str) -> Value {
@@ -129,9 +254,12 @@ fn a_failed_or_interrupted_run_says_so_and_leaves_no_topic() {
         ("--replication-factor 3", &["CreateTopics", "lower --replication-factor"][..]),
         ("--config max.message.bytes=100", &["errors; the first", "lower --batch-bytes"]),
         ("--target a=127.0.0.1:1", &["target a", "cannot connect"]),
+        ("--config b:flush.messages=1", &["--config", "unknown target: b"]),
+        ("--shards 2", &["--embedded"]),
+        ("--in-flight 2", &["only apply"]),
         ("--report /nowhere/out.html", &["--report"]),
     ] {
-        let flags = format!("latency --rounds 1 --seconds 0.2 --target {} {flags}", broker.kafka);
+        let flags = format!("fixed-rate --rounds 1 --seconds 0.2 --target {} {flags}", broker.kafka);
         assert_refused(&run(&light_run(&flags)), words);
     }
     let running = RunningCommand::start(&light_run(&format!("steady -b {}", broker.kafka)));
@@ -149,7 +277,7 @@ fn a_run_follows_the_leaders_of_a_killed_node_and_loses_no_record() {
     let mut trial = RunningCommand::start(&["cluster", "try", "--json", "--data-dir", path]);
     let ready = parsed(&trial.line());
     let kafka = ready["kafka"].as_str().expect("addresses");
-    let running = RunningCommand::start(&light_run(&format!("latency --rounds 1 --seconds 10 -b {kafka}")));
+    let running = RunningCommand::start(&light_run(&format!("fixed-rate --rounds 1 --seconds 10 -b {kafka}")));
     await_load(kafka);
     signal(ready["nodes"][0]["pid"].as_u64().expect("a process id"), Signal::KILL);
     let report = parsed(&running.rest().0);
@@ -184,7 +312,7 @@ mod timed {
         let broker = Broker::start(&directory.path().join("data"), &["--shards", "2"]);
         let page = directory.path().join("out.html");
         let targets = format!("--seconds 0.2 --target a={0} --target b={0} --report {1}", broker.kafka, page.display());
-        let report = parsed(&stdout_of(&run(&light_run(&format!("latency --rounds 2 {targets}")))));
+        let report = parsed(&stdout_of(&run(&light_run(&format!("fixed-rate --rounds 2 {targets}")))));
         let turns = report["workloads"][0]["turns"].as_array().expect("turns");
         assert_eq!(turns.iter().map(|turn| &turn["target"]).collect::<Vec<_>>(), ["a", "b", "b", "a"]);
         assert_eq!(turns[0]["durability"], "with fsync (ouzel.durability=disk)");

@@ -71,7 +71,7 @@ fn runs(Target { bootstrap, kafka, admin, data_dir }: &Target<'_>, scratch: &str
         of("cluster upgrade", &["--admin", admin], &[]),
         of("health", &["--admin", admin, "--cluster", "--wait", "30"], &[]),
         of("top", &["--admin", admin, "--interval-ms", "100"], &[]),
-        of("bench run", &["latency", "--rate=100", "--rounds=1", "--warmup=0", "--seconds=0.1"], &["-b", kafka]),
+        of("bench", &["fixed-rate", "--rate=100", "--rounds=1", "--warmup=0", "--seconds=0.1"], &["-b", kafka]),
         of("bench produce", &["--records", "100"], &ask),
         of("bench consume", &["--records", "100"], &ask),
         of("bench e2e", &["--records", "100"], &ask),
@@ -121,7 +121,8 @@ fn run_every_command(target: &Target<'_>, flags: &[&str]) -> Vec<(&'static str, 
     tried.extend(SECURE_COMMANDS.map(|(name, _)| name));
     tried.sort_unstable();
     let all: Vec<String> = commands().iter().map(|words| words.join(" ")).collect();
-    let is_leaf = |name: &&String| !all.iter().any(|other| other.starts_with(&format!("{name} ")));
+    // `ouzel bench` also runs without a subcommand.
+    let is_leaf = |name: &&String| *name == "bench" || !all.iter().any(|other| other.starts_with(&format!("{name} ")));
     assert_eq!(tried, all.iter().filter(is_leaf).collect::<Vec<_>>());
 
     let run = |(name, more): (&'static str, Vec<String>)| {

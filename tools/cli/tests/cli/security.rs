@@ -132,8 +132,8 @@ fn a_refusal_names_the_flag_or_the_command_that_helps() {
 fn a_benchmark_logs_in_at_the_kafka_port() {
     let secured = Secured::start();
     secured.save("alice.pass", "user create alice");
-    let flags = "latency --rounds 1 --warmup 0 --seconds 0.2 --rate 100 --partitions 2";
-    let bench = |login: &str| secured.run(&format!("bench run {flags} -b {} {login}", secured.broker.kafka));
+    let flags = "fixed-rate reads --rounds 1 --warmup 0 --seconds 0.2 --rate 100 --partitions 2 --stored-bytes 2MiB";
+    let bench = |login: &str| secured.run(&format!("bench {flags} -b {} {login}", secured.broker.kafka));
     let alice = "--user alice --password-file alice.pass --ca-file ca.pem";
     assert_refused(&bench(""), &["--ca-file"]);
     assert_refused(&bench("--ca-file ca.pem"), &["--user"]);

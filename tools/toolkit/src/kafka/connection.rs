@@ -21,9 +21,13 @@ pub const PATIENCE: Duration = RESPONSE_TIMEOUT.saturating_mul(2);
 /// Time limit for TLS, ApiVersions and the login.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The start of a fetch response that holds its header and its throttle time. No fetch response is shorter.
+const FETCH_HEAD_BYTES: usize = 12;
+
 /// The usable versions of each API: those with batches of magic 2, with the names of topics instead of their ids, and
 /// with one group in a request. Share groups have only ids.
-const VERSIONS: [(ApiKey, RangeInclusive<i16>); 23] = [
+const VERSIONS: [(ApiKey, RangeInclusive<i16>); 24] = [
+    (ApiKey::ApiVersions, 3..=3),
     (ApiKey::Produce, 3..=11),
     (ApiKey::Fetch, 4..=12),
     (ApiKey::Metadata, 4..=12),
@@ -48,6 +52,15 @@ const VERSIONS: [(ApiKey, RangeInclusive<i16>); 23] = [
     (ApiKey::ShareFetch, 1..=2),
     (ApiKey::ShareAcknowledge, 1..=2),
 ];
+
+/// What is known about a fetch response that was dropped unread.
+#[derive(Clone, Copy, Debug)]
+pub struct DiscardedFetch {
+    /// The size of the whole response.
+    pub bytes: usize,
+    /// Whether a quota has throttled it.
+    pub is_throttled: bool,
+}
 
 /// A connection after the login. Its halves can be used at the same time.
 #[derive(Debug)]
@@ -147,6 +160,21 @@ impl Responses {
             Ok(Err(error)) => Err(lost(&address, &error)),
             Err(_) => Err(RunError::Silent { address, seconds: RESPONSE_TIMEOUT.as_secs() }),
         }
+    }
+
+    /// Waits for the response to a fetch, which must be the only request in flight, and drops its records unread.
+    pub async fn discard_fetch(&mut self, ticket: SentRequest) -> Result<DiscardedFetch, RunError> {
+        let mut head = [0; FETCH_HEAD_BYTES];
+        let bytes = match tokio::time::timeout(RESPONSE_TIMEOUT, self.reader.discard_kafka(&mut head)).await {
+            Ok(discarded) => discarded.map_err(|error| lost(&self.address, &error))?,
+            Err(_) => {
+                return Err(RunError::Silent { address: self.address.clone(), seconds: RESPONSE_TIMEOUT.as_secs() });
+            }
+        };
+
+        let body = decode_response_header(ApiKey::Fetch, ticket.version, &head).map_or(&[][..], |(_, body)| body);
+        let throttle_ms = body.first_chunk().map_or(0, |field| i32::from_be_bytes(*field));
+        Ok(DiscardedFetch { bytes, is_throttled: throttle_ms > 0 })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The failures of `ouzel bench run`, each with its remedy.
+//! The failures of `ouzel bench`, each with its remedy.
 
 use ouzel_client::{Address, ClientError};
 use ouzel_protocol::kafka::{ApiKey, KafkaError};
@@ -20,7 +20,7 @@ pub enum RunError {
          --password-file"
     )]
     Rejected { address: Address },
-    #[error("{address} has not responded for {seconds} s; check the broker, or lower --rate")]
+    #[error("{address} has not responded for {seconds} s; check the broker, or reduce the load")]
     Silent { address: Address, seconds: u64 },
     #[error("bad response from {address}: {problem}")]
     Response { address: Address, problem: String },
@@ -33,6 +33,12 @@ pub enum RunError {
     Refused { api: ApiKey, code: KafkaError, message: String },
     #[error("no record was sent: {reason}")]
     NothingSent { reason: String },
+    #[error("nothing was measured, because {reason}")]
+    NothingMeasured { reason: &'static str },
+    #[error("native protocol: {problem}")]
+    Native { problem: String },
+    #[error("the cluster did not confirm the request within {seconds} s")]
+    Abandoned { seconds: u64 },
     #[error("topic {topic} may have been left behind, so delete it manually: {source}")]
     TopicLeft { topic: String, source: Box<RunError> },
     #[error("the generator cannot run: {0}; lower --producers and --consumers, or raise `ulimit -n`")]
@@ -88,7 +94,9 @@ fn refusal_remedy(code: KafkaError) -> &'static str {
         KafkaError::GROUP_AUTHORIZATION_FAILED => "; grant the user all operations on groups with the prefix bench-",
         KafkaError::INVALID_REPLICATION_FACTOR => "; lower --replication-factor",
         KafkaError::INVALID_PARTITIONS | KafkaError::POLICY_VIOLATION => "; check --partitions and --config",
-        KafkaError::INVALID_CONFIG => "; check --config, which applies to every target",
+        KafkaError::INVALID_CONFIG => {
+            "; check --config, and use TARGET:KEY=VALUE for a setting that only one target has"
+        }
         KafkaError::MESSAGE_TOO_LARGE => "; lower --batch-bytes, or add --config max.message.bytes=BYTES",
         KafkaError::OFFSET_OUT_OF_RANGE => "; retention deleted records before they were consumed, so lower --rate",
         _ => "",

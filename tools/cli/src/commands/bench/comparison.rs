@@ -1,4 +1,4 @@
-//! `ouzel bench run`: turns flags and profiles into targets, and prints the tables and writes the page of a comparison.
+//! `ouzel bench` without a subcommand: turns flags and profiles into targets, prints the report and writes its page.
 
 use std::fs::OpenOptions;
 use std::path::Path;
@@ -21,9 +21,9 @@ pub(super) fn run(args: &RunArgs, login: &LoginArgs, json: bool) -> Result<()> {
     let targets = targets(args, login)?;
     args.report.as_deref().map(check_writable).transpose()?;
     let progress = Arc::new(Progress::default());
-    let comparison = watched(&progress, None, |note| Ok(kafka::run(args, &targets, &progress, note)?))?;
+    let comparison = watched(&progress, None, |note| kafka::run(args, &targets, &progress, note))?;
     let written = args.report.as_deref().map(|path| write_page(path, &comparison)).transpose();
-    if json { print_json(&comparison) } else { print_tables(&comparison) }?;
+    if json { print_json(&comparison) } else { print_tables(&comparison, args.verbose) }?;
     written?;
     match comparison {
         Comparison { failure: Some(failure), .. } => bail!("{failure}"),
@@ -40,7 +40,7 @@ fn targets(args: &RunArgs, login: &LoginArgs) -> Result<Vec<Target>> {
         let bootstrap = chosen.kafka_address().to_owned();
         Ok(Target { name: name.unwrap_or(&bootstrap).to_owned(), bootstrap, security: chosen.login.security()? })
     };
-    if args.targets.is_empty() {
+    if args.bootstrap.is_some() || args.profile.is_some() {
         let profile = args.profile.as_deref();
         return Ok(vec![target(profile, args.bootstrap.as_deref(), profile, login)?]);
     }
@@ -72,15 +72,24 @@ fn cannot_write(path: &Path) -> String {
     format!("cannot write the --report file {}", path.display())
 }
 
-fn print_tables(comparison: &Comparison) -> Result<()> {
+fn print_tables(comparison: &Comparison, is_verbose: bool) -> Result<()> {
+    if comparison.workloads.is_empty() {
+        return print_line("the run was interrupted before it had measured anything");
+    }
+
+    print_note("");
+    print_table(comparison.summary_table())?;
+    if comparison.cancelled {
+        print_line("the run was interrupted, so the results are incomplete")?;
+    }
+    comparison.invalid_reasons().iter().try_for_each(|reason| print_line(&printable(reason)))?;
+
+    print_line(&format!("\n{}\n", comparison.host_line()))?;
     print_table(comparison.targets_table())?;
     for result in &comparison.workloads {
         print_line("")?;
-        print_table(result.table())?;
+        print_table(result.table(is_verbose))?;
         result.notes().iter().try_for_each(|note| print_line(&printable(note)))?;
-    }
-    if comparison.cancelled {
-        print_line("the run was interrupted, so the results are incomplete")?;
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use ouzel_bench::progress::{Phase, Progress};
 use ouzel_toolkit::numbers::grouped;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::output::print_note;
 
@@ -17,8 +18,8 @@ const DRAW_EVERY: Duration = Duration::from_millis(200);
 /// Exit code after a second Ctrl-C: 128 + SIGINT, as in shells.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// Runs `main`, with a progress line on stderr if stderr is a terminal. The first Ctrl-C asks the run to end early.
-/// `main` gets a function that prints a line on stderr, above the progress line.
+/// Runs `main`, with a progress line on stderr if stderr is a terminal. The first Ctrl-C or SIGTERM asks the run to end
+/// early. `main` gets a function that prints a line on stderr, above the progress line.
 pub(super) fn watched<T>(
     progress: &Arc<Progress>,
     records: Option<u64>,
@@ -33,15 +34,22 @@ pub(super) fn watched<T>(
 
 fn cancel_on_interrupt(progress: Arc<Progress>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // The handler is installed before the run starts, so that an early Ctrl-C cannot leave a temporary broker behind.
+    let mut interrupt = runtime.block_on(async { signal(SignalKind::interrupt()) })?;
+    let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
     std::thread::Builder::new().name("interrupt".to_string()).spawn(move || {
-        runtime.block_on(async {
-            if tokio::signal::ctrl_c().await.is_ok() {
-                progress.cancel();
-            }
-            if tokio::signal::ctrl_c().await.is_ok() {
-                std::process::exit(EXIT_INTERRUPTED);
-            }
-        });
+        let mut next_signal = || {
+            runtime.block_on(async {
+                tokio::select! {
+                    _ = interrupt.recv() => {}
+                    _ = terminate.recv() => {}
+                }
+            });
+        };
+        next_signal();
+        progress.cancel();
+        next_signal();
+        std::process::exit(EXIT_INTERRUPTED);
     })?;
     Ok(())
 }

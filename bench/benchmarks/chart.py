@@ -1,0 +1,136 @@
+"""Runs the standard suite of `ouzel bench` against ouzel and Apache Kafka, with and without fsync, and writes a bar chart.
+It also prints the results as a Markdown table. Each broker is warmed up first, and they take turns in every round.
+
+Uses cores 0 (brokers) and 1 (generator), takes five to ten minutes, and installs Kafka with Maven. Exits with 1 if a result
+is invalid, in which case the chart says so too. Other flags go to `ouzel bench`, like --seconds 5 or --report FILE.
+
+Examples:
+  bench/chart --svg docs/benchmark.svg
+  bench/chart --svg /tmp/chart.svg --json > results.json
+"""
+import contextlib
+import json
+import os
+from html import escape
+
+from benchmarks import measuring, queues
+from benchmarks.compare import ERRORS
+from harness import install
+from harness.results import table
+
+# The name of each target in `ouzel bench`, with its label in the chart.
+LABELS = {"ouzel": "ouzel, with fsync", "kafka-fsync": "Kafka, with fsync", "kafka": "Kafka, no fsync"}
+TITLES = {"small-requests": "Single-record requests", "large-batches": "Large batches", "latency": "Median latency, one request at a time",
+          "reads": "Reads of older records"}
+UNITS = {"requests_per_s": "requests/s", "mb_per_s": "MB/s", "p50_us": "ms"}
+
+PANEL_WIDTH, PANEL_HEIGHT, MARGIN = 410, 146, 20
+LABEL_WIDTH, BAR_WIDTH_MAX, BAR_HEIGHT, ROW_HEIGHT = 122, 200, 20, 27
+# The chart has its own background, so it stays readable if the page's theme differs from the system's.
+STYLE = """
+text { font: 13px -apple-system, "Segoe UI", Helvetica, Arial, sans-serif; fill: #1f2328 }
+.title { font-size: 15px; font-weight: 600 } .note { font-size: 12px; fill: #59636e }
+.page { fill: #ffffff; stroke: #d1d9e0 } .ouzel { fill: #1884c7 } .kafka-fsync { fill: #6e7781 } .kafka { fill: #afb8c1 }
+.invalid { opacity: 0.3 }
+@media (prefers-color-scheme: dark) {
+  text { fill: #f0f6fc } .note { fill: #9198a1 } .page { fill: #0d1117; stroke: #3d444d } .ouzel { fill: #4aa8e8 }
+}
+"""
+
+
+def main():
+    parser = measuring.parser("bench/chart", __doc__)
+    parser.add_argument("--svg", type=os.path.abspath, required=True, metavar="FILE", help="where to write the chart")
+    asked, flags = parser.parse_known_args()
+    if not os.access(os.path.dirname(asked.svg), os.W_OK):
+        parser.error(f"cannot write {asked.svg}")
+
+    try:
+        report = measure(asked, flags)
+    except ERRORS as error:
+        raise SystemExit(f"bench/chart: {error}") from error
+
+    chart = svg(report)
+    with open(asked.svg, "w") as file:
+        file.write(chart)
+    print(json.dumps(report) if asked.json else markdown(report))
+    return int(not report["valid"])
+
+
+def measure(asked, flags):
+    with measuring.prepared(asked) as machine, contextlib.ExitStack() as stack:
+        servers = dict(queues.started(machine, stack))
+        servers["ouzel"].warm_up(machine)
+        servers["ouzel"].delete("warm-up")
+
+        # A JVM that has a single core can need more than the usual minute to compile its code.
+        if not asked.quick and not any(flag.startswith("--warmup-max") for flag in flags):
+            flags = [*flags, "--warmup-max", 180]
+
+        # Without fsync, Kafka handles more requests and so compiles its code sooner. It therefore warms up first.
+        report = machine.suite({**servers, "kafka-fsync": servers["kafka"]}, "--config", "kafka-fsync:flush.messages=1",
+                               "--rounds", asked.rounds, *flags)
+        report["hardware"]["file_system"] = measuring.run(["df", "--output=fstype", asked.dir]).split()[-1]
+        return report
+
+
+def results(workload):
+    """Yields the name, the summary and the formatted figure of each target, in the order of the chart."""
+    by_name = {summary["target"]: summary for summary in workload["summaries"]}
+    for name in LABELS:
+        summary = by_name[name]
+        yield name, summary, number(workload, summary["figure"]["median"]) + (" (invalid)" if summary["invalid"] else "")
+
+
+def number(workload, figure):
+    """Rounds a figure to about three digits, which is all that the rounds agree on."""
+    return f"{figure / 1000:.2f}" if workload["metric"] == "p50_us" else f"{float(f'{figure:.3g}'):,.0f}"
+
+
+def caption(report):
+    hardware, rounds = report["hardware"], report["workloads"][0]["load"]["rounds"]
+    return (f"ouzel {report['version']} and Apache Kafka {install.KAFKA}, each on one core. Median of {rounds} interleaved rounds.",
+            f"{hardware['cpu_model']}, {hardware['memory_bytes'] / 2**30:.0f} GiB, Linux {hardware['kernel']}, {hardware['file_system']}.")
+
+
+def markdown(report):
+    others = list(LABELS)[1:]
+    rows = [["Workload", *LABELS.values(), *(f"Speedup over {LABELS[name]}" for name in others)]]
+    reasons = []
+    for workload in report["workloads"]:
+        cells = []
+        for name, summary, text in results(workload):
+            cells.append(f"{text} ({number(workload, summary['figure']['min'])} to {number(workload, summary['figure']['max'])})")
+            reasons += [f"- {workload['workload']} on {name} is invalid: {flaw['message']}" for flaw in summary["invalid"]]
+        speedups = {ratio["against"]: f"{ratio['speedup']:.2f}" if ratio["valid"] else "invalid" for ratio in workload["ratios"]}
+        rows.append([f"{TITLES[workload['workload']]}, {UNITS[workload['metric']]}", *cells, *(speedups[name] for name in others)])
+    return "\n".join([table(rows), "", *caption(report), *([""] if reasons else []), *reasons])
+
+
+def svg(report):
+    workloads = report["workloads"]
+    width, bottom = 2 * PANEL_WIDTH + 2 * MARGIN, MARGIN + PANEL_HEIGHT * ((len(workloads) + 1) // 2)
+    height = bottom + 42
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}" role="img">',
+             "<title>ouzel and Apache Kafka in the standard suite of ouzel bench</title>", f"<style>{STYLE}</style>",
+             f'<rect class="page" x="0.5" y="0.5" width="{width - 1}" height="{height - 1}" rx="6"/>']
+    for index, workload in enumerate(workloads):
+        parts += panel(workload, MARGIN + PANEL_WIDTH * (index % 2), MARGIN + PANEL_HEIGHT * (index // 2))
+    parts += [f'<text class="note" x="{MARGIN}" y="{bottom + 8 + 17 * index}">{escape(line)}</text>' for index, line in enumerate(caption(report))]
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def panel(workload, left, top):
+    """Yields the elements of one workload. Its bars start at zero and share a linear scale."""
+    better = "lower" if workload["metric"] == "p50_us" else "higher"
+    yield f'<text class="title" x="{left}" y="{top + 14}">{TITLES[workload["workload"]]}</text>'
+    yield f'<text class="note" x="{left}" y="{top + 32}">{UNITS[workload["metric"]]}, {better} is better</text>'
+
+    longest = max(summary["figure"]["median"] for summary in workload["summaries"])
+    for row, (name, summary, text) in enumerate(results(workload)):
+        x, y = left + LABEL_WIDTH, top + 44 + ROW_HEIGHT * row
+        length = max(1, BAR_WIDTH_MAX * summary["figure"]["median"] / longest)
+        classes = f"{name} invalid" if summary["invalid"] else name
+        yield f'<text x="{left}" y="{y + 15}">{LABELS[name]}</text>'
+        yield f'<rect class="{classes}" x="{x}" y="{y}" width="{length:.1f}" height="{BAR_HEIGHT}" rx="2"/>'
+        yield f'<text x="{x + length + 6:.1f}" y="{y + 15}">{text}</text>'
