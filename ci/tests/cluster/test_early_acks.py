@@ -99,22 +99,6 @@ def test_large_batches_are_acknowledged_early_too(cluster):
         assert eventually(is_early)
 
 
-def test_a_consumer_can_read_its_backlog_while_an_acknowledged_batch_waits_for_stalled_disks(cluster):
-    leader = leader_of(cluster)
-    with wire.Client(leader.bootstrap) as client:
-        client.produce_to_each(TOPIC, [0], wire.batch(b"old"))
-        assert eventually(lambda: client.fetch(TOPIC, 0, 0)[2])
-        try:
-            for node in cluster.others(leader):
-                node.disk.send("latency flushes 5000")
-            client.produce_to_each(TOPIC, [0], wire.batch(b"new"))
-            error, _, records = client.fetch(TOPIC, 0, 0)
-        finally:
-            for node in cluster.nodes:
-                node.disk.send("latency flushes 0")
-    assert error == 0 and b"old" in records
-
-
 @pytest.mark.slow
 def test_no_acknowledged_record_is_lost_when_the_nodes_lose_power_one_at_a_time(cluster):
     with Load(cluster).running() as load:

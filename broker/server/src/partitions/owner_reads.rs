@@ -196,12 +196,7 @@ fn has_later_epoch(request: &ReadRequest, pieces: &[impl AsRef<[u8]>]) -> bool {
 /// Returns a partition that this shard leads, and whose end it may name to this request.
 async fn led(state: &ShardState, leader_wait: LeaderWait, request: &ReadRequest) -> Result<Partition, ErrorCode> {
     let partition = leader_wait.leased(state, request.at).await?;
-
-    // A consumer that is behind has records to read, even while the disks are stalled.
-    let is_behind = state.store.offsets(partition.partition_id).is_ok_and(|own| request.offset < own.high_watermark);
-    let wait = if is_behind { leader_wait.ignoring_early_acks() } else { leader_wait };
-    wait.until_applied(state, request.at, partition).await?;
-
+    leader_wait.until_applied(state, request.at, partition).await?;
     let lacks_offset = |id| state.store.offsets(id).is_ok_and(|own| request.offset > own.high_watermark);
     if !lacks_offset(partition.partition_id) {
         return Ok(partition);

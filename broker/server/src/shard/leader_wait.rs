@@ -44,11 +44,6 @@ impl LeaderWait {
         Self { begun: state.shard.now(), arrived }
     }
 
-    /// Returns the same wait for a request that does not have to see the batches that were acknowledged early.
-    pub(crate) fn ignoring_early_acks(self) -> Self {
-        Self { arrived: Instant::from_nanos(0), ..self }
-    }
-
     /// Returns a partition that this shard leads. Waits only if the lease has lapsed.
     pub(crate) async fn leased(self, state: &ShardState, at: PartitionRef) -> Result<Partition, ErrorCode> {
         match state.readable(at) {
