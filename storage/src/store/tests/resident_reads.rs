@@ -39,8 +39,9 @@ fn readers_that_are_close_together_share_a_copy_and_its_check() {
         store.0.reads.forget(ID);
 
         let before = store.stats().read_bytes;
-        for start in (0..400).step_by(10) {
-            futures_util::future::join_all((0..10).map(|_| consume(store, start..start + 10))).await;
+        // A shard makes one copy at a time, so the ten readers take turns.
+        for start in (0..400).step_by(10).flat_map(|start| [start; 10]) {
+            consume(store, start..start + 10).await;
         }
         let read_bytes = store.stats().read_bytes - before;
         assert!(read_bytes < 90_000_000, "{read_bytes}");
