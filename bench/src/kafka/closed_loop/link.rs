@@ -18,6 +18,8 @@ use crate::topic::locate;
 
 /// Upper bound on the bytes of a produce request beside its batch.
 const REQUEST_OVERHEAD_BYTES: usize = 256;
+/// How long a fetch waits for records. A broker may show them a little later than it has acknowledged them.
+const VISIBLE_WAIT_MS: i32 = 10_000;
 
 /// The way to one partition.
 #[derive(Clone, Debug)]
@@ -162,13 +164,13 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// Fetches and decodes at least one batch, unless a quota throttles the response. The records must be there already.
+    /// Fetches and decodes at least one batch, unless a quota throttles the response. The records must be stored.
     pub(super) async fn fetch(&mut self, offset: Offset, bytes_max: usize) -> Result<Fetched, RunError> {
         let bad = |problem: String| RunError::Response { address: self.address.clone(), problem };
         let mut fetched = Fetched::default();
         match &mut self.transport {
             Transport::Kafka(connection) => {
-                let request = fetch_request(self.topic, &[(self.partition, offset)], bytes_max, 0);
+                let request = fetch_request(self.topic, &[(self.partition, offset)], bytes_max, VISIBLE_WAIT_MS);
                 let response = connection.call(&request).await?;
                 let decoded: kafka::FetchResponse<'_> = response.decode()?;
                 RunError::check(ApiKey::Fetch, decoded.error_code, None)?;
@@ -185,7 +187,7 @@ impl<'a> Link<'a> {
                 let wanted =
                     native::FetchPartition { topic_id: *topic_id, partition: self.partition, offset, max_bytes };
                 let request = native::FetchRequest {
-                    max_wait_ms: 0,
+                    max_wait_ms: VISIBLE_WAIT_MS.cast_unsigned(),
                     min_bytes: 1,
                     max_bytes,
                     partitions: vec![wanted],
