@@ -4,7 +4,7 @@ import re
 import pytest
 
 from harness import tiered_topic
-from harness.queues import ISOLATION, ORDER, RELEASE, values
+from harness.queues import ISOLATION, ORDER, RELEASE, jobs_of, values
 from harness.transactions.client import only
 from harness.transactions.compaction import COMPACTED, compact
 
@@ -64,8 +64,15 @@ def test_an_excerpt_has_no_job_that_compaction_has_removed(client, new_queue, se
     assert finish_singly(session, 3) == [0, 1, 2]
 
     queue.add(*((str(number), "newer") for number in numbers[1::2]))
+    filler_offset = client.end_offset(queue.topic)
     compact(client, queue.topic)
-    assert [int(job.value) for _ in range(21) for job in session.take(38)] == [*numbers[4::2]]
+
+    # Order by key says nothing about different keys, and a read that waits for a store can overtake earlier jobs.
+    expected = [*map(str, numbers[4::2]), *["newer"] * len(numbers[1::2])]
+    jobs = []
+    while len(jobs) < len(expected):
+        jobs += [job for job in jobs_of(session.delivery(MaxRecords=38)) if job.offset < filler_offset]
+    assert values(sorted(jobs) if settings else jobs) == expected
 
 
 def test_an_excerpt_has_no_aborted_job(topic, new_queue):
