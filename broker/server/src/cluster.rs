@@ -30,7 +30,6 @@ use ouzel_protocol::{ErrorCode, SetId};
 use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
 use ouzel_storage::{HistoryFile, StoredSet};
 
-use crate::limits;
 use crate::peers::call::{CallError, CallResult, Raw};
 use crate::peers::calls::JoinCluster;
 use crate::peers::links::Peer;
@@ -146,21 +145,16 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
 
 /// Waits until this shard's replicas have synced every entry that may have been acknowledged early. Otherwise, stopping
 /// all nodes under load could lose records without any crash (rule G34). Call it after [`hand_over`].
+///
+/// The wait has no deadline of its own, because a stop that succeeds has to mean that these entries are on disk. If the
+/// disk does not recover, the time limit of the whole stop ends the process with a failure.
 pub(crate) async fn sync_received(member: &ShardPeers) {
-    let state = &member.state;
-    let replicas: Vec<_> = state.replicas.borrow().iter().map(|(set, replica)| (*set, Rc::clone(replica))).collect();
+    let replicas: Vec<_> = member.state.replicas.borrow().values().cloned().collect();
     // A replica may have started since the handover.
-    replicas.iter().for_each(|(_, replica)| replica.event(Replica::retire));
+    replicas.iter().for_each(|replica| replica.event(Replica::retire));
 
-    let deadline = state.shard.now() + Duration::from_millis(limits::DRAIN_WAIT_MS_MAX);
-    for (set, replica) in replicas {
-        if timeout_at(&state.shard, deadline, replica.until_synced()).await.is_err() {
-            tracing::error!(
-                set = set.0,
-                "stopping although the disk has not stored all acknowledged records: they are safe as long as a \
-                 majority of the replicas has stored them"
-            );
-        }
+    for replica in replicas {
+        replica.until_synced().await;
     }
 }
 

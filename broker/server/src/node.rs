@@ -307,9 +307,8 @@ impl RunningBroker {
     }
 
     /// Waits for SIGINT or SIGTERM, then stops the broker. After a second signal, or if the shutdown takes too long, it
-    /// returns immediately and the caller must exit the process; all acknowledged records are durable even then. The
-    /// broker also stops if a shard exits or the cluster removes the node. `stopping` is called when the shutdown
-    /// begins.
+    /// returns immediately and the caller must exit the process, which then counts as a crash. The broker also stops if
+    /// a shard exits or the cluster removes the node. `stopping` is called when the shutdown begins.
     pub fn stop_on(mut self, signals: Signals, stopping: impl FnOnce()) -> Result<(), StopError> {
         let small = RunConfig {
             shard: u16::MAX,

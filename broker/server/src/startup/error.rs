@@ -139,7 +139,7 @@ pub enum MetadataMismatch {
     UnknownPartition { partition: PartitionId },
 }
 
-/// Reason why the broker did not stop cleanly. All acknowledged records are durable all the same.
+/// Reason why the broker did not stop cleanly. For acknowledged records, that is no worse than a crash.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 pub enum StopError {
@@ -147,8 +147,8 @@ pub enum StopError {
     Storage { shard: u16, source: StorageError },
     /// The broker did not wait for the end of the stop, because of a second signal or because it took too long.
     #[error(
-        "the broker exited before its shutdown was complete: {why}; acknowledged records are durable, and recovery \
-         will run at the next startup"
+        "the broker exited before its shutdown was complete: {why}; this counts as a crash, so recovery will run at \
+         the next startup"
     )]
     Forced { why: &'static str },
     #[error("shard {shard} exited unexpectedly: {detail}")]

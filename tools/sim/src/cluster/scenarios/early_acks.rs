@@ -41,6 +41,22 @@ fn a_batch_that_was_acknowledged_early_survives_an_orderly_stop_of_all_nodes() {
     });
 }
 
+/// The stall outlasts the 10 s that a stop gives to requests and connections. A node that gave up on its disk would log
+/// an error or fail to stop, and either one fails the scenario.
+#[test]
+fn an_orderly_stop_waits_out_a_long_stall_of_the_disks() {
+    play(|cluster| {
+        let (ledger, leader) = stall_all_disks(cluster);
+        for machine in cluster.machines.clone() {
+            cluster.world.stall_disk(machine, Duration::from_secs(15));
+        }
+        (0..5).for_each(|_| acknowledge_early(cluster, &ledger, leader));
+
+        nemesis::stop(cluster, 0..NODE_COUNT);
+        (0..NODE_COUNT).for_each(|node| cluster.start(node));
+    });
+}
+
 #[test]
 fn a_topic_with_the_default_level_is_neither_acknowledged_early_nor_kept_waiting_by_another_one() {
     play(|cluster| {
