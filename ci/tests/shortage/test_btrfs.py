@@ -71,6 +71,12 @@ def test_a_directory_with_files_changes_only_by_the_remedy(testbed):
     assert finding(node)["state"] == "good"
 
 
+def test_the_doctor_and_the_start_warn_that_btrfs_can_lose_records(testbed):
+    node = testbed.start(node_on_btrfs(testbed, "single"))
+    assert "lost synced writes" in finding(node, "file system")["seen"]
+    assert node.logged("lost synced writes")
+
+
 def node_on_btrfs(testbed, profile):
     volume = testbed.volume(384 << 20, file_system="btrfs", mkfs_flags=["--data", profile])
     assert command.prepared("install_programs", "chattr:e2fsprogs")
@@ -85,7 +91,7 @@ def journal_is_nocow(node):
     return "C" in execute("lsattr", min(latest.glob("*.journal"))).split()[0]
 
 
-def finding(node):
+def finding(node, check="copy-on-write"):
     doctor = subprocess.run([node.binary, "doctor", "--json", "--data-dir", node.data, "--shards", "1"], capture_output=True)
-    [found] = [one for one in json.loads(doctor.stdout)["findings"] if one["check"] == "copy-on-write"]
+    [found] = [one for one in json.loads(doctor.stdout)["findings"] if one["check"] == check]
     return found

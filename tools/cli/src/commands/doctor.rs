@@ -22,7 +22,7 @@ mod space;
 mod throughput;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -100,10 +100,17 @@ pub(crate) fn run(args: &DoctorArgs, json: bool) -> Result<()> {
     }
 }
 
-/// Returns the mount point of the data directory if its file system is in memory, so that no data survive a restart of
-/// the host.
-pub(crate) fn mount_in_memory(data_dir: &Path) -> Option<PathBuf> {
-    Mount::of(&DataDir::find(data_dir).measured).filter(Mount::is_in_memory).map(|mount| mount.point)
+/// Logs a warning if the data directory is on a file system that is known to lose data.
+pub(crate) fn warn_of_risky_file_system(data_dir: &Path) {
+    let Some(mount) = Mount::of(&DataDir::find(data_dir).measured) else { return };
+    let warning = if mount.is_in_memory() {
+        "the data directory is in memory, so a reboot will lose all data; choose a --data-dir on a disk".to_owned()
+    } else if mount.kind == "btrfs" {
+        format!("the data directory is on btrfs: {}; choose a --data-dir on ext4 or XFS", btrfs::RISK)
+    } else {
+        return;
+    };
+    tracing::warn!(data_dir = %data_dir.display(), mount = %mount.point.display(), "{warning}");
 }
 
 /// Returns whether the data directory is new, and on a btrfs that loses no redundancy without copy-on-write.

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use self::data_dir_marker::DataDirMarker;
 use self::notify::notify;
 use crate::bucket;
-use crate::commands::doctor::{check_mounted, mount_in_memory, needs_nocow};
+use crate::commands::doctor::{check_mounted, needs_nocow, warn_of_risky_file_system};
 use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
 use crate::output::{print_json, print_line};
@@ -120,7 +120,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     {
         tracing::warn!(%error, "cannot turn off copy-on-write for the data directory; `ouzel doctor` explains the cost");
     }
-    warn_of_data_in_memory(&data_dir);
+    warn_of_risky_file_system(&data_dir);
     warn_of_unreachable_addresses(&config);
     for warning in config.settings.iter().filter_map(|shown| shown.warning.as_ref()) {
         tracing::warn!("{warning}");
@@ -159,15 +159,6 @@ fn create_with_nocow(data_dir: &Path) -> std::io::Result<()> {
     ioctl_setflags(&dir, ioctl_getflags(&dir)? | IFlags::NOCOW)?;
     tracing::info!("the new data directory is on btrfs; copy-on-write is now off for its files (NOCOW)");
     Ok(())
-}
-
-fn warn_of_data_in_memory(data_dir: &Path) {
-    if let Some(point) = mount_in_memory(data_dir) {
-        tracing::warn!(
-            data_dir = %data_dir.display(), mount = %point.display(),
-            "the data directory is in memory, so a reboot will lose all data; choose a --data-dir on a disk"
-        );
-    }
 }
 
 /// Warns if clients on other hosts would get an address that they cannot reach.

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::btrfs;
 use super::finding::Finding;
 use crate::shell::shell_word;
 
@@ -115,11 +116,7 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     if !KNOWN.contains(&kind.as_str()) {
         let data_dir = data_dir.display().to_string();
         let dir = shell_word(&data_dir);
-        let drawback = if kind == "btrfs" {
-            "ext4 and XFS are faster, because btrfs also writes its own log on every fsync"
-        } else {
-            "the broker is tested on ext4 and XFS"
-        };
+        let drawback = if kind == "btrfs" { btrfs::RISK } else { "the broker is tested on ext4 and XFS" };
         return Finding::warning(
             check,
             format!("{seen}: {drawback}"),
