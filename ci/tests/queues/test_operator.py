@@ -49,6 +49,7 @@ def test_a_deleted_job_is_neither_waiting_nor_retried(broker, client, new_queue)
     for log_start, waiting, retried in (1, 5, 3), (4, 4, 2), (9, 3, 1), (11, 1, 0):
         client.delete_records(queue.topic, log_start)
         expect_jobs(broker, queue, waiting=waiting, retried=retried, expired=6 - waiting)
+        assert queue.progress()[1] == waiting, "Kafka's tools and `ouzel group describe` show this lag"
 
 
 @shares_the_broker

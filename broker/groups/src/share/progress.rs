@@ -1,5 +1,6 @@
 //! The stored state of a share group in one partition, as its coordinator and the reports see it.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use ouzel_protocol::share::{ShareState, ShareTotals, StoredShare, UnfinishedRun};
@@ -47,9 +48,16 @@ impl StoredProgress {
         self.main.state.totals
     }
 
-    /// Returns the number of unfinished offsets in a log that ends at `end`.
-    pub fn lag(&self, end: Offset) -> u64 {
-        self.sums().record_count + end.0.saturating_sub(self.next_offset().0)
+    /// Returns the number of unfinished offsets in a range. This reads all runs, so a shard may have to yield after it.
+    pub fn unfinished_count(&self, range: &Range<Offset>) -> u64 {
+        let delivered = self.runs().map(|run| overlap(run.first_offset..run.end_offset(), range));
+        delivered.sum::<u64>() + overlap(self.next_offset()..Offset::MAX, range)
+    }
+
+    /// Returns the number of unfinished offsets in a range that have had a failed delivery, and will get another.
+    pub fn retried_count(&self, range: &Range<Offset>) -> u64 {
+        let retried = self.runs().filter(|run| run.history.failure_count > 0 && run.archiving.is_none());
+        retried.map(|run| overlap(run.first_offset..run.end_offset(), range)).sum()
     }
 
     /// Returns whether any records are waiting for their dead letters.
@@ -65,4 +73,8 @@ impl StoredProgress {
     fn sums(&self) -> Totals {
         self.pages.as_deref().map(Pages::totals).unwrap_or_default().with(&self.main.state.unfinished)
     }
+}
+
+fn overlap(offsets: Range<Offset>, range: &Range<Offset>) -> u64 {
+    offsets.end.0.min(range.end.0).saturating_sub(offsets.start.0.max(range.start.0))
 }

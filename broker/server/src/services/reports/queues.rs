@@ -22,7 +22,7 @@ use super::groups::GroupSnapshot;
 use super::lag::{Ages, OFFSET_COUNT_MAX, for_each_log, keep_smallest};
 use super::probes::PROBE_WAIT;
 use super::reporter::Reporter;
-use super::share_progress::{ShareProgress, retried_count, unfinished_count};
+use super::share_progress::ShareProgress;
 use crate::limits::ADMIN_ROW_COUNT_MAX;
 use crate::peers::call::CallResult;
 use crate::peers::calls::{GetLocksReport, GetQueuesReport};
@@ -185,11 +185,11 @@ async fn warnings(state: &ShardState, found: &[GroupSnapshot]) -> Vec<Finding> {
 fn stored_jobs(share: &StoredProgress, log: Option<&PartitionLog>) -> JobCounts {
     let log_start = log.map_or(Offset(0), |log| log.log_start);
     // No leader has added these offsets to the totals yet.
-    let newly_expired = unfinished_count(share, &(Offset(0)..log_start));
+    let newly_expired = share.unfinished_count(&(Offset(0)..log_start));
     JobCounts {
         unknown_partitions: log.is_none().into(),
-        unfinished: log.map_or(0, |log| unfinished_count(share, &(log_start..log.high_watermark))),
-        retried: retried_count(share, &(log_start..Offset::MAX)),
+        unfinished: log.map_or(0, |log| share.unfinished_count(&(log_start..log.high_watermark))),
+        retried: share.retried_count(&(log_start..Offset::MAX)),
         dead: share.totals().dead_count,
         expired: share.totals().expired_count.saturating_add(newly_expired),
         ..JobCounts::default()

@@ -1,5 +1,5 @@
 //! Handles DescribeShareGroupOffsets, which returns the start offsets and the lag of share groups. The lag combines the
-//! group's state, from its coordinator, with the log ends, from the partition leaders.
+//! group's state, from its coordinator, with the start and the end of each log, from the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,6 @@ use ouzel_protocol::kafka::{
     KafkaError, RowWriter,
 };
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
-use ouzel_protocol::peer::FoundOffset;
 use ouzel_protocol::share::{LOCK_COUNT_MAX, UnfinishedRun};
 use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
 use ouzel_runtime::{Instant, pace};
@@ -47,7 +46,7 @@ struct ListedTopic<'a> {
 struct Progress<'a> {
     topics: Vec<ListedTopic<'a>>,
     states: States,
-    ends: BTreeMap<TopicPartition, FoundOffset>,
+    lags: BTreeMap<TopicPartition, u64>,
 }
 
 pub(in crate::api::kafka) async fn handle(
@@ -74,9 +73,9 @@ pub(in crate::api::kafka) async fn handle(
         // As in Kafka, a missing group is one without a state.
         let states = found.ok().flatten().unwrap_or_default();
         let topics = if error_code.is_none() { listed(connection, &image, &group, &states).await } else { Vec::new() };
-        let mut progress = Progress { topics, states, ends: BTreeMap::new() };
+        let mut progress = Progress { topics, states, lags: BTreeMap::new() };
         if request.version >= LAG_FROM {
-            progress.look_up_ends(connection, begun).await;
+            progress.count_lags(connection, begun).await;
         }
 
         let group_id = group.group_id;
@@ -131,13 +130,24 @@ async fn listed<'a>(
 }
 
 impl Progress<'_> {
-    /// Asks for the end of each listed partition that has a state, once.
-    async fn look_up_ends(&mut self, connection: &KafkaConnection, begun: Instant) {
+    /// Counts the lag of each listed partition that has a state, once. Without a worker, the state still has the jobs
+    /// that retention has deleted, so only the offsets within the log count.
+    async fn count_lags(&mut self, connection: &KafkaConnection, begun: Instant) {
         let mut wanted = BTreeSet::new();
         let listed = self.topics.iter().flat_map(ListedTopic::partitions);
         listed.for_each_paced(|at| wanted.extend(self.stored(at).map(|_| at))).await;
         let wanted = wanted.into_iter().map(|at| (at, OffsetSpec::Latest));
-        self.ends = connection.groups.look_up_offsets(wanted, begun).await;
+        let ends = connection.groups.look_up_offsets(wanted, begun).await;
+
+        // A silent leader may have used up the request's time, so those that did respond get some more.
+        let responding = ends.keys().map(|at| (*at, OffsetSpec::Earliest));
+        let starts = connection.groups.look_up_offsets(responding, connection.state.shard.now()).await;
+        for (at, start) in starts {
+            let log = start.offset..ends[&at].offset;
+            let lag = self.stored(at).expect("it has a state").unfinished_count(&log);
+            self.lags.insert(at, lag);
+            pace().await;
+        }
     }
 
     async fn write(mut self, permit: &ResponsePermit, writer: &mut RowWriter) -> HandlerResult {
@@ -155,7 +165,7 @@ impl Progress<'_> {
             partition_index: at.partition.0.cast_signed(),
             start_offset: state.map_or(-1, |state| state.start_offset().0.cast_signed()),
             leader_epoch: state.map_or(0, |state| state.leader_epoch().0.cast_signed()),
-            lag: state.zip(self.ends.get(&at)).map_or(-1, |(state, end)| state.lag(end.offset).cast_signed()),
+            lag: self.lags.get(&at).copied().map_or(-1, u64::cast_signed),
             error_code,
             error_message: None,
         }
