@@ -298,20 +298,22 @@ impl Admin {
         Ok(starts.iter().zip(&ends).enumerate().map(|(index, bounds)| reset(index, bounds)).collect())
     }
 
-    /// Moves offsets of a group without members. Creates a consumer group if the group does not exist. A share group
-    /// delivers all records from the new offsets on, also finished ones. The request is sent only once: see [`Admin`].
+    /// Moves offsets of a group without members. A share group delivers all records from the new offsets on, also
+    /// finished ones. The request is sent only once: see [`Admin`].
+    ///
+    /// A group that does not exist is created: as a share group if it has been given a setting of share groups and the
+    /// user may read its settings, and otherwise as a consumer group.
     ///
     /// # Errors
     /// If the group has members, a topic or partition does not exist, or the broker cannot be reached.
     pub async fn reset_offsets(&self, group: &str, resets: &[OffsetReset]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let offsets: Vec<_> = resets.iter().map(|reset| (reset.at.clone(), reset.to)).collect();
-        let committed = self.cluster().commit_offsets(group, None, &offsets, &HashMap::new(), None).await;
-        // Only a share group refuses such a commit with this code.
-        if committed.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound)) {
+        if self.is_queue(group).await? {
             return self.reset_queue(group, &offsets).await;
         }
 
+        let committed = self.cluster().commit_offsets(group, None, &offsets, &HashMap::new(), None).await;
         committed.map_err(|error| match error {
             // The broker returns this code if a caller that is not a member commits for a group with members.
             ClientError::Group { group, code: ErrorCode::UnknownMemberId, .. } => {

@@ -21,6 +21,8 @@ use crate::topic_partition::TopicPartition;
 
 /// The `kind` of a share group, in lists and descriptions.
 pub const SHARE_GROUP_KIND: &str = "Share";
+/// The prefixes of the group settings that only apply to share groups.
+const SETTING_PREFIXES: [&str; 3] = ["share.", "ouzel.share.", "errors.deadletterqueue."];
 
 /// The position of a share group in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +96,25 @@ impl Admin {
             }
         }
         Ok(positions)
+    }
+
+    /// Returns whether a group is a share group, or does not exist yet but has been configured as one.
+    pub(crate) async fn is_queue(&self, group: &str) -> Result<bool, ClientError> {
+        match self.describe_group(group).await {
+            Ok(described) => Ok(described.kind == SHARE_GROUP_KIND),
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => self.has_queue_settings(group).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn has_queue_settings(&self, group: &str) -> Result<bool, ClientError> {
+        let settings = match self.group_settings(group).await {
+            // Setting the offsets of a new consumer group must not require the permission to read its settings.
+            Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => return Ok(false),
+            settings => settings?,
+        };
+        let mut own = settings.iter().filter(|setting| !setting.is_default);
+        Ok(own.any(|setting| SETTING_PREFIXES.iter().any(|prefix| setting.key.starts_with(*prefix))))
     }
 
     /// Describes a share group. Returns `None` if there is none, or if the broker is too old to have one.

@@ -387,6 +387,18 @@ def test_a_delete_that_may_not_remove_the_topics_keeps_the_progress_of_the_queue
     assert len(json.loads(node.run("queue", "describe", "mail", "--json"))["partitions"]) == 6
 
 
+def test_a_user_who_may_not_read_settings_can_still_create_a_consumer_group_with_a_reset(testbed):
+    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+    node = deployment.node(shards=1)
+    node.run("topic", "create", "orders")
+    admin = log_in(node)
+    admin.add_users("reader")
+    admin.grant(acl("reader", "Read", "Group", "billing"), acl("reader", "Read", "Topic", "orders"))
+
+    node.run("group", "reset-offsets", "billing", "--topic", "orders", "--to-earliest", "--execute", login=deployment.login("reader"))
+    assert json.loads(node.run("group", "describe", "billing", "--json"))["kind"] == "Classic"
+
+
 def test_delete_can_keep_the_topics(jobs):
     jobs.run("create")
     jobs.run("delete", "--keep-topics")

@@ -90,6 +90,18 @@ def test_offsets_are_deleted_by_topic_and_only_in_a_consumer_group_by_partition(
             remaining_after(f"{kept}:0")
 
 
+@shares_the_broker
+@pytest.mark.parametrize(("setting", "kind"), [(f"{ATTEMPTS}=7", "Share"), (f"{ORDER}=key", "Share"), ("consumer.session.timeout.ms=60000", "Classic")])
+def test_a_reset_creates_the_kind_of_group_that_its_settings_are_for(broker, client, setting, kind):
+    group, topic = fresh("group"), client.create()
+    client.append(topic, *"abc")
+    broker.run("group", "alter", group, "-c", setting)
+    broker.run("group", "reset-offsets", group, "--topic", topic, "--to-offset", 1, "--execute")
+
+    described = json.loads(broker.run("group", "describe", group, "--json"))
+    assert (described["kind"], [row["committed_offset"] for row in described["offsets"]]) == (kind, [1])
+
+
 # A shard shows only three warnings of a kind, and other tests leave some behind.
 @own_broker()
 def test_the_status_warns_of_deleted_jobs_and_of_a_missing_topic_for_dead_letters(broker, client, new_queue):
