@@ -28,6 +28,12 @@ def state_bytes(broker, kind):
     return float(re.search(rf'(?m)^ouzel_state_memory_bytes\{{kind="{kind}"\}} (.+)$', broker.get("/metrics")[1])[1])
 
 
+def is_refused(session, count):
+    """Adds `count` partitions that do not exist to a session. Returns whether its memory was refused."""
+    topics = topic_rows(session.topic_id, dict.fromkeys(range(1, 1 + count), []))
+    return session.fetch(Topics=topics, MaxWaitMs=0)["ErrorCode"] == errors.SHARE_SESSION_LIMIT_REACHED
+
+
 @pytest.mark.slow
 @own_broker(settings={"memory.bytes.max": "1GiB"})
 def test_a_thousand_groups_take_little_memory_and_give_it_back(broker, client, queue):
@@ -105,10 +111,17 @@ def test_sessions_beyond_their_memory_are_refused_until_one_ends(queue):
     assert eventually(errors.NONE, try_open) == errors.NONE
 
 
+@own_broker(shards=1, settings=SMALL)
+def test_a_worker_gets_jobs_from_another_partition_while_new_sessions_are_refused(queue):
+    resident = queue.session()
+    for count in (256, 64, 16, 4, 0):
+        assert any(is_refused(Session(queue), count) for _ in range(20))
+
+    queue.add("a")
+    assert resident.take() == [(0, 1, "a")]
+
+
 def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(testbed):
-    def is_refused(user, count):
-        topics = topic_rows(queue.topic_id, dict.fromkeys(range(1, count), []))
-        return Session(queue, connection=log_in(broker, user)).fetch(Topics=topics)["ErrorCode"] == errors.SHARE_SESSION_LIMIT_REACHED
     broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1, settings=SMALL)
     client = Client(broker.bootstrap)
     client.connect = lambda _: log_in(broker)
@@ -118,8 +131,8 @@ def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(t
     for user in ("first", "second"):
         admin.add_users(user)
         admin.grant(acl(user, "Read", "Group", queue.group))
-        for count in (256, 64, 16, 4, 1):
-            assert any(is_refused(user, count) for _ in range(20))
+        for count in (255, 63, 15, 3, 0):
+            assert any(is_refused(Session(queue, connection=log_in(broker, user)), count) for _ in range(20))
 
     queue.add("a")
     assert queue.session().take() == [(0, 1, "a")]
@@ -156,12 +169,12 @@ def test_fetch_sessions_leave_memory_for_a_worker(testbed, broker, queue):
 
 @own_broker(shards=1, settings=SMALL)
 def test_a_queue_goes_on_when_other_queues_fill_the_memory_of_groups(broker, client, queue):
-    def is_refused(count):
+    def is_reset_refused(count):
         topics = [{"TopicName": wide, "Partitions": [{"PartitionIndex": index} for index in range(count)]}]
         return error_of(Queue(client, wide).ask("AlterShareGroupOffsets", 0, Topics=topics)) == errors.POLICY_VIOLATION
     wide = client.create(100)
     for count in (100, 10, 1):
-        assert any(is_refused(count) for _ in range(200))
+        assert any(is_reset_refused(count) for _ in range(200))
 
     broker.restart()
     queue.add(*["job"] * 200)

@@ -243,8 +243,14 @@ pub(crate) struct EntryCharge {
 
 impl EntryCharge {
     /// Charges a new entry, if its holder has the room.
-    pub(crate) fn admit(memory: &Arc<StateMemory>, kind: StateKind, holder: &Holder, bytes: usize) -> Option<Self> {
-        memory.admits(kind, holder, MemoryRequester::Newcomer, bytes).then(|| {
+    pub(crate) fn admit(
+        memory: &Arc<StateMemory>,
+        kind: StateKind,
+        holder: &Holder,
+        requester: MemoryRequester,
+        bytes: usize,
+    ) -> Option<Self> {
+        memory.admits(kind, holder, requester, bytes).then(|| {
             let charge = Self { memory: Arc::clone(memory), kind, holder: holder.clone(), bytes: Cell::new(0) };
             charge.set(bytes);
             charge
@@ -307,7 +313,8 @@ mod tests {
         let account = memory.account(StateKind::Members);
         account.count_max.store(32, Ordering::Relaxed);
         account.own_count.store(16, Ordering::Relaxed);
-        let admit = |bytes| EntryCharge::admit(&memory, StateKind::Members, &Holder::UNKNOWN, bytes);
+        let admit =
+            |bytes| EntryCharge::admit(&memory, StateKind::Members, &Holder::UNKNOWN, MemoryRequester::Newcomer, bytes);
         let _sessions = admit(account.bytes_max / 4).expect("a balanced node has room");
 
         for own_count in (0..16).rev() {

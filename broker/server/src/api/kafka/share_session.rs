@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use ouzel_broker_core::StateKind;
+use ouzel_broker_core::allowance::MemoryRequester;
 use ouzel_groups::queue::{SessionEnd, ShareSession};
 use ouzel_runtime::sync::{Permit, Semaphore};
 
@@ -97,12 +98,14 @@ impl OpenSession {
         }
 
         let bytes = self.name_bytes + (self.session.len() + 1) * SHARE_PARTITION_BYTES;
+        let memory = &state.memory.node_state;
+        let holder = &self.worker.holder;
         self.memory = match self.memory.take() {
             Some(charge) => charge.try_set(bytes).then_some(charge),
-            None => EntryCharge::admit(&state.memory.node_state, StateKind::Members, &self.worker.holder, bytes),
+            None => EntryCharge::admit(memory, StateKind::Members, holder, MemoryRequester::Newcomer, bytes),
         };
         if self.memory.is_none() {
-            state.memory.node_state.refused(StateKind::Members, state.shard.now());
+            memory.refused(StateKind::Members, state.shard.now());
         }
         self.memory.is_some()
     }

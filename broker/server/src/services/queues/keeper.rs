@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use ouzel_broker_core::allowance::MemoryRequester;
 use ouzel_broker_core::coordination::MonotonicMs;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
 use ouzel_broker_core::{Partition, StateKind};
@@ -95,7 +96,10 @@ impl Queues {
         partition: Partition,
     ) -> Option<Rc<LedShare>> {
         let state = &self.state;
-        let charge = EntryCharge::admit(&state.memory.node_state, StateKind::Members, holder, LedShare::BYTES)?;
+        // The session was admitted earlier, and must be able to follow a leader change while new ones are refused.
+        let requester = MemoryRequester::Resident;
+        let charge =
+            EntryCharge::admit(&state.memory.node_state, StateKind::Members, holder, requester, LedShare::BYTES)?;
         let share = Rc::new(LedShare::new(group, at, partition, charge));
         self.shares.insert(&share);
 

@@ -167,7 +167,7 @@ impl Stall {
 }
 
 impl LedShare {
-    /// The memory of an entry and its task, not counting sessions and records.
+    /// The memory of an entry and its task, not counting records and any sessions after the first.
     pub(super) const BYTES: usize = 6 * 1024;
 
     pub(super) fn new(group: &GroupId, at: PartitionRef, partition: Partition, charge: EntryCharge) -> Self {
@@ -259,7 +259,9 @@ impl LedShare {
 
     /// Adds a session if it is new, and returns its ticket check. Returns `None` if there is not enough memory.
     pub(super) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
-        if self.ticket_check(owner).is_none() && self.may_grow() {
+        // The first session is part of the entry. Without it, each fetch would load the state only to drop it again.
+        let is_first = self.sessions.borrow().is_empty();
+        if self.ticket_check(owner).is_none() && (is_first || self.may_grow()) {
             // While the state is still loading, the load itself serves as the check.
             let check = self.update(SharePartition::check_ticket).unwrap_or_default();
             self.sessions.borrow_mut().insert(owner, check);
