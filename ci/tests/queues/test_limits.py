@@ -139,6 +139,26 @@ def test_the_sessions_of_two_users_leave_room_for_a_third_and_the_status_warns(t
     assert eventually(True, lambda: "member_memory, and User:first" in broker.run("cluster", "status", "--admin", broker.admin))
 
 
+def test_a_user_who_fetched_first_and_has_no_memory_left_does_not_hold_up_other_users(testbed):
+    broker = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1, settings=SMALL)
+    client = Client(broker.bootstrap)
+    client.connect = lambda _: log_in(broker)
+    queue, admin = Queue(client, client.create()).start(), client.at(client.any_node())
+    testbed.callback(queue.close)
+    admin.add_users("greedy")
+    admin.grant(acl("greedy", "Read", "Group", queue.group), acl("greedy", "Read", "Topic", queue.topic))
+
+    first, *others = [queue.session(connection=log_in(broker, "greedy")) for _ in range(40)]
+    queue.add("a")
+    first.settle(first.take())
+    # Only sessions that are already open can use the last quarter of the memory.
+    for count in (256, 64, 16, 4, 1):
+        assert any(is_refused(others.pop(), count) for _ in range(20))
+
+    queue.add(*["job"] * 100)
+    assert len(queue.session().take(100)) == 100
+
+
 @pytest.mark.slow
 @own_broker(settings={"connections.max.idle.ms": 1000})
 def test_a_connection_is_idle_only_after_its_locks(broker, new_queue):

@@ -7,7 +7,7 @@
 
 mod takeover;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -237,7 +237,7 @@ impl Drop for Charge {
 pub(crate) struct EntryCharge {
     memory: Arc<StateMemory>,
     kind: StateKind,
-    holder: Holder,
+    holder: RefCell<Holder>,
     bytes: Cell<usize>,
 }
 
@@ -251,7 +251,8 @@ impl EntryCharge {
         bytes: usize,
     ) -> Option<Self> {
         memory.admits(kind, holder, requester, bytes).then(|| {
-            let charge = Self { memory: Arc::clone(memory), kind, holder: holder.clone(), bytes: Cell::new(0) };
+            let holder = RefCell::new(holder.clone());
+            let charge = Self { memory: Arc::clone(memory), kind, holder, bytes: Cell::new(0) };
             charge.set(bytes);
             charge
         })
@@ -259,7 +260,22 @@ impl EntryCharge {
 
     /// Returns whether the entry may grow by `bytes`.
     pub(crate) fn admits(&self, bytes: usize) -> bool {
-        self.memory.admits(self.kind, &self.holder, MemoryRequester::Resident, bytes)
+        self.memory.admits(self.kind, &self.holder.borrow(), MemoryRequester::Resident, bytes)
+    }
+
+    /// Passes the entry to `caller` if its holder has no room to grow it by `growth_bytes`, while the caller has room
+    /// for that and for the entry itself.
+    pub(crate) fn pass_if_full(&self, caller: &Holder, growth_bytes: usize) {
+        if *self.holder.borrow() == *caller || self.admits(growth_bytes) {
+            return;
+        }
+
+        let bytes = self.bytes.get();
+        if self.memory.admits(self.kind, caller, MemoryRequester::Resident, bytes + growth_bytes) {
+            self.set(0);
+            self.holder.replace(caller.clone());
+            self.set(bytes);
+        }
     }
 
     /// Sets the memory of the entry, if its holder has the room. Returns whether it has.
@@ -277,7 +293,7 @@ impl EntryCharge {
         if bytes != before {
             let account = self.memory.account(self.kind);
             account.used_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
-            locked(&account.holdings).replace(&self.holder, before as u64, bytes as u64);
+            locked(&account.holdings).replace(&self.holder.borrow(), before as u64, bytes as u64);
         }
     }
 }

@@ -67,7 +67,7 @@ impl Queues {
 
         let current = self.shares.find(worker.group.as_str(), at).filter(|share| share.is_in_epoch(partition));
         if let Some(share) = current.or_else(|| self.start_share(&worker.group, &worker.holder, at, partition))
-            && let Some(ticket_check) = share.add_session(worker.owner)
+            && let Some(ticket_check) = share.add_session(worker.owner, &worker.holder)
         {
             share.produce_quota.borrow_mut().clone_from(&worker.produce_quota);
             return Ok(Some(Attachment { share, ticket_check }));

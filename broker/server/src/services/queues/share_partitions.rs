@@ -10,6 +10,7 @@ use std::time::Duration;
 use ouzel_broker_core::Partition;
 use ouzel_groups::GroupId;
 use ouzel_groups::queue::{LockOwner, Receipt, SharePartition};
+use ouzel_protocol::holders::Holder;
 use ouzel_runtime::Instant;
 use ouzel_runtime::sync::{Notify, Semaphore};
 
@@ -258,7 +259,10 @@ impl LedShare {
     }
 
     /// Adds a session if it is new, and returns its ticket check. Returns `None` if there is not enough memory.
-    pub(super) fn add_session(&self, owner: LockOwner) -> Option<Receipt> {
+    pub(super) fn add_session(&self, owner: LockOwner, holder: &Holder) -> Option<Receipt> {
+        // A user who has run out of memory must not hold up the workers of other users.
+        self.charge.pass_if_full(holder, CHARGE_STEP_BYTES);
+
         // The first session is part of the entry. Without it, each fetch would load the state only to drop it again.
         let is_first = self.sessions.borrow().is_empty();
         if self.ticket_check(owner).is_none() && (is_first || self.may_grow()) {

@@ -16,7 +16,8 @@ use crate::security::bucket::Bucket;
 pub(crate) struct Worker {
     pub(crate) group: GroupId,
     pub(super) owner: LockOwner,
-    /// Pays for the memory of the session, and of each share partition that the session is the first to use.
+    /// Pays for the memory of the session, and of each share partition that the session is the first to use, or whose
+    /// holder has run out of room.
     pub(crate) holder: Holder,
     pub(super) produce_quota: Option<Arc<Bucket>>,
     pub(super) client: SocketAddr,
