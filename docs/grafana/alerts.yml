@@ -243,6 +243,16 @@ groups:
         annotations:
           summary: A job in the queue {{ $labels.consumergroup }} is still unfinished after {{ $value | humanizeDuration }}
           description: The workers are down, failing or unable to keep up. See "Watch a queue" in docs/guides/queues.md.
+      - alert: OuzelQueueJobAgeUnknown
+        # The previous alert is blind to such a job. Only share groups have the second metric.
+        expr: >-
+          max by (job, consumergroup) (ouzel_consumergroup_untimed_partitions) > 0
+          and max by (job, consumergroup) (ouzel_queue_retried_jobs)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The oldest job in a partition of the queue {{ $labels.consumergroup }} has an unknown age
+          description: Its timestamp is probably in the future, which blocks a queue with a delay. See "Retries, delay and order" in docs/guides/queues.md.
       - alert: OuzelQueueJobsDie
         expr: max by (job, consumergroup) (increase(ouzel_queue_dead_jobs_total[10m])) > 0
         labels: { severity: warning }

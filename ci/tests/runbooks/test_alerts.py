@@ -8,11 +8,12 @@ import pytest
 
 from harness import logins, wire
 from harness.program import execute
-from harness.queues import REJECT, Queue
+from harness.queues import DELAY_MS, REJECT, Queue
 from harness.results import until
 from harness.runbook import Section
 from harness.security.ca import CA
 from harness.security.deployment import Deployment, basic
+from harness.transactions import records
 from harness.transactions.client import Client
 from tests.runbooks import faults
 from tests.runbooks.cluster import expect_text
@@ -125,6 +126,21 @@ def test_a_queue_fires_for_old_dead_and_expired_jobs(testbed, cluster):
         client.delete_records(queue.topic, 2)
 
     session.settle(session.take())
+    prometheus.expect_resolved()
+
+
+def test_a_queue_that_a_future_timestamp_blocks_fires(testbed, cluster):
+    client = testbed.enter_context(contextlib.closing(AuthenticatedClient(cluster.bootstrap)))
+    queue = testbed.enter_context(contextlib.closing(Queue(client, client.create()))).start({DELAY_MS: 1000})
+    prometheus = Prometheus(testbed, cluster)
+
+    with prometheus.fires("OuzelQueueJobAgeUnknown"):
+        client.append(queue.topic, "future", timestamp=records.now_ms() + 1_800_000)
+        queue.add("blocked")
+
+    queue.configure({DELAY_MS: 0})
+    session = queue.session()
+    session.settle(session.take(2))
     prometheus.expect_resolved()
 
 
