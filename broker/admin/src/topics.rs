@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
 use ouzel_broker::admin::{LogQuery, LogSource, PartitionStatus};
-use ouzel_broker_core::{ConfigOrigin, Topic};
+use ouzel_broker_core::{ConfigOrigin, MetadataImage, Topic};
 use ouzel_protocol::native::TopicHealth;
 
 use super::gate::HttpClient;
@@ -92,7 +92,7 @@ pub(super) async fn describe(
         }
     });
     let (configs, warnings) =
-        if client.sees_settings(&name) { (configs(topic), warnings(topic)) } else { Default::default() };
+        if client.sees_settings(&name) { (configs(&view.image, topic), warnings(topic)) } else { Default::default() };
     let topic_id = topic.topic_id.to_string();
     Ok(Json(api::Topic { topic: name, topic_id, configs, warnings, partitions: partitions.collect(), missing }))
 }
@@ -133,6 +133,6 @@ pub(super) fn warnings(topic: &Topic) -> BTreeMap<String, String> {
     topic.warnings().into_iter().map(|warning| (warning.key.to_owned(), warning.message)).collect()
 }
 
-fn configs(topic: &Topic) -> BTreeMap<String, String> {
-    topic.config.describe().into_iter().map(|entry| (entry.key.to_owned(), entry.value)).collect()
+fn configs(image: &MetadataImage, topic: &Topic) -> BTreeMap<String, String> {
+    image.described_settings(topic).into_iter().map(|entry| (entry.key.to_owned(), entry.value)).collect()
 }

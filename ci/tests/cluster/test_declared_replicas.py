@@ -1,5 +1,7 @@
 """The replicas and reassignments that clients have declared, as opposed to those that the cluster adds (rule V11)."""
+import json
 import os
+import re
 
 from harness import schemas, wire
 from harness.tiered_topic import eventually
@@ -33,3 +35,14 @@ def test_a_kafka_client_can_only_cancel_a_reassignment_that_a_client_has_declare
         assert cancel("grown") == [NO_REASSIGNMENT_IN_PROGRESS]
         assert cancel("named") == []
         assert eventually(lambda: moving() == {"grown"})
+
+
+def test_topic_describe_shows_an_even_replication_factor_beside_the_real_replicas(testbed):
+    node = testbed.cluster().nodes[0]
+    node.run("topic", "create", "orders", "--partitions", 1, "--replication-factor", 2)
+    described = json.loads(node.run("topic", "describe", "orders", "--json"))
+
+    assert len(described["partitions"][0]["replicas"]) == 3
+    assert described["configs"].get("replication.factor") == "2"
+    assert described["configs"] == node.api("topics/orders")["configs"]
+    assert re.search(r"replication\.factor +2 +topic", node.run("topic", "describe", "orders"))

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::{Cause, MetadataImage, Move, Partition, Pin, Topic};
 use crate::limits::REPLICATION_FACTOR_MAX;
+use crate::topic_config::{ConfigEntry, ConfigOrigin};
 
 /// A list of nodes, with room for both the old and the new replicas of a reassignment.
 type Nodes = SmallVec<[NodeId; 2 * REPLICATION_FACTOR_MAX as usize]>;
@@ -87,6 +88,19 @@ impl MetadataImage {
             Some(moving) if moving.cause.is_requested() => moving.named_nodes().len(),
             _ => self.declared_count(topic, partition),
         }
+    }
+
+    /// Returns the settings of a topic for our own tools. They list the real replicas, from which nobody could tell an
+    /// even replication factor, so such a factor is included under the key that changes it.
+    pub fn described_settings(&self, topic: &Topic) -> Vec<ConfigEntry> {
+        let mut entries = topic.config.describe();
+        let factor = self.declared_factor(topic, &topic.partitions[0]);
+        if matches!(factor, 2 | 4) {
+            let origin = if topic.has_default_factor { ConfigOrigin::Cluster } else { ConfigOrigin::Topic };
+            entries.push(ConfigEntry { key: "replication.factor", value: factor.to_string(), origin });
+            entries.sort_by_key(|entry| entry.key);
+        }
+        entries
     }
 }
 

@@ -215,8 +215,15 @@ fn print_warnings(name: &str, warnings: &Warnings) {
 }
 
 /// Settings that are shown even if they have their defaults.
-const MAIN_CONFIGS: [&str; 6] =
-    ["cleanup.policy", "max.message.bytes", "ouzel.durability", "retention.bytes", "retention.ms", "segment.bytes"];
+const MAIN_CONFIGS: [&str; 7] = [
+    "cleanup.policy",
+    "max.message.bytes",
+    "ouzel.durability",
+    "replication.factor",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+];
 
 async fn describe_all(admin: &Admin, words: &[String], json: bool) -> Result<()> {
     for (index, name) in Selection::parse(words.iter())?.existing(admin).await?.keys().enumerate() {

@@ -91,7 +91,7 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         let tier = state.topics.tier(partition.partition_id).filter(|tier| !tier.is_empty())?;
         Some(DescribedTier { index, end: tier.end, bytes: tier.bytes })
     });
-    let configs = topic.config.describe().into_iter().map(|entry| {
+    let configs = state.topics.image().described_settings(topic).into_iter().map(|entry| {
         let is_default = entry.origin != ConfigOrigin::Topic;
         (entry.key.to_owned(), entry.value, is_default)
     });
