@@ -31,6 +31,11 @@ impl Topic {
     pub fn is_internal(&self) -> bool {
         is_internal(&self.name)
     }
+
+    /// Returns whether this is an internal topic, and `key` is one of the settings that the broker created it with.
+    pub fn is_set_by_broker(&self, key: &str) -> bool {
+        self.is_internal() && internal_configs(&self.name).iter().any(|(name, _)| name == key)
+    }
 }
 
 impl Command {

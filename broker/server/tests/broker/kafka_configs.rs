@@ -402,6 +402,16 @@ fn an_internal_topic_takes_replication_throttles() {
     assert_eq!(change(&mut client, OFFSETS, &[(THROTTLED, config_operation::DELETE, None)]), KafkaError::NONE);
     let unsafe_change = [("cleanup.policy", config_operation::SET, Some("delete"))];
     assert_eq!(change(&mut client, OFFSETS, &unsafe_change), KafkaError::INVALID_TOPIC_EXCEPTION);
+
+    // AlterConfigs resets every setting that it leaves out, except for the broker's own.
+    let kind = resource_type::TOPIC;
+    let before = describe(&mut client, kind, OFFSETS);
+    assert_eq!(replace(&mut client, &[(kind, OFFSETS, &[(THROTTLED, Some("0:0"))])], false), [KafkaError::NONE]);
+    assert_eq!(setting(&mut client, OFFSETS, THROTTLED), ("0:0".to_owned(), config_source::TOPIC));
+    assert_eq!(replace(&mut client, &[(kind, OFFSETS, &[])], false), [KafkaError::NONE]);
+    assert_eq!(describe(&mut client, kind, OFFSETS), before);
+    let refused = replace(&mut client, &[(kind, OFFSETS, &[("cleanup.policy", Some("delete"))])], false);
+    assert_eq!(refused, [KafkaError::INVALID_TOPIC_EXCEPTION]);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use ouzel_broker_core::limits::CONFIG_ENTRY_COUNT_MAX;
 use ouzel_broker_core::{
-    ClusterSettings, Command, ConfigKind, ConfigOrigin, GroupSetting, GroupSettings, KafkaKey, TopicConfig,
+    ClusterSettings, Command, ConfigKind, ConfigOrigin, GroupSetting, GroupSettings, KafkaKey, Topic, TopicConfig,
 };
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::holders::Holder;
@@ -111,7 +111,7 @@ fn responses<'a>(outcomes: &'a [AlterResult<'a>]) -> impl ExactSizeIterator<Item
 
 /// The settings that a request changes, as they are before the change.
 enum Subject<'a> {
-    Topic(&'a TopicConfig),
+    Topic(&'a Topic),
     Group(&'a GroupSettings),
     /// The values of one broker or the cluster-wide ones, followed by the topic defaults that are in force.
     Broker(&'a ClusterSettings, &'a TopicConfig),
@@ -121,7 +121,11 @@ impl Subject<'_> {
     /// Returns the keys that AlterConfigs has to reset.
     fn names(&self) -> Vec<String> {
         match self {
-            Self::Topic(_) => TopicConfig::settings().iter().map(|setting| setting.name.to_owned()).collect(),
+            // A tool that only sets a throttle does not mean to stop the compaction of an internal topic.
+            Self::Topic(topic) => {
+                let names = TopicConfig::settings().iter().map(|setting| setting.name);
+                names.filter(|name| !topic.is_set_by_broker(name)).map(str::to_owned).collect()
+            }
             Self::Group(settings) => {
                 let honoured = GroupSetting::ALL.iter().map(|setting| setting.name);
                 let names: BTreeSet<_> = honoured.chain(settings.values().map(|(name, _)| name)).collect();
@@ -137,9 +141,9 @@ impl Subject<'_> {
         let of_topics =
             |config: &TopicConfig, setting| Some(config.values(setting, ConfigOrigin::Topic).next()?.0.to_owned());
         let (kind, current) = match self {
-            Self::Topic(config) => {
+            Self::Topic(topic) => {
                 let setting = TopicConfig::setting(name)?;
-                (setting.kind(), of_topics(config, setting))
+                (setting.kind(), of_topics(&topic.config, setting))
             }
             Self::Group(settings) => (KafkaKey::group(name)?.kind(), settings.get(name).map(str::to_owned)),
             Self::Broker(settings, defaults) => {
@@ -174,7 +178,8 @@ fn to_alter(
     let image = state.topics.image();
     match kind {
         resource_type::TOPIC => {
-            let configs = changes(&Subject::Topic(&known_topic(state, name)?.config))?;
+            let topic = known_topic(state, name)?;
+            let configs = changes(&Subject::Topic(&topic))?;
             match &configs[..] {
                 [(key, Some(text))] if key == FACTOR => {
                     Ok(Command::SetFactor { name: name.to_owned(), factor: positive(key, text)? })
