@@ -12,6 +12,7 @@ use super::MetadataImage;
 use super::settings::{Sources, keeps_less};
 use crate::cluster_settings::{ClusterSettings, RECEIVING_RATE, SENDING_RATE};
 use crate::error::MetadataError;
+use crate::kafka_keys::{KafkaKey, Treatment};
 
 impl Sources {
     /// Chooses the value of a key that the cluster of these `nodes` uses. One node's value is enough to change the key
@@ -65,8 +66,11 @@ impl MetadataImage {
     /// Returns a warning for each broker setting that does not work as it was set for this node, by the key's name.
     pub fn broker_warnings(&self, node: NodeId) -> BTreeMap<String, String> {
         let own = self.node_overrides(node);
-        let sources = [self.node_settings(), self.changed_settings()].into_iter().chain(own);
-        let stored = sources.flat_map(ClusterSettings::stored_warnings);
+        // A key that is only read at startup does work in the node's own configuration.
+        let is_honoured = |name: &str| KafkaKey::broker(name).is_some_and(|key| key.treatment == Treatment::Honoured);
+        let configured = self.node_settings().stored_warnings().filter(|&(name, _)| !is_honoured(name));
+        let changes = std::iter::once(self.changed_settings()).chain(own);
+        let stored = configured.chain(changes.flat_map(ClusterSettings::stored_warnings));
         let mut warnings: BTreeMap<_, _> = stored.map(|(name, warning)| (name.to_owned(), warning)).collect();
 
         let own = own.map(ClusterSettings::entries).unwrap_or_default();

@@ -135,6 +135,13 @@ impl<'a> Translation<'a> {
 
     fn times(&mut self) {
         for (key, others) in TIMES {
+            // As in Kafka, each unit reads back as it was given, even if a finer one wins.
+            for &(other, _) in others {
+                if let Some(given) = self.given.get(other).cloned() {
+                    self.store(other, &given.text);
+                }
+            }
+
             let keys = std::iter::once(key).chain(others.iter().map(|(other, _)| *other));
             let Some((found, given)) = self.take_first(keys) else { continue };
             let unit_ms = others.iter().find(|(other, _)| *other == found).map_or(1, |(_, unit_ms)| *unit_ms);
@@ -164,7 +171,12 @@ impl<'a> Translation<'a> {
         };
         for (key, given) in std::mem::take(&mut self.given) {
             match key_here(&key, &given) {
-                Some(here) => self.offer(here, normalized(&given.text), &given),
+                Some(here) => {
+                    if here != key && !self.is_overridden(here) {
+                        self.store(&key, &given.text);
+                    }
+                    self.offer(here, normalized(&given.text), &given);
+                }
                 None => drop(self.given.insert(key, given)),
             }
         }

@@ -77,6 +77,14 @@ impl Translation<'_> {
             Err(why) => self.remarks.add(Verdict::Refused, given, why),
         }
     }
+
+    /// Keeps the value of a key that has no effect, or has another name in ouzel, so that DescribeConfigs can report
+    /// it. Free text is left out, because it may contain a secret.
+    pub(super) fn store(&mut self, key: &str, text: &str) {
+        if KafkaKey::broker(key).is_some_and(|known| !known.extremes().is_empty() && known.accepts(text)) {
+            self.settings.stored.set(key, Some(text)).expect("the table accepts the value");
+        }
+    }
 }
 
 /// Returns the number to use instead of one that Kafka accepts, but that is outside the range of our setting `key`.

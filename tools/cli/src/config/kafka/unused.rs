@@ -28,22 +28,15 @@ impl Translation<'_> {
         for (key, given) in std::mem::take(&mut self.given) {
             let (verdict, reason) = match KafkaKey::broker(&key) {
                 Some(known) => {
-                    self.store(&key, known, &given.text);
+                    if matches!(known.treatment, Treatment::NoEffect { .. }) {
+                        self.store(&key, &given.text);
+                    }
                     let (verdict, reason) = verdict_on_known(&key, known, &given.text);
                     (verdict, reason.to_owned())
                 }
                 None => verdict_on_unknown(&key),
             };
             self.remarks.add(verdict, &given, reason);
-        }
-    }
-
-    /// Keeps a value that has no effect, so that DescribeConfigs can report it. Free text is left out, because it may
-    /// contain a secret.
-    fn store(&mut self, key: &str, known: &KafkaKey, text: &str) {
-        let is_free_text = known.extremes().is_empty();
-        if matches!(known.treatment, Treatment::NoEffect { .. }) && !is_free_text && known.accepts(text) {
-            self.settings.stored.set(key, Some(text)).expect("the table accepts the value");
         }
     }
 }
