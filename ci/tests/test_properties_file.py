@@ -21,3 +21,10 @@ def test_keys_that_have_another_name_in_ouzel_read_back_without_a_warning(testbe
     assert {row["Name"]: row["Value"] for row in result["Configs"]} == expected
     assert {row["ConfigSource"] for row in result["Configs"]} == {STATIC_BROKER}
     assert [row["Name"] for row in result["Configs"] if "has no effect" in row["Documentation"]] == []
+
+
+def test_the_banner_of_a_node_with_relaxed_security_says_that_it_is_not_secure(testbed, tmp_path):
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    with open(start(testbed, tmp_path, settings, "--secure").log) as log:
+        [row] = [line for line in log if line.startswith("  Security ")]
+    assert "not secure" in row

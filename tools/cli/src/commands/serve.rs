@@ -126,6 +126,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
         tracing::warn!("{warning}");
     }
     let node = config.node;
+    let has_concessions = config.security.concessions.warning().is_some();
     let stop_with_stdin = args.stop_with_stdin;
     notify("STATUS=recovering");
     let mut bytes_reported = 0;
@@ -141,7 +142,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
             if let Some(Err(error)) = marker.as_ref().map(DataDirMarker::record) {
                 tracing::warn!(%error, "cannot write the --data-dir-marker file, so a missing mount may go unnoticed");
             }
-            banner::print(broker, node, &data_dir, json);
+            banner::print(broker, node, &data_dir, has_concessions, json);
             ready(broker, stop_with_stdin, json);
         },
         || notify("STOPPING=1\nSTATUS=finishing requests"),

@@ -15,8 +15,9 @@ use tracing::Level;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Prints the banner, or logs the same facts as one event if the output is for a program.
-pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, json: bool) {
+/// Prints the banner, or logs the same facts as one event if the output is for a program. `has_concessions` says
+/// whether Kafka's settings have relaxed the node's security.
+pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, has_concessions: bool, json: bool) {
     if !tracing::enabled!(Level::INFO) {
         return;
     }
@@ -45,7 +46,7 @@ pub(super) fn print(broker: &RunningBroker, node: NodeId, data_dir: &Path, json:
         ("Other nodes", &peer),
         ("Console", &console),
         ("Data directory", &data_dir),
-        ("Security", security(mode)),
+        ("Security", security(mode, has_concessions)),
         ("Build", build),
     ];
     let mut text = format!("\n  ouzel {VERSION}, node {node}, {} on {io}\n\n", counted(shards, "shard"));
@@ -88,10 +89,13 @@ fn io_interface(executor: ExecutorKind) -> &'static str {
     }
 }
 
-fn security(mode: SecurityMode) -> &'static str {
+fn security(mode: SecurityMode, has_concessions: bool) -> &'static str {
     match mode {
         SecurityMode::Open => "off",
         SecurityMode::Permissive => "available, but not enforced yet; see `ouzel security status`",
+        SecurityMode::Enforcing if has_concessions => {
+            "not secure, because of Kafka settings; see `ouzel security status`"
+        }
         SecurityMode::Enforcing => "enforced",
     }
 }
