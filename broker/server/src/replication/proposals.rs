@@ -204,3 +204,28 @@ impl Proposals {
         assert_eq!(oldest.decided.is_set(), self.is_overdue(oldest), "only the deadline ends a wait early");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each request looks at its outcome whenever its task gets to run. So if the end of a term cancelled the receipts,
+    /// a batch could fail after a later one of the same producer had been acknowledged.
+    #[test]
+    fn an_entry_that_every_voter_has_received_can_still_be_acknowledged_after_its_term_has_ended() {
+        const TERM: u64 = 7;
+        let outcomes: [Rc<ProposalOutcome>; 4] = Default::default();
+        let early_acks = || outcomes.each_ref().map(|outcome| outcome.received_but_unapplied());
+        let closed = (1..).zip(&outcomes).map(|(index, outcome)| (TERM, index, Rc::clone(outcome)));
+        let mut proposals = Proposals { closed: closed.collect(), ..Proposals::default() };
+
+        proposals.note_received(3, || Instant::from_nanos(0));
+        proposals.decide(Some(TERM), 1);
+        assert_eq!(early_acks(), [None, Some(2), Some(3), None]);
+
+        proposals.decide(None, 1);
+        assert_eq!(early_acks(), [None, Some(2), Some(3), None]);
+        assert_eq!(proposals.outcome(&outcomes[0]), Ok(1));
+        assert_eq!(proposals.outcome(&outcomes[3]), Err(ErrorCode::NotLeader));
+    }
+}
