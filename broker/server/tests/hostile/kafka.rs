@@ -309,7 +309,7 @@ fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
 
 #[test]
 fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
-    let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+    let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, hello_ms: 3_600_000, ..patient() });
     let part = [&[0, 0x40, 0, 0][..], &[0; 100 * 1024]].concat();
     let stalled: Vec<TcpStream> = (0..100)
         .map(|_| {
@@ -318,59 +318,68 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
             stream
         })
         .collect();
+    let limit = Instant::now() + PATIENCE;
+    while log::lines_with("sending a request too slowly").is_empty() {
+        assert!(Instant::now() < limit, "they keep memory that others wait for");
+        fixture.serves();
+    }
+
+    // A large request takes several writes. If this thread paused between them during the shortage, the broker would
+    // rightly close the honest client too.
+    drop(stalled);
+    fixture.recovers();
     let large = "x".repeat(500 * 1024);
     let result = fixture.honest.produce(TOPIC, 0, &batch(Codec::None, &[&large]));
     assert_eq!(result.error_code, KafkaError::NONE);
     fixture.records += 1;
-    drop(stalled);
-    fixture.ends();
-}
-
-#[test]
-fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
-    let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
-    let value = "x".repeat(100 * 1024);
-    fixture.honest.create("large");
-    for offset in 0..100 {
-        assert_eq!(fixture.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
-    }
-    let mut request = Vec::new();
-    append_request(&mut request, 11, 7, None, &fetch_request("large", 0, 0, 0)).expect("it fits");
-    let mut everything = Vec::new();
-    append_request(&mut everything, 9, 8, None, &MetadataRequest { topics: None, ..MetadataRequest::default() })
-        .expect("it fits");
-    for request in [request, everything] {
-        let mut greedy: Vec<TcpStream> = (0..20).map(|_| fixture.stranger()).collect();
-        std::thread::scope(|scope| {
-            for mut stream in &greedy {
-                let request = &request;
-                scope.spawn(move || {
-                    // Writing fails once the broker has closed the connection, or the test has. Before that it may
-                    // block.
-                    for _ in 0..10_000 {
-                        if stream.write_all(request).is_err() {
-                            break;
-                        }
-                    }
-                });
-            }
-            for _ in 0..20 {
-                fixture.serves();
-                let (result, records) = fixture.honest.fetch("large", 0, 50);
-                assert_eq!(result.error_code, KafkaError::NONE);
-                assert!(records.len() > value.len());
-            }
-            greedy.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
-        });
-        greedy.clear();
-        fixture.recovers();
-    }
     fixture.ends();
 }
 
 /// An honest client must not pause for `SOON_MS`.
 mod timed {
     use super::*;
+
+    #[test]
+    fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
+        let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
+        let value = "x".repeat(100 * 1024);
+        fixture.honest.create("large");
+        for offset in 0..100 {
+            assert_eq!(fixture.honest.produce("large", 0, &batch(Codec::None, &[&value])).base_offset, offset);
+        }
+        let mut request = Vec::new();
+        append_request(&mut request, 11, 7, None, &fetch_request("large", 0, 0, 0)).expect("it fits");
+        let mut everything = Vec::new();
+        append_request(&mut everything, 9, 8, None, &MetadataRequest { topics: None, ..MetadataRequest::default() })
+            .expect("it fits");
+        for request in [request, everything] {
+            let mut greedy: Vec<TcpStream> = (0..20).map(|_| fixture.stranger()).collect();
+            std::thread::scope(|scope| {
+                for mut stream in &greedy {
+                    let request = &request;
+                    scope.spawn(move || {
+                        // Writing fails once the broker has closed the connection, or the test has. Before that it may
+                        // block.
+                        for _ in 0..10_000 {
+                            if stream.write_all(request).is_err() {
+                                break;
+                            }
+                        }
+                    });
+                }
+                for _ in 0..20 {
+                    fixture.serves();
+                    let (result, records) = fixture.honest.fetch("large", 0, 50);
+                    assert_eq!(result.error_code, KafkaError::NONE);
+                    assert!(records.len() > value.len());
+                }
+                greedy.iter().for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
+            });
+            greedy.clear();
+            fixture.recovers();
+        }
+        fixture.ends();
+    }
 
     #[test]
     fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {

@@ -38,7 +38,8 @@ fn stalled(address: SocketAddr, count: usize, sent: usize) -> Vec<Client> {
     let part = part_of_a_frame(8 * MIB, sent);
     let connect = |_| {
         let mut client = Client::connect(address);
-        client.stream().write_all(&part).expect("the broker reads this much");
+        // The broker may close the connection before everything is written.
+        let _ = client.stream().write_all(&part);
         client
     };
     (0..count).map(connect).collect()
@@ -86,24 +87,15 @@ fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
     let mut honest = Client::connect(address);
     let topic = honest.created("orders", 1, &[]);
     let mut stalled = stalled(address, 100, FRAME_HEADER_BYTES + 100 * 1024);
-    let large = "x".repeat(500 * 1024);
-    assert_eq!(honest.produced(topic, 0, &[&large]), 0);
+    assert_eq!(honest.produced(topic, 0, &["small"]), 0);
     assert!(ends(stalled[0].stream()), "the first holds memory that the others wait for");
-    broker.stop().expect("a clean stop");
-}
 
-#[test]
-fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
-    let dir = directory();
-    let broker = start(dir.path(), ClientLimits { shortage_ms: SOON_MS, ..patient() });
-    let address = broker.addresses().native;
-    let mut honest = Client::connect(address);
-    let topic = filled(&mut honest, 200);
-    let _greedy: Vec<Client> = (0..20).map(|_| reads_nothing(address, topic, 60)).collect();
-    assert_eq!(honest.read_all(topic, 0, 0).len(), 200);
-    // Together the greedy clients ask for more memory than there is. Some of them hold memory that others wait for, so
-    // they are closed.
-    while connections(&broker) > 20 {}
+    // A large request takes several writes. If this thread paused between them during the shortage, the broker would
+    // rightly close the honest client too.
+    drop(stalled);
+    while connections(&broker) > 1 {}
+    let large = "x".repeat(500 * 1024);
+    assert_eq!(honest.produced(topic, 0, &[&large]), 1);
     broker.stop().expect("a clean stop");
 }
 
@@ -160,6 +152,21 @@ fn a_frame_that_arrives_byte_by_byte_is_handled() {
 /// An honest client must not pause for `SOON_MS`.
 mod timed {
     use super::*;
+
+    #[test]
+    fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
+        let dir = directory();
+        let broker = start(dir.path(), ClientLimits { shortage_ms: SOON_MS, ..patient() });
+        let address = broker.addresses().native;
+        let mut honest = Client::connect(address);
+        let topic = filled(&mut honest, 200);
+        let _greedy: Vec<Client> = (0..20).map(|_| reads_nothing(address, topic, 60)).collect();
+        assert_eq!(honest.read_all(topic, 0, 0).len(), 200);
+        // Together the greedy clients ask for more memory than there is. Some of them hold memory that others wait for,
+        // so they are closed.
+        while connections(&broker) > 20 {}
+        broker.stop().expect("a clean stop");
+    }
 
     #[test]
     fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
