@@ -20,6 +20,9 @@ pub(super) const KEYS: [QuotaKey; 2] = [QuotaKey::ProducerByteRate, QuotaKey::Co
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List quotas
+    ///
+    /// Only byte rates are listed, because ouzel enforces no other quotas. Use `kafka-configs --describe` to see those
+    /// that are merely stored, such as `request_percentage`.
     #[command(after_help = "Example:\n  ouzel quota list --json")]
     List,
     /// Limit the produce or consume throughput of a user or client id
