@@ -11,12 +11,15 @@ import signal
 import subprocess
 import time
 
-from harness import full_disk, network
-from programs.nemesis import bucket, damage, machines
+from harness import full_disk, network, schemas, wire
+from harness.results import until
+from programs.nemesis import bucket, damage, machines, probes
 from programs.nemesis.history import Fault
 
 # Sizes of a jump of the clock. Producers expire after a day.
 JUMPS_S = (60, 1800, 6 * 3600)
+# A node reads its false clock once a second, so it should soon be this close to the new time.
+JUMP_WITHIN_S, JUMP_ERROR_S_MAX = 10, 15
 SLOW_MEGABITS = (10, 20, 50)
 
 
@@ -193,14 +196,31 @@ def frozen(cluster, chance):
 @contextlib.contextmanager
 def clock(cluster, chance):
     node, jump_s = chance.choice(cluster.targets), chance.choice((-1, 1)) * chance.choice(JUMPS_S)
-    with open(f"/proc/{node.process.pid}/maps") as libraries:
-        if "libfaketime" not in libraries.read():
-            raise RuntimeError("the clock of a static binary cannot jump: leave `clock` out of --faults")
     node.set_clock(jump_s)
     try:
-        yield Fault(f"by {jump_s:+} s, and back", [node.id], away=[], hold_s=6, is_visible=False)
+        has_jumped = until(True, lambda: is_clock_ahead(node, jump_s), JUMP_WITHIN_S, every_s=0.3)
+        if has_jumped is False:
+            raise RuntimeError(f"the clock of node {node.id} has not jumped; for a static binary, leave `clock` out of --faults")
+        text = f"by {jump_s:+} s, and back; the node {'confirms it' if has_jumped else 'does not tell its time'}"
+        yield Fault(text, [node.id], away=[], hold_s=6, is_visible=False)
     finally:
         node.set_clock(0)
+
+
+def is_clock_ahead(node, ahead_s):
+    """Returns whether a shard's time of day is this far ahead. DescribeQuorum shows that time as each voter's last fetch.
+    Returns None if another fault keeps the node from responding, or from knowing the metadata leader.
+    """
+    try:
+        with wire.Client(node.bootstrap, probes.RESPONSE_S_MAX) as client:
+            response = client.request("DescribeQuorum", 1, Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{}]}])
+    except OSError:
+        return None
+    if errors := set(schemas.errors(response)) - set(wire.NO_LEADER_HERE):
+        raise RuntimeError(f"node {node.id} refuses DescribeQuorum with the errors {errors}")
+
+    time_ms = max(schemas.values(response, "LastFetchTimestamp"), default=-1)
+    return None if time_ms < 0 else abs(time_ms / 1000 - time.time() - ahead_s) < JUMP_ERROR_S_MAX
 
 
 @contextlib.contextmanager
