@@ -81,7 +81,7 @@ WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures early_acks")
+                                    "has_procedures procedures early_acks rounds_min")
 
 
 def arguments():
@@ -92,7 +92,8 @@ def arguments():
                         help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
-    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST", help="only these faults and mistakes")
+    parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST",
+                        help="only these faults and mistakes; a serial run has each of them, however long that takes")
     parser.add_argument("--procedures", type=lambda text: text.split(","), metavar="LIST",
                         help="end with these procedures, or with `all`, however long they take; also works with --serial")
     parser.add_argument("--no-procedures", action="store_false", dest="has_procedures", help="end without procedures; --soak implies it")
@@ -122,6 +123,7 @@ def arguments():
     possible.remove("kill-all" if asked.early_acks else "stop-all")
     if asked.early_acks and (asked.scenario != "serial" or "kill-all" in (asked.faults or [])):
         parser.error("--early-acks needs the scenario serial, and has no kill-all")
+    asked.rounds_min = len(asked.faults or []) if asked.scenario == "serial" else 0
     # Without a majority, a serial run has no progress to judge.
     asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
     asked.faults += MISTAKES if asked.mistakes else []
@@ -173,7 +175,7 @@ def main():
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
                 next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures, asked.early_acks)
+                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

@@ -78,4 +78,4 @@ def play(job, cluster, directory):
         one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
     # During an upgrade, the nodes that join already have the new binary.
     cluster.binary = job.next_binary or job.binary
-    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.moves)
+    return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.rounds_min, job.moves)

@@ -75,14 +75,16 @@ class Run:
         self.topic_settings = {"ouzel.durability": "replicated"}
         self.checks = self.checks | {"early": "batches are acknowledged early before each fault"}
 
-    def play(self, kinds, seconds, has_moves):
-        """Returns the outcome of a run with faults of these kinds."""
+    def play(self, kinds, seconds, rounds_min, has_moves):
+        """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few rounds."""
         play_round = self.moving_round if has_moves else self.round
         self.is_old = self.cluster.nodes[0].binary != self.cluster.binary
         with self.loaded(), self.judging_anyway():
             for number, kind in enumerate(self.rounds(plan(kinds, random.Random(self.seed)))):
+                if time.monotonic() > self.began + seconds and number >= rounds_min:
+                    break
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
-                if time.monotonic() > self.began + seconds or not play_round(number, kind, random.Random(f"{self.seed} {number}")):
+                if not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
         for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket,
                                    self.runbooks and self.runbooks.play, self.judge_files)):

@@ -30,10 +30,10 @@ class Run(overlaps.Run):
         self.topics.append(canaries.TOPIC)
         self.reassigned.append(canaries.TOPIC)
 
-    def play(self, names, seconds, has_moves):
+    def play(self, names, *rest):
         # A mistake destroys data on one node already.
         self.companions = [name for name in names if name not in {*kinds.MISTAKES, *overlaps.DESTRUCTIVE}]
-        return super().play([name for name in names if name in kinds.MISTAKES], seconds, has_moves)
+        return super().play([name for name in names if name in kinds.MISTAKES], *rest)
 
     def with_tiering(self, topic, settings):
         # The search for canaries covers only the disks. Their topics have chunks nevertheless, for the backups.
