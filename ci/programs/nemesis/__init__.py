@@ -104,6 +104,7 @@ def arguments():
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
     parser.add_argument("--early-acks", action="store_true", help="acknowledge batches once all replicas have them in memory")
     parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
+    parser.add_argument("--upgrade-from", type=os.path.abspath, metavar="BINARY", help="start the nodes with this earlier build; implies --upgrade")
     parser.add_argument("--secure", action="store_true", help="give the nodes a token; clients use TLS and log in")
     parser.add_argument("--transactions", action="store_true", help="add clients with transactions, and their checks; implies --moves")
     parser.add_argument("--scenario", choices=SCENARIOS, help="; ".join(f"{name}: {text}" for name, text in SCENARIOS.items()))
@@ -113,6 +114,7 @@ def arguments():
     if parser.parse_args().soak:
         parser.set_defaults(secure=True, keep=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
+    asked.upgrade |= bool(asked.upgrade_from)
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
     asked.has_bucket &= asked.scenario in WITH_FAULTS
@@ -169,7 +171,7 @@ def main():
     except install.Unavailable as why:
         results.fail(why)
         return results.end()
-    binary, next_binary = command.ouzel(asked.profile), asked.upgrade and command.ouzel_next(asked.profile)
+    binary, next_binary = asked.upgrade_from or command.ouzel(asked.profile), asked.upgrade and command.ouzel_next(asked.profile)
     transactor = asked.transactions and command.built("ouzel-bench", "transactor", asked.profile, "example")
     has_overlaps = asked.scenario == "overlaps"
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")

@@ -76,6 +76,6 @@ def play(job, cluster, directory):
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     if job.has_procedures:
         one.runbooks, one.checks = Operator(one, job.procedures), one.checks | runbooks.CHECKS
-    # During an upgrade, the nodes that join already have the new binary.
-    cluster.binary = job.next_binary or job.binary
+    if job.next_binary:
+        one.upgrade_to(job.next_binary)
     return planted.play(one) if job.scenario == "planted" else one.play(job.faults, 60 * job.minutes, job.rounds_min, job.moves)

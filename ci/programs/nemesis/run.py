@@ -52,7 +52,9 @@ class Run:
         self.probes = probes.Probes(cluster, self.history)
         self.records = load.Records(cluster.bootstrap, directory, random.Random(seed), self.has_defaults)
         self.streams = [load.stream(installed, client, client, cluster.bootstrap, directory) for client in load.CLIENTS]
-        self.is_old, self.reassigned = False, moves.TOPICS
+        self.reassigned = moves.TOPICS
+        # The feature level that an upgrade has yet to raise.
+        self.old_level = None
         # The numbers of nodes that the changes of `moves` may lead to.
         self.node_counts = range(len(cluster.nodes), len(cluster.nodes) + 2)
         # Settings that the topics of the probes and the load get in addition.
@@ -75,17 +77,25 @@ class Run:
         self.topic_settings = {"ouzel.durability": "replicated"}
         self.checks = self.checks | {"early": "batches are acknowledged early before each fault"}
 
+    def upgrade_to(self, binary):
+        """Plans a rolling upgrade. Nodes that join already have the new binary."""
+        self.cluster.binary, self.old_level = binary, self.cluster.nodes[0].api("cluster")["feature_level"]
+        self.checks = self.checks | {"upgrade": "faults have hit a mix of two binaries, and then all nodes have reached a higher feature level"}
+
     def play(self, kinds, seconds, rounds_min, has_moves):
-        """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few rounds."""
+        """Returns the outcome of a run with faults of these kinds. It goes on after `seconds` if it has had too few rounds,
+        or has not finished its upgrade.
+        """
         play_round = self.moving_round if has_moves else self.round
-        self.is_old = self.cluster.nodes[0].binary != self.cluster.binary
         with self.loaded(), self.judging_anyway():
             for number, kind in enumerate(self.rounds(plan(kinds, random.Random(self.seed)))):
-                if time.monotonic() > self.began + seconds and number >= rounds_min:
+                if time.monotonic() > self.began + seconds and number >= rounds_min and not self.old_level:
                     break
                 # Each fault has its own chance, so that the files which a fault finds do not change the later faults.
                 if not play_round(number, kind, random.Random(f"{self.seed} {number}")):
                     break
+        if self.old_level:
+            self.history.note("upgrade", "the run has ended before the feature level was raised")
         for judge in filter(None, (self.judge_records, self.queues and self.queues.judge, self.drill and self.judge_bucket,
                                    self.runbooks and self.runbooks.play, self.judge_files)):
             with self.judging_anyway():
@@ -188,9 +198,11 @@ class Run:
             self.history.faults.append(Fault("a new binary", [node.id], kind="upgrade", began=now, held=now,
                                              ended=ended, healed=ended, is_visible=False))
             return is_whole
-        if self.is_old:
+        if self.old_level:
             print(f"{now - self.began:4.0f} s  {self.cluster.order('upgrade').strip()}")
-            self.is_old = False
+            if behind := self.outlast(lambda: [node.id for node in self.cluster.nodes if node.api("cluster")["feature_level"] <= self.old_level]):
+                self.history.note("upgrade", f"not all nodes have left the feature level {self.old_level}: {behind}", now)
+            self.old_level = None
         return True
 
     def outlast(self, lack):
