@@ -81,7 +81,7 @@ WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures early_acks rounds_min")
+                                    "has_procedures procedures early_acks rounds_min shards")
 
 
 def arguments():
@@ -90,6 +90,7 @@ def arguments():
     parser.add_argument("--seeds", type=int, default=1, help="the number of seeds in a row (default: 1)")
     parser.add_argument("--nodes", type=int, action="append", choices=[3, 4, 5],
                         help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
+    parser.add_argument("--shards", type=int, help="shards of each node, which may exceed the cores (default: 1 to 4, by the seed)")
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST",
@@ -135,6 +136,8 @@ def arguments():
         asked.nodes, asked.faults = [5], [kind for kind in asked.faults if kind != "kill-all"]
     if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
         parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
+    if asked.shards and (asked.aged or asked.soak or asked.scenario not in WITH_FAULTS):
+        parser.error("--shards needs a scenario with faults, and does not work with --aged or --soak")
     if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
         parser.error(f"{', '.join(unknown)}: there are only {', '.join(faults.FAULTS | MISTAKES)}")
     if asked.transactions and (asked.upgrade or asked.scenario not in (*WITH_FAULTS, "planted")):
@@ -177,7 +180,7 @@ def main():
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
                 next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min)
+                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

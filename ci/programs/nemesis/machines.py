@@ -13,7 +13,7 @@ KAFKA_PORT, ADMIN_PORT, NATIVE_PORT, PEER_PORT = 9092, 9191, 9192, 9492
 SHARDS = (1, 2, 3, 4)
 # MiB of memory and of journal for each shard. Small sizes reach their limits under a light load.
 SMALL_SIZES, DEFAULT_SIZES = [(32, 8), (64, 12), (128, 8)], [(256, 64)]
-# The tables and caches of a tiny node fill quickly. They keep their size when the number of shards changes.
+# The tables and caches of a tiny node fill quickly.
 TINY_SHARDS, TINY_MEMORY_MIB = (1, 2), 32
 SETTINGS = {"log.retention.check.interval.ms": 1000, "auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
@@ -35,10 +35,12 @@ def isolate(directory):
 
 
 class Node(nodes.Node):
-    """A node with ext4 on a loop device in memory. `chance` draws its shards, and one of the `sizes`."""
+    """A node with ext4 on a loop device in memory. `chance` draws its shards, and one of the `sizes`.
+    If it has `memory_mib`, that is its memory with any number of shards.
+    """
 
-    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, is_tiny, bucket, chance):
-        self.is_tiny, self.shard_counts = is_tiny, TINY_SHARDS if is_tiny else SHARDS
+    def __init__(self, binary, directory, earlier, memory, disk_bytes, sizes, has_false_clock, balances, shard_counts, memory_mib, bucket, chance):
+        self.shard_counts, self.memory_mib = shard_counts, memory_mib
         # Three nodes in a row have different numbers of shards, if there are so many.
         unused = sorted(set(self.shard_counts) - {node.shards for node in earlier[-2:]})
         super().__init__(binary, directory, earlier, shards=chance.choice(unused or self.shard_counts))
@@ -70,7 +72,7 @@ class Node(nodes.Node):
         return f"{self.ip}:{self.port}"
 
     def command(self):
-        memory_mib = TINY_MEMORY_MIB if self.is_tiny else self.shards * self.memory_mib_per_shard
+        memory_mib = self.memory_mib or self.shards * self.memory_mib_per_shard
         self.settings = {**SETTINGS, "memory.bytes.max": f"{memory_mib}MiB",
                          "journal.bytes.max": f"{self.shards * self.journal_mib_per_shard}MiB",
                          "balance.enable": str(self.balances).lower(), **(self.bucket.settings if self.bucket else {})}

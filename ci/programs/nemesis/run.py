@@ -77,6 +77,9 @@ class Run:
         self.topic_settings = {"ouzel.durability": "replicated"}
         self.checks = self.checks | {"early": "batches are acknowledged early before each fault"}
 
+    def expect_busy_shards(self):
+        self.checks = self.checks | {"shards": "every shard of every node stores partitions when the faults begin"}
+
     def upgrade_to(self, binary):
         """Plans a rolling upgrade. Nodes that join already have the new binary."""
         self.cluster.binary, self.old_level = binary, self.cluster.nodes[0].api("cluster")["feature_level"]
@@ -88,6 +91,8 @@ class Run:
         """
         play_round = self.moving_round if has_moves else self.round
         with self.loaded(), self.judging_anyway():
+            if "shards" in self.checks and (idle := until([], self.idle_shards, CLIENTS_WITHIN_S, LOOK_S)):
+                self.history.note("shards", f"these shards store no partition: {', '.join(idle)}")
             for number, kind in enumerate(self.rounds(plan(kinds, random.Random(self.seed)))):
                 if time.monotonic() > self.began + seconds and number >= rounds_min and not self.old_level:
                     break
@@ -225,6 +230,11 @@ class Run:
             else:
                 time.sleep(fault.hold_s)
         return self.recover([fault])
+
+    def idle_shards(self):
+        pages = {node: node.get("/metrics")[1] for node in self.cluster.nodes}
+        return [f"{shard} of node {node.id}" for node, page in pages.items() for shard in range(node.shards)
+                if not re.search(rf'^ouzel_partitions{{shard="{shard}"}} [1-9]', page, re.MULTILINE)]
 
     def has_acknowledged_early(self):
         return any(re.search(r"^ouzel_early_acks_total\S* [1-9]", node.get("/metrics")[1], re.MULTILINE)
