@@ -40,8 +40,9 @@ restore data. The seed selects them, and every replica is checked after each one
   remove-kept, copy-over    a node starts on its backup, and kept-* is removed; the backup is copied over its directory
   restore-all, recover      all nodes are restored from copies; two nodes are lost, and `cluster recover` runs on the rest
 
-With --serial, one fault follows the other, so progress is judged during each. The next four options imply it.
+With --serial, one fault follows the other, so progress is judged during each. The next five options imply it.
 With --moves, each fault meets a change: a node joins, is drained, removed or in maintenance, or a topic is reassigned.
+With --traffic, the partitions of one node also get far more reads than the others, so the cluster moves them by itself.
 With --early-acks, the topics have ouzel.durability=replicated, and stop-all (SIGTERM of all nodes) replaces kill-all.
 With --upgrade, one node gets ouzel-next before each fault, and at last the cluster is raised to its test-only level.
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
@@ -81,7 +82,7 @@ WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures early_acks rounds_min shards")
+                                    "has_procedures procedures early_acks rounds_min shards traffic")
 
 
 def arguments():
@@ -103,6 +104,7 @@ def arguments():
     parser.add_argument("--soak", action="store_true", help="search for leaks; implies --secure --nodes 5 --minutes 60 --keep --report target/soak.html")
     parser.add_argument("--no-bucket", action="store_false", dest="has_bucket", help="run without tiers and backups")
     parser.add_argument("--moves", action="store_true", help="begin a move of partitions or leaders before each fault")
+    parser.add_argument("--traffic", action="store_true", help="make the cluster balance hot partitions; implies --moves")
     parser.add_argument("--early-acks", action="store_true", help="acknowledge batches once all replicas have them in memory")
     parser.add_argument("--upgrade", action="store_true", help="upgrade the nodes to ouzel-next between faults")
     parser.add_argument("--upgrade-from", type=os.path.abspath, metavar="BINARY", help="start the nodes with this earlier build; implies --upgrade")
@@ -115,6 +117,7 @@ def arguments():
     if parser.parse_args().soak:
         parser.set_defaults(secure=True, keep=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
+    asked.moves |= asked.traffic
     asked.upgrade |= bool(asked.upgrade_from)
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
@@ -126,6 +129,8 @@ def arguments():
     possible.remove("kill-all" if asked.early_acks else "stop-all")
     if asked.early_acks and (asked.scenario != "serial" or "kill-all" in (asked.faults or [])):
         parser.error("--early-acks needs the scenario serial, and has no kill-all")
+    if asked.traffic and asked.scenario != "serial":
+        parser.error("--traffic needs the scenario serial")
     asked.rounds_min = len(asked.faults or []) if asked.scenario == "serial" else 0
     # Without a majority, a serial run has no progress to judge.
     asked.faults = asked.faults or [kind for kind in possible if kind != "pause-most" or asked.scenario == "overlaps"]
@@ -180,7 +185,7 @@ def main():
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
                 next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards)
+                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards, asked.traffic)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

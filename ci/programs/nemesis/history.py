@@ -31,7 +31,7 @@ CHECKS = {
     "healing": "the cluster is whole after each fault, and its moves end, without help",
 }
 # The checks that a host without spare CPU can fail by itself. All others judge safety.
-TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "queues", "saturated", "elections", "lag")
+TIMED_CHECKS = ("failed", "status", "progress", "healing", "coverage", "catching up", "queues", "saturated", "elections", "lag", "traffic")
 
 Violation = collections.namedtuple("Violation", "check text at", defaults=[None])
 # A request to a node, with the number that it has read or written. `ended` is infinite if the outcome is unknown.

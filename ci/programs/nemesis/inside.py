@@ -8,7 +8,7 @@ import signal
 import sys
 
 from harness import install, logins
-from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, runbooks, silent_leader, slow_links
+from programs.nemesis import JOB, OUTCOME, WITH_FAULTS, bucket, machines, planted, run, runbooks, silent_leader, slow_links, traffic
 from programs.nemesis.backups import checker, drill
 from programs.nemesis.mistakes import kinds
 from programs.nemesis.mistakes import run as mistakes
@@ -76,6 +76,8 @@ def play(job, cluster, directory):
         one.acknowledge_early()
     if job.shards:
         one.expect_busy_shards()
+    if job.traffic:
+        one.traffic, one.checks = traffic.Traffic(cluster, one.history), one.checks | traffic.CHECKS
     if job.has_bucket:
         one.drill, one.checks = drill.Drill(one), one.checks | checker.CHECKS
     if job.has_procedures:

@@ -40,9 +40,9 @@ class Run:
     # Whether the clients keep their own timeouts and back-offs.
     has_defaults = False
     checks = CHECKS
-    # The `Drill` of a run with a bucket, the `Queues` of a run whose nodes all know share groups, and the `Operator`
-    # of a run that ends with procedures from the guides.
-    drill = queues = runbooks = None
+    # The `Drill` of a run with a bucket, the `Queues` of a run whose nodes all know share groups, the `Operator`
+    # of a run that ends with procedures from the guides, and the `Traffic` of a run with hot partitions.
+    drill = queues = runbooks = traffic = None
     # One of so many faults meets a burst of records. The pause between two backups.
     burst_every, backup_turn_s = 1, 4
 
@@ -134,7 +134,7 @@ class Run:
             for stream in self.streams:
                 stream.wait_for("read", 0)
             with self.more_load(), self.records, self.probes, contextlib.ExitStack() as parts:
-                for part in filter(None, (self.queues, self.drill, self.runbooks)):
+                for part in filter(None, (self.queues, self.drill, self.runbooks, self.traffic)):
                     parts.enter_context(part.under_load())
                 self.began = time.monotonic()
                 yield
@@ -177,6 +177,8 @@ class Run:
         self.rest(chance)
         if not (self.heal() and self.upgrade(chance)):
             return False
+        if self.traffic:
+            self.traffic.concentrate()
         with moves.draw(self.cluster, self.node_counts, self.reassigned, chance)(self.cluster, chance) as (text, lack):
             print(f"{time.monotonic() - self.began:4.0f} s  {text}")
             self.probes.watch_new_nodes()
