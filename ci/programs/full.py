@@ -1,4 +1,4 @@
-"""Runs the checks that ci/test leaves out: the README's real commands, ci/lint, the packages, the console, all
+"""Runs the checks that ci/test leaves out: the README's real commands, ci/lint, the packages, the console, the remaining
 mutations, and the suites against the release binary, also on glommio. Run it after ci/test, whose build it reuses, and
 before a large change is merged. `--resume` continues a run that was interrupted or has failed.
 
@@ -53,11 +53,9 @@ BUILDS = [
     BUILD_DEV,
     BUILD_CLIENTS,
 ]
+# The mutations that neither ci/test nor the tests of the crates cover.
 MUTATIONS = [
-    simulator("sim-mutations-replicas", 60, "replicas --mutations --seeds 10000"),
     simulator("sim-mutations-cluster", 200, "cluster --mutations"),
-    # The tests of these state machines plant their own faults.
-    nextest("sim-mutations-transactions", 90, "--test transaction_rules --test store transactions:: schedules::"),
     on_dev("mutations-storage", 150, f"ci/pytest ci/tests/power_cut --mutations -n 2 {UNTIMED}", Load.COMPUTES),
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
@@ -65,6 +63,7 @@ COMPUTING = [
     nextest("crates-slow", 300, "--profile untimed --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
     on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
     # ci/test has the first seeds of the simulators that begin at a later one here.
+    simulator("sim-replicas", 50, "replicas --seed 2001 --seeds 8000"),
     simulator("sim-cluster", 380, "cluster --first 41 --seeds 960"),
     simulator("sim-moves", 100, "cluster --moves --seeds 100"),
     simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),

@@ -40,6 +40,16 @@ ONCE = [
 # This build replaces the programs of the dev profile, so it is the last step.
 GLOMMIO = nextest("glommio", 600, "--features ouzel/glommio-default")
 
+MUTATIONS = [
+    BUILD_DEV,
+    BUILD_CLIENTS,
+    simulator("sim-mutations-replicas", 60, "replicas --mutations --seeds 2000"),
+    # The tests of these state machines plant their own faults.
+    nextest("sim-mutations-transactions", 90, "--test transaction_rules --test store transactions:: schedules::"),
+    *full.MUTATIONS,
+    full.REAL_MUTATIONS,
+]
+
 
 def turn(number, data_dir):
     """Returns the steps of one turn, with a new seed."""
@@ -75,4 +85,4 @@ def main():
     parser.add_argument("--data-dir", type=os.path.abspath, help="as in ci/pytest")
     parser.add_argument("--mutations", action="store_true", help="only break each rule in turn; passes if the simulators catch every fault")
     asked = parser.parse_args()
-    return tier.main(asked, [BUILD_DEV, BUILD_CLIENTS, *full.MUTATIONS, full.REAL_MUTATIONS] if asked.mutations else steps(asked.minutes, asked.data_dir))
+    return tier.main(asked, MUTATIONS if asked.mutations else steps(asked.minutes, asked.data_dir))

@@ -19,12 +19,6 @@ class Simulator:
         """Returns the names of the mutations, which the simulator lists when it refuses an unknown one."""
         return self.run(1, "--mutation", "unknown").stderr.strip().partition("valid names are ")[2].split(", ")
 
-    def search_in_cluster(self, mutation):
-        """Plays a cluster with a mutation and without it. Returns the exit code and the output."""
-        done = subprocess.run([self.program, "cluster", "--mutations", "--only", mutation], stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, text=True, timeout=RUN_S_MAX)
-        return done.returncode, done.stdout
-
     def run(self, rounds, *flags):
         done = subprocess.run([self.program, "power-cut", "--rounds", str(rounds), "--seed", str(self.seed), *flags],
                               capture_output=True, text=True, timeout=RUN_S_MAX + rounds * ROUND_S_MAX)

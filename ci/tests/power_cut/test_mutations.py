@@ -11,8 +11,6 @@ pytestmark = only_if(lambda options: options.mutations)
 REAL_MUTATIONS = ["no_fdatasync", "ack_at_write", "ack_out_of_order"]
 MUTATIONS = [*REAL_MUTATIONS, "no_chain_check", "recycle_before_checkpoint", "late_log_start", "carry_without_capacity",
              "direct_write_without_sync", "direct_write_without_name", "epoch_not_raised", "witness_ignored", "witness_ahead"]
-# The rules for the last copy that need several nodes: its deletion, an old copy of a node, and the state after a copy.
-CLUSTER_MUTATIONS = ["rescue_is_proof", "history_not_checked", "awaited_state_not_saved"]
 # The first round that fails ends a search. A real round notices an early acknowledgement only if the power cut falls
 # between it and the sync. That happens in about one of eight rounds.
 SIMULATED_ROUNDS, REAL_ROUNDS = 500, 100
@@ -32,15 +30,6 @@ def test_simulated_power_cuts_catch_a_mutation(simulator, rounds, mutation):
 
     assert report["result"] == "fail"
     assert status != 0
-
-
-@pytest.mark.timeout(0)
-@pytest.mark.parametrize("mutation", CLUSTER_MUTATIONS)
-def test_a_simulated_cluster_catches_a_mutation(simulator, mutation):
-    status, output = simulator.search_in_cluster(mutation)
-
-    assert f"{mutation}: caught by" in output
-    assert status == 0
 
 
 @pytest.mark.timed
