@@ -82,7 +82,7 @@ WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
 
 Job = collections.namedtuple("Job", "binary scenario seed nodes minutes faults moves next_binary secure transactor stream aged has_bucket soak keep "
-                                    "has_procedures procedures early_acks rounds_min shards traffic")
+                                    "has_procedures procedures early_acks rounds_min shards traffic memory_mib")
 
 
 def arguments():
@@ -92,6 +92,8 @@ def arguments():
     parser.add_argument("--nodes", type=int, action="append", choices=[3, 4, 5],
                         help="nodes at the start; if several are given, each seed runs with each (default: by the seed if faults overlap, else 3)")
     parser.add_argument("--shards", type=int, help="shards of each node, which may exceed the cores (default: 1 to 4, by the seed)")
+    parser.add_argument("--memory-mib", type=int, metavar="MIB",
+                        help=f"memory.bytes.max of each node (default: 32 to 128 for each shard; with --soak {machines.DEFAULT_MEMORY_MIB})")
     parser.add_argument("--minutes", type=float, default=5, help="time in which a run begins new faults (default: 5)")
     parser.add_argument("--jobs", type=int, default=1, help="runs at a time; one for each two cores, or with --serial two for each core (default: 1)")
     parser.add_argument("--faults", type=lambda text: text.split(","), metavar="LIST",
@@ -115,7 +117,8 @@ def arguments():
     parser.add_argument("--planted", action="store_const", dest="scenario", const="planted", help="the same as --scenario planted")
     parser.add_argument("--report", type=os.path.abspath, metavar="FILE", help="write a page with a timeline of each run")
     if parser.parse_args().soak:
-        parser.set_defaults(secure=True, keep=True, minutes=60, report=os.path.join(command.TARGET, "soak.html"))
+        parser.set_defaults(secure=True, keep=True, minutes=60, memory_mib=machines.DEFAULT_MEMORY_MIB,
+                            report=os.path.join(command.TARGET, "soak.html"))
     asked = parser.parse_args()
     asked.moves |= asked.traffic
     asked.upgrade |= bool(asked.upgrade_from)
@@ -141,6 +144,8 @@ def arguments():
         asked.nodes, asked.faults = [5], [kind for kind in asked.faults if kind != "kill-all"]
     if asked.scenario != "overlaps" and (asked.aged or MISTAKES.keys() & asked.faults or 4 in (asked.nodes or [])):
         parser.error("--aged, mistakes and --nodes 4 need the scenario overlaps")
+    if asked.aged:
+        asked.memory_mib = machines.TINY_MEMORY_MIB
     if asked.shards and (asked.aged or asked.soak or asked.scenario not in WITH_FAULTS):
         parser.error("--shards needs a scenario with faults, and does not work with --aged or --soak")
     if unknown := set(asked.faults) - {*faults.FAULTS, *MISTAKES}:
@@ -185,7 +190,7 @@ def main():
     stream = has_overlaps and command.built("ouzel-bench", "stream", asked.profile, "example")
     jobs = [Job(binary, asked.scenario, seed, nodes, asked.minutes, asked.faults, asked.moves,
                 next_binary, asked.secure, transactor, stream, asked.aged, asked.has_bucket, asked.soak, asked.keep,
-                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards, asked.traffic)
+                asked.has_procedures, asked.procedures, asked.early_acks, asked.rounds_min, asked.shards, asked.traffic, asked.memory_mib)
             for seed in range(asked.seed, asked.seed + asked.seeds) for nodes in asked.nodes or [3 + seed % 3 if has_overlaps else 3]]
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with results.directory("nemesis", asked.keep) as directory:

@@ -34,15 +34,14 @@ def main():
     memory = machines.isolate(directory)
     # The bucket of a soak takes the records of an hour, so it is on a real disk. The nodes' disks must not grow.
     objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS) if job.soak else bucket.Bucket(memory)
-    is_tiny = job.aged or job.soak
     cluster = machines.Cluster(job.binary, directory, job.nodes,
                                memory=memory, bucket=job.has_bucket and objects, chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
                                sizes=machines.SMALL_SIZES if job.scenario in (*WITH_FAULTS, "planted") else machines.DEFAULT_SIZES,
                                has_false_clock=job.scenario in WITH_FAULTS and "clock" in job.faults,
                                # Without moves, the checks rely on the first replicas of each partition.
-                               balances=job.moves, memory_mib=machines.TINY_MEMORY_MIB if is_tiny else None,
-                               shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if is_tiny else machines.SHARDS)
+                               balances=job.moves, memory_mib=job.memory_mib,
+                               shard_counts=[job.shards] if job.shards else machines.TINY_SHARDS if job.aged or job.soak else machines.SHARDS)
     shards = [node.shards for node in cluster.nodes]
     try:
         with cluster, cluster.keeping_data(job.keep):

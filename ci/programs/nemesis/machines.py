@@ -15,6 +15,8 @@ SHARDS = (1, 2, 3, 4)
 SMALL_SIZES, DEFAULT_SIZES = [(32, 8), (64, 12), (128, 8)], [(256, 64)]
 # The tables and caches of a tiny node fill quickly.
 TINY_SHARDS, TINY_MEMORY_MIB = (1, 2), 32
+# The default of memory.bytes.max with so few shards.
+DEFAULT_MEMORY_MIB = 512
 SETTINGS = {"log.retention.check.interval.ms": 1000, "auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
 FAKETIME = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 # The last parts of the addresses of clones.
