@@ -135,7 +135,7 @@ STALLING = [
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
     nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
-    nemesis("moves", 220, "--seed 1 --minutes 3 --moves --upgrade --no-bucket"),
+    nemesis("moves", 220, "--seed 1 --minutes 3 --traffic --upgrade --no-bucket"),
     nemesis("early-acks", 220, "--seed 1 --minutes 3 --early-acks --moves --no-bucket"),
     on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),
     on_release("cluster-traffic", 80, "ci/pytest ci/tests/elastic/test_traffic.py"),
