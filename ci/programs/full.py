@@ -133,8 +133,8 @@ STALLING = [
     nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3 --no-bucket"),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
-    nemesis("secure", 100, "--seed 2 --minutes 1 --serial --secure"),
-    nemesis("faults-5", 210, "--seed 1 --minutes 3 --serial --nodes 5"),
+    nemesis("secure", 280, "--seed 1 --minutes 0 --serial --nodes 5 --secure "
+                           "--faults pause,hiccups,restart,kill-all,link,one-way,cut,slow,full,frozen,wipe,journal,clock,bucket,chunks"),
     nemesis("moves", 220, "--seed 1 --minutes 3 --traffic --upgrade --no-bucket"),
     nemesis("early-acks", 220, "--seed 1 --minutes 3 --early-acks --moves --no-bucket"),
     on_release("cluster-growth", 150, "ci/pytest ci/tests/elastic/test_growth.py -s", Load.STALLS),
