@@ -130,7 +130,7 @@ STALLING = [
     on_release("helm", 1300, "ci/pytest ci/tests/helm", Load.STALLS),
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
-    nemesis("faults-3", 210, "--seed 1 --minutes 3 --serial --nodes 3 --no-bucket"),
+    nemesis("shards", 150, "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata"),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis("secure", 280, "--seed 1 --minutes 0 --serial --nodes 5 --secure "
