@@ -18,7 +18,8 @@ def pytest_addoption(parser):
     add("--rounds", type=int, help="the number of faults in a test that repeats them")
     add("--secure", action="store_true", help="brokers have a token, and clients use TLS and log in")
     add("--mutations", action="store_true", help="break each rule of durability in turn, and expect a checker to report it")
-    add("--record", action="store_true", help="ci/tests/clients: write the outcomes of the features as the expected ones")
+    add("--record", action="store_true", help="ci/tests/clients: write the outcomes of the features as the expected ones; "
+        "ci/tests/formats: write the fixtures of this version")
     add("--node-faults", type=lambda text: text.split(","), default="kill,stop,term", metavar="LIST",
         help="the faults of ci/tests/cluster, which take turns: kill, stop, term, power-cut, blackout (default: the first three)")
     add("--bars", action="store_true", help="judge the gaps of a fail-over as well, on a quiet machine")
