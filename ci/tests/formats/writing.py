@@ -42,6 +42,7 @@ def write(installation):
     write_metadata(installation, client)
     write_round(installation, client, "first")
     compact(installation, client)
+    roll(installation, client)
     tier(client)
     client.delete_records("trimmed", 1)
 
@@ -111,6 +112,19 @@ def compact(installation, client):
     """Waits until every node has rewritten a segment, which adds a generation to its name."""
     client.append(contents.COMPACTED_TOPIC, ("overwritten", "again"))
     assert eventually(True, lambda: all(any(Path(node.data).glob("partitions/*/*-*.segment")) for node in installation.nodes))
+
+
+def roll(installation, client):
+    """Moves the batches so far into segments. Even a clean stop would leave so few bytes in the journal."""
+    for topic in PARTITION_COUNTS:
+        client.configure(topic, "segment.ms", 100)
+
+    def is_written(node):
+        stored = b"".join(path.read_bytes() for path in Path(node.data).glob("partitions/*/0000000000000000.segment"))
+        return stored.count(b"aborted first-1") == 2
+    assert eventually(True, lambda: all(map(is_written, installation.nodes)))
+    for topic in PARTITION_COUNTS:
+        client.configure(topic, "segment.ms", "7d")
 
 
 def tier(client):
