@@ -106,7 +106,7 @@ pub(crate) fn warn_of_risky_file_system(data_dir: &Path) {
     let warning = if mount.is_in_memory() {
         "the data directory is in memory, so a reboot will lose all data; choose a --data-dir on a disk".to_owned()
     } else if mount.kind == "btrfs" {
-        format!("the data directory is on btrfs: {}; choose a --data-dir on ext4 or XFS", btrfs::RISK)
+        format!("the data directory is on btrfs: {}; choose a --data-dir on ext4 or XFS", mount::BTRFS_RISK)
     } else {
         return;
     };

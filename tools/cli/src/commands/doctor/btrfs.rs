@@ -13,9 +13,6 @@ use crate::shell::shell_word;
 /// The profiles in which btrfs repairs data from a mirror or from parity. That needs the checksums which NOCOW removes.
 const REDUNDANT_PROFILES: &[&str] = &["dup", "raid1", "raid1c3", "raid1c4", "raid10", "raid5", "raid6"];
 const COST: &str = "writes are slower, and a full disk can block them until you restart the broker";
-/// The reason why both `doctor` and `serve` warn of btrfs, with or without copy-on-write.
-pub(super) const RISK: &str =
-    "in our tests, it lost synced writes when its disk failed, and could not be mounted after some power cuts";
 
 /// A data directory on btrfs.
 #[derive(Debug)]

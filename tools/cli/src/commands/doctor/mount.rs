@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use super::btrfs;
 use super::finding::Finding;
 use crate::shell::shell_word;
 
@@ -10,6 +9,9 @@ use crate::shell::shell_word;
 const IN_MEMORY: &[&str] = &["tmpfs", "ramfs", "hugetlbfs"];
 /// The recommended file systems.
 const KNOWN: &[&str] = &["ext4", "xfs"];
+/// The reason why both `doctor` and `serve` warn of btrfs, with or without copy-on-write.
+pub(super) const BTRFS_RISK: &str =
+    "in our tests, it lost synced writes when its disk failed, and could not be mounted after some power cuts";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Mount {
@@ -116,7 +118,7 @@ pub(super) fn look(mount: &Mount, data_dir: &Path) -> Finding {
     if !KNOWN.contains(&kind.as_str()) {
         let data_dir = data_dir.display().to_string();
         let dir = shell_word(&data_dir);
-        let drawback = if kind == "btrfs" { btrfs::RISK } else { "the broker is tested on ext4 and XFS" };
+        let drawback = if kind == "btrfs" { BTRFS_RISK } else { "the broker is tested on ext4 and XFS" };
         return Finding::warning(
             check,
             format!("{seen}: {drawback}"),
