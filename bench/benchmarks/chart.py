@@ -1,8 +1,9 @@
 """Runs the standard suite of `ouzel bench` against ouzel and Apache Kafka, with and without fsync, and writes a bar chart.
 It also prints the results as a Markdown table. Each broker is warmed up first, and they take turns in every round.
 
-Uses cores 0 (brokers) and 1 (generator), takes five to ten minutes, and installs Kafka with Maven. Exits with 1 if a result
-is invalid, in which case the chart says so too. Other flags go to `ouzel bench`, like --seconds 5 or --report FILE.
+Uses cores 0 (brokers) and 1 (generator), takes ten to twenty minutes, and installs Kafka with Maven. A workload with an
+invalid result, for example because the host was busy, runs again for all brokers, and its first valid run counts. If it
+stays invalid, the chart says so and the exit code is 1. Other flags go to `ouzel bench`, like --seconds 5.
 
 Examples:
   bench/chart --svg docs/benchmark.svg
@@ -11,6 +12,7 @@ Examples:
 import contextlib
 import json
 import os
+import sys
 from html import escape
 
 from benchmarks import measuring, queues
@@ -41,6 +43,7 @@ text { font: 13px -apple-system, "Segoe UI", Helvetica, Arial, sans-serif; fill:
 def main():
     parser = measuring.parser("bench/chart", __doc__)
     parser.add_argument("--svg", type=os.path.abspath, required=True, metavar="FILE", help="where to write the chart")
+    parser.add_argument("--attempts", type=int, default=5, metavar="N", help="the most runs of a workload (default: 5; with --quick, 1)")
     asked, flags = parser.parse_known_args()
     if not os.access(os.path.dirname(asked.svg), os.W_OK):
         parser.error(f"cannot write {asked.svg}")
@@ -67,11 +70,33 @@ def measure(asked, flags):
         if not asked.quick and not any(flag.startswith("--warmup-max") for flag in flags):
             flags = [*flags, "--warmup-max", 180]
 
-        # Without fsync, Kafka handles more requests and so compiles its code sooner. It therefore warms up first.
-        report = machine.suite({**servers, "kafka-fsync": servers["kafka"]}, "--config", "kafka-fsync:flush.messages=1",
-                               "--rounds", asked.rounds, *flags)
+        def run(*workloads):
+            # Without fsync, Kafka handles more requests and so compiles its code sooner. It therefore warms up first.
+            return machine.suite({**servers, "kafka-fsync": servers["kafka"]}, *workloads, "--config", "kafka-fsync:flush.messages=1",
+                                 "--rounds", asked.rounds, *flags)
+
+        report = run()
+        if not asked.quick:
+            repeat_invalid(report, run, asked.attempts)
         report["hardware"]["file_system"] = measuring.run(["df", "--output=fstype", asked.dir]).split()[-1]
         return report
+
+
+def repeat_invalid(report, run, attempts):
+    """Replaces each invalid workload of a report with a new run of it. The brokers keep running, so the JVM stays warm."""
+    workloads = report["workloads"]
+    for attempt in range(2, attempts + 1):
+        for index, workload in enumerate(workloads):
+            if found := flaws(workload):
+                print(f"attempt {attempt} of {attempts}, because {found[0]}", file=sys.stderr)
+                [workloads[index]] = run(workload["workload"])["workloads"]
+    report["valid"] = not any(map(flaws, workloads))
+
+
+def flaws(workload):
+    """Returns the reasons why the results of a workload are invalid."""
+    return [f"{workload['workload']} on {summary['target']} is invalid: {flaw['message']}"
+            for summary in workload["summaries"] for flaw in summary["invalid"]]
 
 
 def results(workload):
@@ -98,10 +123,9 @@ def markdown(report):
     rows = [["Workload", *LABELS.values(), *(f"Speedup over {LABELS[name]}" for name in others)]]
     reasons = []
     for workload in report["workloads"]:
-        cells = []
-        for name, summary, text in results(workload):
-            cells.append(f"{text} ({number(workload, summary['figure']['min'])} to {number(workload, summary['figure']['max'])})")
-            reasons += [f"- {workload['workload']} on {name} is invalid: {flaw['message']}" for flaw in summary["invalid"]]
+        cells = [f"{text} ({number(workload, summary['figure']['min'])} to {number(workload, summary['figure']['max'])})"
+                 for _, summary, text in results(workload)]
+        reasons += [f"- {flaw}" for flaw in flaws(workload)]
         speedups = {ratio["against"]: f"{ratio['speedup']:.2f}" if ratio["valid"] else "invalid" for ratio in workload["ratios"]}
         rows.append([f"{TITLES[workload['workload']]}, {UNITS[workload['metric']]}", *cells, *(speedups[name] for name in others)])
     return "\n".join([table(rows), "", *caption(report), *([""] if reasons else []), *reasons])
