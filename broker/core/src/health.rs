@@ -73,11 +73,7 @@ fn verdict(survey: Survey<'_>, health: &Health) -> String {
         (1, 1) => "the only node is up".to_owned(),
         (up, all) => format!("{up} of {all} nodes are up"),
     };
-    let Some(first) = health.problems.first() else {
-        // Two nodes do not replicate, so "in sync" alone would promise too much.
-        let caveat = if up == 2 { ", but each partition has only one replica until a third node joins" } else { "" };
-        return format!("{nodes}, and all replicas are in sync{caveat}");
-    };
+    let Some(first) = health.problems.first() else { return format!("{nodes}, and all replicas are in sync") };
     let counts = topics::STATES.iter().map(|state| (health.total(state.count), state.word));
     let counts: Vec<_> =
         counts.filter(|(count, _)| *count > 0).map(|(count, word)| format!("{count} {word}")).collect();

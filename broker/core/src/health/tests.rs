@@ -248,7 +248,6 @@ fn a_rack_with_most_replicas_and_a_cluster_of_two_nodes_get_a_warning() {
         let health = Cluster::in_racks(&names).asked_at(NodeId(0));
         let is_shown = |words: &&str| health.warnings.iter().any(|warning| warning.what.contains(words));
         assert_eq!(Vec::from_iter([CROWDED, PAIR].into_iter().filter(is_shown)), expected, "{racks}");
-        assert_eq!(health.verdict.contains("only one replica"), racks.len() == 2, "{}", health.verdict);
         assert!(health.is_healthy());
     }
 }
