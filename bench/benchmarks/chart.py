@@ -45,6 +45,8 @@ def main():
     parser.add_argument("--svg", type=os.path.abspath, required=True, metavar="FILE", help="where to write the chart")
     parser.add_argument("--attempts", type=int, default=5, metavar="N", help="the most runs of a workload (default: 5; with --quick, 1)")
     asked, flags = parser.parse_known_args()
+    if any(flag.partition("=")[0] == "--report" for flag in flags):
+        parser.error("--report would only cover the last workload that was repeated; use --json to keep every sample")
     if not os.access(os.path.dirname(asked.svg), os.W_OK):
         parser.error(f"cannot write {asked.svg}")
 
