@@ -1,11 +1,15 @@
 """Makes one of the builds that the tests need. Other people's crates come from the cache if it has them.
 
-dev      all programs, examples and tests, as plain cargo builds them
+dev      all programs, examples and tests, without optimizing the test programs
 release  the binary that people install, and ouzel-next, to which the tests upgrade it
 clients  Kafka's clients and tools, pytest and cargo-nextest
 """
+import os
+
 from harness import command, dependencies, install
 from harness.hosts import transactors
+
+RUSTC_WRAPPER = os.path.join(command.ROOT, "ci", "programs", "rustc-wrapper")
 
 
 def main():
@@ -22,7 +26,8 @@ def main():
 def dev():
     # A package that is built alone has other features, and would compile its dependencies again.
     with dependencies.cached("debug"):
-        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests", "--keep-going")
+        command.build("the workspace", "dev", "--workspace", "--bins", "--examples", "--tests", "--keep-going",
+                      RUSTC_WRAPPER=os.environ.get("RUSTC_WRAPPER", RUSTC_WRAPPER))
 
 
 def release():

@@ -6,8 +6,7 @@ from harness.results import Steps
 
 # This run compiles each crate once, so it pays for nothing that only makes a second build faster
 # (docs/design/testing.md). Nobody debugs its programs either, and a panic names its file and line without line tables.
-BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1", "CARGO_PROFILE_DEV_DEBUG": "false",
-              "RUSTC_WRAPPER": os.path.join(command.ROOT, "ci", "programs", "rustc-once")}
+BUILD_ONCE = {"CARGO_INCREMENTAL": "0", "CARGO_PROFILE_DEV_CODEGEN_UNITS": "1", "CARGO_PROFILE_DEV_DEBUG": "false"}
 
 
 def main():
