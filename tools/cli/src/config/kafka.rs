@@ -1,5 +1,5 @@
 //! Translates Kafka's settings, from the variables of its images and from a `server.properties`, into ouzel's. Each one
-//! is obeyed, gets a remark, or stops the start. Only obeyed values are ever printed, because others may be secrets.
+//! is applied, gets a remark, or stops the start. Only applied values are ever printed, because others may be secrets.
 //! Runs on the CLI's main thread before a broker starts.
 
 mod concessions;
@@ -33,8 +33,8 @@ use self::listeners::Listeners;
 pub(crate) use self::mounts::is_in_container;
 pub(super) use self::properties::is_properties;
 pub(crate) use self::properties::read_properties;
+use self::remarks::Outcome;
 pub(crate) use self::remarks::Remarks;
-use self::remarks::Verdict;
 pub(crate) use self::sources::is_variable_of_kafka;
 use self::translation::OF_NODES;
 pub(super) use self::translation::Translation;
@@ -66,6 +66,7 @@ impl<'a> Translation<'a> {
         let node = translation.node_id();
         translation.data_dir();
         translation.times();
+        translation.schema_registry();
         let default_factor = translation.given.get("default.replication.factor").cloned();
         translation.single_keys();
         let listeners = Listeners::read(&mut translation);
@@ -83,14 +84,14 @@ impl<'a> Translation<'a> {
         let old = self.take("broker.id");
         // With ZooKeeper, -1 asks for a generated id.
         if let Some(old) = old.as_ref().filter(|old| old.text == "-1") {
-            self.remarks.add(Verdict::NotNeeded, old, "a single node uses id 0");
+            self.remarks.add(Outcome::NotNeeded, old, "a single node uses id 0");
         }
         let ids: Vec<KafkaSetting> =
             self.take("node.id").into_iter().chain(old.filter(|old| old.text != "-1")).collect();
         match &ids[..] {
             [new, old] if new.text != old.text => {
                 self.remarks.add(
-                    Verdict::Refused,
+                    Outcome::Refused,
                     old,
                     format!("{} sets a different id; remove one of the two", new.name),
                 );
@@ -106,13 +107,13 @@ impl<'a> Translation<'a> {
         let first = first_directory(&given.text);
         if self.has_data_dir_of_image() && volume::misses_volume(&given.name, Path::new(first)) {
             let reason = format!("{first} is not on a volume, so records are stored on the Kafka data volume instead");
-            self.remarks.add(Verdict::NotObeyed, &given, reason);
+            self.remarks.add(Outcome::NotApplied, &given, reason);
             return self.volume();
         }
 
         if items(&given.text).count() > 1 && !self.is_overridden("data_dir") {
             let reason = format!("ouzel uses only one data directory, so all records go to {first}");
-            self.remarks.add(Verdict::NotObeyed, &given, reason);
+            self.remarks.add(Outcome::NotApplied, &given, reason);
         }
         self.offer("data_dir", first.to_owned(), &given);
     }
@@ -150,9 +151,18 @@ impl<'a> Translation<'a> {
                 Ok(..0) if key == "log.retention.ms" => self.offer(key, "-1".to_owned(), &given),
                 Ok(number) => self.offer(key, number.saturating_mul(unit_ms).to_string(), &given),
                 Err(_) if unit_ms == 1 => self.offer(key, given.text.clone(), &given),
-                Err(_) => self.remarks.add(Verdict::Refused, &given, "the value must be a whole number"),
+                Err(_) => self.remarks.add(Outcome::Refused, &given, "the value must be a whole number"),
             }
         }
+    }
+
+    fn schema_registry(&mut self) {
+        let Some((_, given)) = self.take_first(["confluent.schema.registry.url"]) else { return };
+        if !given.text.starts_with("http://") || given.text.contains(['@', ',', '?']) {
+            let reason = "the console can only use a single http:// URL without credentials";
+            return self.remarks.add(Outcome::NotApplied, &given, reason);
+        }
+        self.offer("schema.registry.url", normalized(&given.text), &given);
     }
 
     /// Applies the settings that are one key here too. A properties file may also have ouzel's own keys.
@@ -160,11 +170,6 @@ impl<'a> Translation<'a> {
         let key_here = |key: &str, given: &KafkaSetting| {
             if let Some((_, here)) = OF_NODES.iter().find(|(of_kafka, _)| *of_kafka == key) {
                 return Some(*here);
-            }
-            // The console reads only from one registry without TLS or a password.
-            if key == "confluent.schema.registry.url" {
-                let is_plain = given.text.starts_with("http://") && !given.text.contains(['@', ',', '?']);
-                return is_plain.then_some("schema.registry.url");
             }
             let setting = Setting::find(key).filter(|_| !security::SAME_KEYS.contains(&key))?;
             (setting.scope != Scope::Node || !given.is_variable).then_some(setting.key)

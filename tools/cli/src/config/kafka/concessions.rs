@@ -13,7 +13,7 @@ use super::given::{KafkaSetting, dotted, items};
 use super::jaas::{self, Users};
 use super::listeners::{PLAINTEXT, Protocol, SASL_PLAINTEXT, SSL};
 use super::protection::{ALLOW_EVERYONE, ALLOW_PLAINTEXT, AUTHORIZER, asks_for_security, is_command_line};
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::translation::Translation;
 use crate::config::effective::Layer;
 
@@ -110,7 +110,7 @@ impl Translation<'_> {
         if self.settings.concessions.allows_without_acl
             && let Some(given) = self.take(ALLOW_EVERYONE)
         {
-            self.remarks.obeyed(&given);
+            self.remarks.applied(&given);
         }
     }
 
@@ -121,7 +121,7 @@ impl Translation<'_> {
             let enabled = items(&given.text).map(|name| name.parse().ok()).collect::<Option<Vec<_>>>();
             let Some((listener, enabled)) = listener_of(key, MECHANISMS).zip(enabled) else { return true };
             by_listener.insert(listener, enabled);
-            self.remarks.obeyed(given);
+            self.remarks.applied(given);
             false
         });
         by_listener
@@ -146,7 +146,7 @@ impl Translation<'_> {
             if keys.iter().all(|key| self.given.contains_key(*key))
                 && let [Some(names), Some(passwords)] = keys.map(|key| self.take(key))
             {
-                self.remarks.obeyed(&names);
+                self.remarks.applied(&names);
                 let users = paired(&names.text, &passwords.text);
                 found.push((passwords, users.map(|users| vec![(String::new(), users)])));
             }
@@ -160,9 +160,9 @@ impl Translation<'_> {
                     users,
                     given: given.clone(),
                 })),
-                Err(reason) => self.remarks.add(Verdict::Refused, &given, reason),
+                Err(reason) => self.remarks.add(Outcome::Refused, &given, reason),
             }
-            self.remarks.obeyed(&given);
+            self.remarks.applied(&given);
         }
         declarations
     }
@@ -182,7 +182,7 @@ impl Translation<'_> {
         let is_generated = |path: &str| JAAS_FILES.contains(&path) && matches!(Path::new(path).try_exists(), Ok(false));
         for (_, given) in files.extract_if(.., |(path, _)| is_generated(path)) {
             let reason = "its JAAS file is not mounted; Bitnami's image writes that file from KAFKA_CLIENT_USERS";
-            self.remarks.add(Verdict::NotObeyed, &given, reason);
+            self.remarks.add(Outcome::NotApplied, &given, reason);
         }
 
         if files.is_empty()
@@ -205,7 +205,7 @@ impl Translation<'_> {
         for Declaration { given, .. } in all {
             if !used.iter().any(|one| one.given.name == given.name && !one.users.is_empty()) {
                 let reason = "this does not define a user for any client listener; see `ouzel user create --help`";
-                self.remarks.add(Verdict::NotObeyed, given, reason);
+                self.remarks.add(Outcome::NotApplied, given, reason);
             }
         }
 
@@ -213,10 +213,10 @@ impl Translation<'_> {
         for Declaration { users, given, .. } in used {
             for (user, password) in users {
                 if [TOKEN_USER, ANONYMOUS_USER, WILDCARD, ""].contains(&&**user) || password.expose().is_empty() {
-                    self.remarks.add(Verdict::Refused, given, "a user has a reserved name or no password; change it");
+                    self.remarks.add(Outcome::Refused, given, "a user has a reserved name or no password; change it");
                 } else if passwords.insert(user, password).is_some_and(|other| other != password) {
                     self.remarks.add(
-                        Verdict::Refused,
+                        Outcome::Refused,
                         given,
                         "a user has two passwords; create a separate user for each",
                     );

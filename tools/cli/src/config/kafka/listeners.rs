@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ouzel_broker::is_loopback;
 
 use super::given::{KafkaSetting, items};
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::sources::BITNAMI_PREFIX;
 use super::translation::Translation;
 use crate::config::addresses;
@@ -71,7 +71,7 @@ impl Listeners {
         }
         let mut names = |key| {
             let given = translation.take(key)?;
-            translation.remarks.obeyed(&given);
+            translation.remarks.applied(&given);
             Some(items(&given.text).map(str::to_ascii_uppercase).collect::<Vec<_>>())
         };
         let controller_names = names("controller.listener.names").unwrap_or_else(|| vec!["CONTROLLER".to_owned()]);
@@ -112,7 +112,7 @@ impl Listeners {
             let clients = self.for_clients(list, translation);
             if clients.is_empty() {
                 translation.remarks.add(
-                    Verdict::Refused,
+                    Outcome::Refused,
                     &list.given,
                     "every node serves clients; add a listener for them",
                 );
@@ -123,7 +123,7 @@ impl Listeners {
                 let address = address(host, listener.port);
                 if index == 0 { address } else { format!("{}={address}", name_here(index, listener)) }
             });
-            // Advertised listeners are obeyed also if a flag has chosen the addresses to bind.
+            // Advertised listeners are applied also if a flag has chosen the addresses to bind.
             if self.bound.is_some() || !translation.is_overridden("kafka") {
                 translation.offer("kafka", bound.collect::<Vec<_>>().join(","), &list.given);
             }
@@ -137,7 +137,7 @@ impl Listeners {
             entries.extend(own);
         }
         match source {
-            Some(given) if entries.is_empty() => translation.remarks.obeyed(&given),
+            Some(given) if entries.is_empty() => translation.remarks.applied(&given),
             Some(given) => translation.offer("advertise", entries.join(","), &given),
             None => {}
         }
@@ -174,7 +174,7 @@ impl Listeners {
             match advertised {
                 Some((_, given)) if !exists => {
                     let reason = format!("{} has no listener named `{name}`", in_use.source);
-                    translation.remarks.add(Verdict::NotObeyed, given, reason);
+                    translation.remarks.add(Outcome::NotApplied, given, reason);
                 }
                 Some((listener, _)) if !listener.host.is_empty() => {
                     entries.push(format!("{name}={}", address(&listener.host, listener.port)));
@@ -194,7 +194,7 @@ impl Listeners {
                 |one: &Listener| bound.find(&one.name).is_some() || self.controller_names.contains(&one.name);
             for stray in advertised.listeners.iter().filter(|listener| !is_known(listener)) {
                 let reason = format!("{} has no listener {}; add it there", bound.given.name, stray.name);
-                translation.remarks.add(Verdict::Refused, &advertised.given, reason);
+                translation.remarks.add(Outcome::Refused, &advertised.given, reason);
             }
         }
         entries
@@ -210,7 +210,7 @@ impl Listeners {
         let mut used: BTreeMap<&str, &KafkaSetting> =
             lists.flat_map(|list| list.listeners.iter().map(|listener| (&*listener.name, &list.given))).collect();
         if let Some(map) = &map {
-            translation.remarks.obeyed(map);
+            translation.remarks.applied(map);
             if used.is_empty() {
                 used.extend(pairs.iter().filter(|(name, protocol)| name != protocol).map(|(name, _)| (*name, map)));
             }
@@ -236,7 +236,7 @@ impl Listeners {
                 let reason = format!(
                     "the listener {name} needs a protocol in listener.security.protocol.map, like {name}:PLAINTEXT"
                 );
-                translation.remarks.add(Verdict::Refused, given, reason);
+                translation.remarks.add(Outcome::Refused, given, reason);
             }
         }
         protocols
@@ -250,7 +250,7 @@ impl List {
         let is_once = |all: &[Listener], one: &Listener| all.iter().filter(|other| other.name == one.name).count() == 1;
         let Some(listeners) = listeners.filter(|all| all.iter().all(|one| is_once(all, one))) else {
             let reason = "expected a list like PLAINTEXT://:9092,EXTERNAL://localhost:9094, without duplicate names";
-            translation.remarks.add(Verdict::Refused, &given, reason);
+            translation.remarks.add(Outcome::Refused, &given, reason);
             return None;
         };
         Some(Self { given, listeners })
@@ -263,8 +263,8 @@ impl List {
             let given = translation.take(key)?;
             let port = given.text.parse::<u16>().ok();
             match port {
-                Some(_) => translation.remarks.obeyed(&given),
-                None => translation.remarks.add(Verdict::Refused, &given, "the value must be a port"),
+                Some(_) => translation.remarks.applied(&given),
+                None => translation.remarks.add(Outcome::Refused, &given, "the value must be a port"),
             }
             port
         };

@@ -4,7 +4,7 @@ use ouzel_broker::is_loopback;
 
 use super::given::{KafkaSetting, items};
 use super::listeners::{ANY, Listeners, address, host_name};
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::translation::Translation;
 use crate::config::addresses::{PEER_PORT, host_and_port};
 
@@ -33,27 +33,27 @@ impl Translation<'_> {
         let voters: Option<Vec<_>> = items(&given.text).map(|item| parse(item, key == VOTERS)).collect();
         let Some(voters) = voters.filter(|voters| !voters.is_empty()) else {
             let example = if key == VOTERS { "1@kafka-1:9093,2@kafka-2:9093" } else { "kafka-1:9093,kafka-2:9093" };
-            self.remarks.add(Verdict::Refused, &given, format!("expected a list like {example}"));
+            self.remarks.add(Outcome::Refused, &given, format!("expected a list like {example}"));
             return None;
         };
         let own = own_voter(&voters, node, listeners);
         if own.is_none() && is_controller && key == VOTERS {
             self.remarks.add(
-                Verdict::Refused,
+                Outcome::Refused,
                 &given,
                 "this node's id is not in the list of voters; fix node.id or the list",
             );
             return None;
         }
         let is_alone = own.is_some() && voters.len() == 1;
-        self.remarks.obeyed(&given);
+        self.remarks.applied(&given);
         if is_alone && self.settings.value("peer").text == "auto" {
             return None;
         }
         if own.is_none() && voters.len() == 1 {
             let reason = "a single voter runs standalone and does not listen for other nodes, so this node will wait \
                           until you set OUZEL_PEER on the voter; list all nodes as voters instead";
-            self.remarks.add(Verdict::NotObeyed, &given, reason);
+            self.remarks.add(Outcome::NotApplied, &given, reason);
         }
         let controller = listeners.controller();
         let port = own.map(|own| own.port).or(controller.map(|listener| listener.port)).unwrap_or(PEER_PORT);
@@ -81,7 +81,7 @@ impl Translation<'_> {
         {
             let reason = "writes are committed by a majority, so two replicas would not survive a restart of either \
                           node; add a third node or remove this setting, or topics that use it will be rejected";
-            self.remarks.add(Verdict::NotObeyed, given, reason);
+            self.remarks.add(Outcome::NotApplied, given, reason);
         }
     }
 
@@ -90,10 +90,10 @@ impl Translation<'_> {
         let Some(given) = self.take("process.roles") else { return false };
         let has = |role: &str| items(&given.text).any(|item| item.eq_ignore_ascii_case(role));
         if has("broker") {
-            self.remarks.add(Verdict::NotNeeded, &given, "every node is a broker, and the cluster chooses its voters");
+            self.remarks.add(Outcome::NotNeeded, &given, "every node is a broker, and the cluster chooses its voters");
         } else {
             let reason = "ouzel has no separate controllers; remove this node, and list the brokers as the voters";
-            self.remarks.add(Verdict::Refused, &given, reason);
+            self.remarks.add(Outcome::Refused, &given, reason);
         }
         has("controller")
     }

@@ -1,4 +1,4 @@
-//! Judges Kafka's settings that ask for security. Each one that protects something is obeyed or stops the start, so
+//! Judges Kafka's settings that ask for security. Each one that protects something is applied or stops the start, so
 //! that a node is never more open than its operator believes.
 
 use ouzel_broker_core::KafkaKey;
@@ -6,7 +6,7 @@ use ouzel_broker_core::KafkaKey;
 use super::given::{KafkaSetting, items};
 use super::listeners::{Listeners, PLAINTEXT, Protocol, SASL_PLAINTEXT};
 use super::protection::{ALLOW_EVERYONE, ALLOW_PLAINTEXT, AUTHORIZER, Protection, asks_for_security, is_outgoing};
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::translation::Translation;
 
 /// The settings of security that have the same key and meaning here.
@@ -72,23 +72,23 @@ impl Translation<'_> {
             match lack {
                 _ if is_outgoing(&key) => {
                     self.remarks.add(
-                        Verdict::NotObeyed,
+                        Outcome::NotApplied,
                         &given,
                         "this applies to outgoing connections that ouzel does not make",
                     );
                 }
                 _ if is_idle(&key, &given.text) => {
                     self.remarks.add(
-                        Verdict::NotObeyed,
+                        Outcome::NotApplied,
                         &given,
                         "no listener or ACL uses this, so it protects nothing",
                     );
                 }
-                Some(lack) => self.remarks.add(Verdict::Refused, &given, lack),
+                Some(lack) => self.remarks.add(Outcome::Refused, &given, lack),
                 None if SAME_KEYS.contains(&&*key) => self.offer(&key, given.text.clone(), &given),
                 None => {
-                    let (verdict, reason) = with_token(&key, &given.text);
-                    self.remarks.add(verdict, &given, reason);
+                    let (outcome, reason) = with_token(&key, &given.text);
+                    self.remarks.add(outcome, &given, reason);
                 }
             }
         }
@@ -102,63 +102,63 @@ impl Translation<'_> {
         if is_open && AUTHORIZERS.contains(&text(AUTHORIZER)) {
             let reason = "everyone has full access, because ACLs need a token or a SASL_PLAINTEXT listener";
             for given in [self.take(AUTHORIZER), self.take(ALLOW_EVERYONE)].into_iter().flatten() {
-                self.remarks.add(Verdict::NotObeyed, &given, reason);
+                self.remarks.add(Outcome::NotApplied, &given, reason);
             }
         }
         !self.given.contains_key(AUTHORIZER)
     }
 
     fn protocol(&mut self, Protocol { name, is_of_controller, given, .. }: &Protocol, lack: Option<&str>) {
-        let (verdict, reason) = match (&**name, lack) {
+        let (outcome, reason) = match (&**name, lack) {
             (PLAINTEXT, Some(_)) => return,
             (_, Some(_)) if *is_of_controller && self.is_alone() => {
-                (Verdict::NotObeyed, "a single node has no controller port to protect")
+                (Outcome::NotApplied, "a single node has no controller port to protect")
             }
-            (_, Some(lack)) => (Verdict::Refused, lack),
+            (_, Some(lack)) => (Outcome::Refused, lack),
             // The token protects the links between nodes.
             _ if *is_of_controller => return,
-            (PLAINTEXT, None) => (Verdict::NotObeyed, "with a token, every listener needs TLS and authentication"),
-            ("SSL", None) => (Verdict::NotObeyed, "every client must authenticate, with a certificate or with SASL"),
+            (PLAINTEXT, None) => (Outcome::NotApplied, "with a token, every listener needs TLS and authentication"),
+            ("SSL", None) => (Outcome::NotApplied, "every client must authenticate, with a certificate or with SASL"),
             (SASL_PLAINTEXT, None) => {
-                (Verdict::Refused, "the SASL_PLAINTEXT listener is not defined; add it to `listeners`")
+                (Outcome::Refused, "the SASL_PLAINTEXT listener is not defined; add it to `listeners`")
             }
             _ => return,
         };
-        self.remarks.add(verdict, given, reason);
+        self.remarks.add(outcome, given, reason);
     }
 }
 
-/// Returns the verdict on a setting that asks a node with a token for security.
-fn with_token(key: &str, text: &str) -> (Verdict, &'static str) {
+/// Returns the outcome for a setting that asks a node with a token for security.
+fn with_token(key: &str, text: &str) -> (Outcome, &'static str) {
     let has = |parts: &[&str]| parts.iter().any(|part| key.contains(part));
-    let refused = |reason| (Verdict::Refused, reason);
+    let refused = |reason| (Outcome::Refused, reason);
     let known = KafkaKey::broker(key);
     match known.map_or(key, |known| known.name) {
-        AUTHORIZER if AUTHORIZERS.contains(&text) => (Verdict::Obeyed, ""),
+        AUTHORIZER if AUTHORIZERS.contains(&text) => (Outcome::Applied, ""),
         "sasl.mechanism" | "security.protocol" | "client.sasl.mechanism" | "client.sasl.mechanisms" => {
-            (Verdict::NotNeeded, "this is a client setting")
+            (Outcome::NotNeeded, "this is a client setting")
         }
         // Offering TLS 1.3 as well is no weaker, but offering 1.2 would be if the list left it out.
         "ssl.enabled.protocols" if items(text).any(|version| version == "TLSv1.2") => {
-            (Verdict::NotObeyed, "ouzel offers TLS 1.2 and 1.3")
+            (Outcome::NotApplied, "ouzel offers TLS 1.2 and 1.3")
         }
-        ALLOW_PLAINTEXT => (Verdict::Obeyed, ""),
-        ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Verdict::Obeyed, ""),
+        ALLOW_PLAINTEXT => (Outcome::Applied, ""),
+        ALLOW_EVERYONE if text.eq_ignore_ascii_case("false") => (Outcome::Applied, ""),
         ALLOW_EVERYONE => refused("the value must be true or false"),
         "sasl.enabled.mechanisms" if items(text).all(|name| MECHANISMS.contains(&name)) => {
-            (Verdict::NotObeyed, "clients can use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, always over TLS")
+            (Outcome::NotApplied, "clients can use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512, always over TLS")
         }
         "sasl.enabled.mechanisms" => {
             refused("the supported mechanisms are PLAIN, SCRAM and OAUTHBEARER; remove the others")
         }
         "security.inter.broker.protocol"
         | "sasl.mechanism.inter.broker.protocol"
-        | "sasl.mechanism.controller.protocol" => (Verdict::NotNeeded, NODES_USE_TOKEN),
+        | "sasl.mechanism.controller.protocol" => (Outcome::NotNeeded, NODES_USE_TOKEN),
         // The images have variables of their own for this.
         _ if known.is_none()
             && has(&["inter.broker.", "controller.protocol", "controller.user", "controller.password"]) =>
         {
-            (Verdict::NotNeeded, NODES_USE_TOKEN)
+            (Outcome::NotNeeded, NODES_USE_TOKEN)
         }
         // Everything else is rejected, and the words in the key only choose the advice.
         _ if has(&["client.auth"]) => {

@@ -10,7 +10,7 @@ use ouzel_broker::Setting;
 use super::given::{KafkaSetting, items};
 use super::properties;
 use super::protection::{ALLOW_EVERYONE, AUTHORIZER, asks_for_security};
-use super::remarks::{Remarks, Verdict};
+use super::remarks::{Outcome, Remarks};
 use crate::config::setting::is_of_a_service;
 
 const PREFIX: &str = "KAFKA_";
@@ -37,16 +37,16 @@ pub(super) fn collect(
     let mut by_key = BTreeMap::new();
     for (key, given) in all {
         if given.is_variable && is_of_a_service(&given.name, &given.text) {
-            remarks.add(Verdict::NotNeeded, &given, "Kubernetes or Docker sets these variables for service discovery");
+            remarks.add(Outcome::NotNeeded, &given, "Kubernetes or Docker sets these variables for service discovery");
         // An empty cleanup policy keeps all records.
         } else if given.text.is_empty() && key != "log.cleanup.policy" {
-            remarks.add(Verdict::NotNeeded, &given, "the value is empty");
+            remarks.add(Outcome::NotNeeded, &given, "the value is empty");
         } else if let Some(weaker) = by_key.insert(key.clone(), given.clone()) {
             // Bitnami's image ignores the variables beside a mounted file, so the file's protection was in force.
             let was_in_force = given.is_variable && weaker.source.contains("/bitnami/") && weaker.text != given.text;
             if was_in_force && asks_for_security(&key, &weaker.text) {
                 let reason = format!("{} would override this security setting; remove one of the two", given.name);
-                remarks.add(Verdict::Refused, &weaker, reason);
+                remarks.add(Outcome::Refused, &weaker, reason);
             } else {
                 remarks.overridden(&weaker, &given.source);
             }
@@ -74,7 +74,7 @@ fn guard_file_of_bitnami(all: &[(String, KafkaSetting)], remarks: &mut Remarks) 
         if is_guarded && given.is_variable && !given.text.is_empty() && given.text != text(key) {
             let reason =
                 "this would change the security settings in server.properties; remove it, or move it into that file";
-            remarks.add(Verdict::Refused, given, reason);
+            remarks.add(Outcome::Refused, given, reason);
         }
     }
 }

@@ -11,7 +11,7 @@ use ouzel_security::{Secret, SecurityError};
 
 use super::given::{KafkaSetting, dotted};
 use super::listeners::Protocol;
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::store_variables::{CLIENT_AUTH, KEYSTORE, SECRETS_DIR, is_from_bitnami_file};
 use super::translation::Translation;
 use crate::config::addresses;
@@ -81,7 +81,7 @@ impl Translation<'_> {
         } else {
             for given in &requests.settings {
                 let reason = "client certificates cannot be checked without a truststore; set ssl.truststore.location";
-                self.remarks.add(Verdict::Refused, given, reason);
+                self.remarks.add(Outcome::Refused, given, reason);
             }
         }
     }
@@ -103,9 +103,9 @@ impl Translation<'_> {
             };
             let Some(given) = given else { continue };
 
-            self.remarks.obeyed(&given);
+            self.remarks.applied(&given);
             match client_auth_of(&given) {
-                None => self.remarks.add(Verdict::Refused, &given, "the value must be required, requested or none"),
+                None => self.remarks.add(Outcome::Refused, &given, "the value must be required, requested or none"),
                 Some(ClientAuth::None) => {}
                 Some(mode) => {
                     self.ask_for_certificates(name, mode);
@@ -118,11 +118,11 @@ impl Translation<'_> {
         if let Some(general) = &general {
             let is_used = requests.settings.iter().any(|given| given.name == general.name);
             if is_used || client_auth_of(general) == Some(ClientAuth::None) {
-                self.remarks.obeyed(general);
+                self.remarks.applied(general);
             } else {
                 let reason =
                     "as in Kafka, this only applies to SSL listeners without a setting of their own, not to SASL_SSL";
-                self.remarks.add(Verdict::NotObeyed, general, reason);
+                self.remarks.add(Outcome::NotApplied, general, reason);
             }
         }
         requests
@@ -150,11 +150,11 @@ impl Translation<'_> {
     fn client_auth_with_sasl(&mut self, protocol: &Protocol) {
         let Some(given) = self.take_for(protocol, CLIENT_AUTH, None) else { return };
         if matches!(client_auth_of(&given), Some(ClientAuth::None | ClientAuth::Requested)) {
-            return self.remarks.add(Verdict::NotNeeded, &given, "clients of this listener authenticate with SASL");
+            return self.remarks.add(Outcome::NotNeeded, &given, "clients of this listener authenticate with SASL");
         }
         let reason =
             "ouzel cannot require both a certificate and SASL; remove this setting, or make it an SSL listener";
-        self.remarks.add(Verdict::Refused, &given, reason);
+        self.remarks.add(Outcome::Refused, &given, reason);
     }
 
     /// Applies the location of a store to `setting`, unless that is already set. Returns whether there is a file.
@@ -177,7 +177,7 @@ impl Translation<'_> {
             && !STORE_TYPES.iter().any(|known| kind.text.eq_ignore_ascii_case(known))
         {
             self.remarks.add(
-                Verdict::Refused,
+                Outcome::Refused,
                 &kind,
                 "ouzel reads JKS, PKCS12 and PEM; convert the store to one of them",
             );
@@ -202,7 +202,7 @@ impl Translation<'_> {
         // The error leaves out the path, because people put the password itself into these variables by mistake.
         let problem = match Secret::read(Path::new(&format!("{directory}{}", file.text))) {
             Ok(password) => {
-                self.remarks.obeyed(&file);
+                self.remarks.applied(&file);
                 return Some(password);
             }
             Err(SecurityError::Read { source, .. }) => source.to_string(),
@@ -211,7 +211,7 @@ impl Translation<'_> {
         let place = if directory.is_empty() { String::new() } else { format!(" in {directory}") };
         let reason =
             format!("cannot read the password file{place}: {problem}; mount it and make it readable by the broker");
-        self.remarks.add(Verdict::Refused, &file, reason);
+        self.remarks.add(Outcome::Refused, &file, reason);
         None
     }
 
@@ -220,14 +220,14 @@ impl Translation<'_> {
         let general = self.take(key);
         let in_force: Vec<_> = listeners.iter().filter_map(|one| self.take_for(one, key, general.as_ref())).collect();
         let first = in_force.first().or(general.as_ref())?.clone();
-        self.remarks.obeyed(&first);
+        self.remarks.applied(&first);
 
         for given in &in_force {
             if given.text == first.text {
-                self.remarks.obeyed(given);
+                self.remarks.applied(given);
             } else {
                 let reason = format!("all listeners share one keystore and one truststore, but {} differs", first.name);
-                self.remarks.add(Verdict::Refused, given, reason);
+                self.remarks.add(Outcome::Refused, given, reason);
             }
         }
         if let Some(general) = general
@@ -255,7 +255,7 @@ impl Translation<'_> {
     /// Takes the settings that have no effect.
     fn dismiss(&mut self, is_unused: impl Fn(&str) -> bool, reason: &str) {
         for (_, given) in self.given.extract_if(.., |key, _| is_unused(key)) {
-            self.remarks.add(Verdict::NotNeeded, &given, reason);
+            self.remarks.add(Outcome::NotNeeded, &given, reason);
         }
     }
 }

@@ -293,11 +293,14 @@ fn every_variable_is_named_once_and_without_its_value() {
 
 #[test]
 fn differences_that_an_operator_may_notice_get_a_warning() {
-    for (variable, advice) in
-        [("KAFKA_AUTO_LEADER_REBALANCE_ENABLE=false", "`balance.enable`"), ("KAFKA_PORT=9095", "`listeners`")]
-    {
+    for (variable, advice) in [
+        ("KAFKA_AUTO_LEADER_REBALANCE_ENABLE=false", "`balance.enable`"),
+        ("KAFKA_PORT=9095", "`listeners`"),
+        ("KAFKA_CONFLUENT_SCHEMA_REGISTRY_URL=https://a:8081", "http:// URL"),
+        ("KAFKA_CONFLUENT_SCHEMA_REGISTRY_URL=http://bob:hunter2@a:8081", "without credentials"),
+    ] {
         let said = remarks(&load(variable, None).expect("possible"));
-        assert!(said.contains("not applied as written") && said.contains(advice), "{said}");
+        assert!(said.contains("not applied as written") && said.contains(advice) && !said.contains(SECRET), "{said}");
     }
 }
 

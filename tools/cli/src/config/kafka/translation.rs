@@ -6,7 +6,7 @@ use ouzel_broker::{Kind, Setting};
 use ouzel_broker_core::KafkaKey;
 
 use super::given::KafkaSetting;
-use super::remarks::{Remarks, Verdict};
+use super::remarks::{Outcome, Remarks};
 use crate::config::effective::{EffectiveSettings, Layer};
 
 /// Settings of a node: Kafka's key, and the key here.
@@ -62,7 +62,7 @@ impl Translation<'_> {
             return self.remarks.overridden(given, &self.settings.value(key).source);
         }
         if text.contains(char::REPLACEMENT_CHARACTER) {
-            return self.remarks.add(Verdict::Refused, given, "the value is not UTF-8; check its encoding");
+            return self.remarks.add(Outcome::Refused, given, "the value is not UTF-8; check its encoding");
         }
         let nearest = nearest_supported(key, &text);
         let is_unlimited = LIMITS.contains(&key) && matches!(text.parse::<i64>(), Ok(-1 | 2_147_483_647..));
@@ -71,10 +71,10 @@ impl Translation<'_> {
             Ok(()) if nearest.is_some() && !is_unlimited => {
                 let used = &self.settings.value(key).text;
                 let reason = format!("the value is outside the range that ouzel supports, so it uses {used}");
-                self.remarks.add(Verdict::NotObeyed, given, reason);
+                self.remarks.add(Outcome::NotApplied, given, reason);
             }
-            Ok(()) => self.remarks.obeyed(given),
-            Err(why) => self.remarks.add(Verdict::Refused, given, why),
+            Ok(()) => self.remarks.applied(given),
+            Err(why) => self.remarks.add(Outcome::Refused, given, why),
         }
     }
 

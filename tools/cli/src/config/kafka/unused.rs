@@ -4,7 +4,7 @@ use ouzel_broker::{SETTINGS, Scope};
 use ouzel_broker_core::{KafkaKey, Treatment, UpdateMode};
 
 use super::protection::is_about_security;
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::translation::Translation;
 use crate::config::nearest;
 
@@ -26,48 +26,50 @@ impl Translation<'_> {
     /// Takes all settings that are left.
     pub(super) fn unused(&mut self) {
         for (key, given) in std::mem::take(&mut self.given) {
-            let (verdict, reason) = match KafkaKey::broker(&key) {
+            let (outcome, reason) = match KafkaKey::broker(&key) {
                 Some(known) => {
                     if matches!(known.treatment, Treatment::NoEffect { .. }) {
                         self.store(&key, &given.text);
                     }
-                    let (verdict, reason) = verdict_on_known(&key, known, &given.text);
-                    (verdict, reason.to_owned())
+                    let (outcome, reason) = outcome_of_known(&key, known, &given.text);
+                    (outcome, reason.to_owned())
                 }
-                None => verdict_on_unknown(&key),
+                None => outcome_of_unknown(&key),
             };
-            self.remarks.add(verdict, &given, reason);
+            self.remarks.add(outcome, &given, reason);
         }
     }
 }
 
-fn verdict_on_known(key: &str, known: &KafkaKey, text: &str) -> (Verdict, &'static str) {
+fn outcome_of_known(key: &str, known: &KafkaKey, text: &str) -> (Outcome, &'static str) {
     match known.treatment {
-        _ if known.is_built_in(text) => (Verdict::Obeyed, ""),
+        _ if known.is_built_in(text) => (Outcome::Applied, ""),
         // The security step has taken every value that asks for something.
-        _ if known.protects.is_some() => (Verdict::NotNeeded, NO_SECURITY),
-        Treatment::NoEffect { why, is_noticeable: true } => (Verdict::NotObeyed, why),
-        Treatment::NoEffect { why, is_noticeable: false } => (Verdict::NotNeeded, why),
-        Treatment::Rejected(why) => (Verdict::Refused, why),
-        Treatment::Honoured if key != known.name => (Verdict::NotObeyed, "ouzel cannot set this for a single listener"),
-        Treatment::Honoured if known.update_mode == UpdateMode::ReadOnly => {
-            (Verdict::NotNeeded, "nothing in the other settings uses it")
+        _ if known.protects.is_some() => (Outcome::NotNeeded, NO_SECURITY),
+        Treatment::NoEffect { why, is_noticeable: true } => (Outcome::NotApplied, why),
+        Treatment::NoEffect { why, is_noticeable: false } => (Outcome::NotNeeded, why),
+        Treatment::Rejected(why) => (Outcome::Refused, why),
+        Treatment::Honoured if key != known.name => {
+            (Outcome::NotApplied, "ouzel cannot set this for a single listener")
         }
-        Treatment::Honoured => (Verdict::NotObeyed, "this can only be set at run time, with `kafka-configs`"),
+        Treatment::Honoured if known.update_mode == UpdateMode::ReadOnly => {
+            (Outcome::NotNeeded, "nothing in the other settings uses it")
+        }
+        Treatment::Honoured => (Outcome::NotApplied, "this can only be set at run time, with `kafka-configs`"),
     }
 }
 
-fn verdict_on_unknown(key: &str) -> (Verdict, String) {
+fn outcome_of_unknown(key: &str) -> (Outcome, String) {
     let matches = |name: &&str| *name == key || (name.ends_with('.') && key.starts_with(name));
     if let Some((_, reason)) = OF_IMAGES.iter().find(|(names, _)| names.iter().any(matches)) {
-        return (Verdict::NotNeeded, (*reason).to_owned());
+        return (Outcome::NotNeeded, (*reason).to_owned());
     }
     if is_about_security(key) {
-        return (Verdict::NotNeeded, NO_SECURITY.to_owned());
+        return (Outcome::NotNeeded, NO_SECURITY.to_owned());
     }
 
     let shared = SETTINGS.iter().filter(|setting| setting.scope != Scope::Node).map(|setting| setting.key);
     let known = shared.chain(KafkaKey::of_brokers().iter().map(|known| known.name));
     let hint = nearest::of_topics(key).unwrap_or_else(|| nearest::suggestion(key, known));
-    (Verdict::NotObeyed, format!("ouzel does not recognize this setting{hint}"))
+    (Outcome::NotApplied, format!("ouzel does not recognize this setting{hint}"))
 }

@@ -2,7 +2,7 @@
 //! must not start a cluster of its own.
 
 use super::listeners::Listeners;
-use super::remarks::Verdict;
+use super::remarks::Outcome;
 use super::translation::Translation;
 use crate::config::addresses::PEER_PORT;
 
@@ -16,22 +16,22 @@ impl Translation<'_> {
     pub(super) fn zookeeper(&mut self, has_quorum: bool, node: Option<u64>, listeners: &Listeners) {
         let Some(given) = self.take("zookeeper.connect") else { return };
         if has_quorum || self.is_overridden("join") || self.settings.value("join").text != "none" {
-            return self.remarks.add(Verdict::NotNeeded, &given, "ouzel does not use ZooKeeper");
+            return self.remarks.add(Outcome::NotNeeded, &given, "ouzel does not use ZooKeeper");
         }
         let key = if given.is_variable { "KAFKA_CONTROLLER_QUORUM_VOTERS" } else { "controller.quorum.voters" };
         let voters = [1, 2, 3].map(|id| format!("{id}@kafka-{id}:{PEER_PORT}")).join(",");
         let remedy = format!("for a cluster, add {key}={voters} to each broker, with your ids and hosts");
-        let (verdict, reason) = match self.sign_of_siblings(node, listeners) {
+        let (outcome, reason) = match self.sign_of_siblings(node, listeners) {
             Some(sign) => (
-                Verdict::Refused,
+                Outcome::Refused,
                 format!(
                     "{sign} suggests several brokers, but ouzel does not use ZooKeeper to find them; {remedy}; for a \
                      single broker, add OUZEL_JOIN=none"
                 ),
             ),
-            None => (Verdict::NotObeyed, format!("ouzel does not use ZooKeeper, so this node runs alone; {remedy}")),
+            None => (Outcome::NotApplied, format!("ouzel does not use ZooKeeper, so this node runs alone; {remedy}")),
         };
-        self.remarks.add(verdict, &given, reason);
+        self.remarks.add(outcome, &given, reason);
     }
 
     /// Returns a setting that a single broker would hardly have.
