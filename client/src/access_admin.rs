@@ -1,5 +1,5 @@
 //! Requests to read and change users, ACLs and quotas. They need permissions on the cluster. A broker without a token
-//! has only quotas, and refuses the other requests with [`ErrorCode::SecurityDisabled`].
+//! has only quotas. It finds no users, and refuses the other requests with [`ErrorCode::SecurityDisabled`].
 
 use std::collections::BTreeMap;
 

@@ -117,9 +117,6 @@ async fn users(side: &mut Side, args: &CheckArgs) -> Result<BTreeSet<String>, Ru
     // An empty list means all users, as null does. But with null, Kafka sends no response to a login without the right.
     let response = side.cluster.call(&DescribeUserScramCredentialsRequest::default()).await?;
     let described: DescribeUserScramCredentialsResponse<'_> = response.decode()?;
-    if described.error_code == KafkaError::SECURITY_DISABLED {
-        return Ok(BTreeSet::new());
-    }
     RunError::check(ApiKey::DescribeUserScramCredentials, described.error_code, None)?;
     let mut lines = BTreeSet::new();
     for user in described.results.iter().filter(|user| !matches(&args.skipped_users, user.user)) {

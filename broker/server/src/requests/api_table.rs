@@ -14,7 +14,7 @@ pub(crate) enum RequiredPermission {
     Login,
     /// This operation on the cluster. The dispatcher checks it.
     Cluster(Operation),
-    /// The same, for a request about users or ACLs. A node without a token refuses it.
+    /// The same, for a request that reads ACLs or changes users or ACLs. A node without a token refuses it.
     Grants(Operation),
     /// This operation on the group that the request names. The dispatcher checks it.
     Group(Operation),
@@ -102,9 +102,9 @@ pub(crate) fn of_kafka(api: ApiKey) -> (RequiredPermission, Class) {
             (RequiredPermission::Cluster(DescribeConfigs), Class::Description)
         }
         ApiKey::AlterClientQuotas => (RequiredPermission::Cluster(AlterConfigs), Class::Change),
-        ApiKey::DescribeAcls | ApiKey::DescribeUserScramCredentials => {
-            (RequiredPermission::Grants(Describe), Class::Description)
-        }
+        // Kafka lists users even without security, and librdkafka crashes if the whole request fails.
+        ApiKey::DescribeUserScramCredentials => (RequiredPermission::Cluster(Describe), Class::Description),
+        ApiKey::DescribeAcls => (RequiredPermission::Grants(Describe), Class::Description),
         ApiKey::CreateAcls | ApiKey::DeleteAcls | ApiKey::AlterUserScramCredentials => {
             (RequiredPermission::Grants(Alter), Class::Change)
         }

@@ -227,6 +227,15 @@ fn access_control_is_disabled() {
 }
 
 #[test]
+fn a_broker_without_security_lists_no_users_as_kafka_does() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let response = KafkaClient::connect(&broker).ask(0, &DescribeUserScramCredentialsRequest::default());
+    let described: DescribeUserScramCredentialsResponse<'_> = response.decode();
+    assert_eq!((described.error_code, described.results.iter().count()), (KafkaError::NONE, 0));
+}
+
+#[test]
 fn every_offered_version_gets_a_response_in_that_version() {
     let dir = directory();
     let broker = start(dir.path(), 1);

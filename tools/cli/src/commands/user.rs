@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use ouzel_client::{Admin, Secret};
-use ouzel_protocol::access::{ADMIN_USER, ScramMechanism, TOKEN_USER};
+use ouzel_client::{Admin, Secret, UserDescription};
+use ouzel_protocol::access::{ADMIN_USER, AclBindingFilter, ScramMechanism, TOKEN_USER};
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::PurgeRequest;
 use ouzel_protocol::native::limits::TEXT_BYTES_MAX;
@@ -98,7 +98,7 @@ pub(crate) fn run(command: UserCommand, broker: &BrokerArgs, json: bool) -> Resu
 async fn list(admin: &Admin, json: bool) -> Result<()> {
     // The name, the mechanisms, and the source of the password.
     let mut users: Vec<(String, Vec<String>, &str)> = Vec::new();
-    for user in admin.users().await? {
+    for user in stored_users(admin).await? {
         users.push((user.name, user.mechanisms.iter().map(|(mechanism, _)| mechanism.to_string()).collect(), "stored"));
     }
     if users.iter().all(|(name, ..)| name != ADMIN_USER) {
@@ -201,7 +201,17 @@ async fn is_stored(admin: &Admin, name: &str) -> Result<bool> {
         name != TOKEN_USER,
         "user {name} belongs to the cluster token; change its password with `ouzel token rotate`"
     );
-    Ok(admin.users().await?.iter().any(|user| user.name == name))
+    Ok(stored_users(admin).await?.iter().any(|user| user.name == name))
+}
+
+/// Returns the users that have a stored password, or fails if security is off.
+async fn stored_users(admin: &Admin) -> Result<Vec<UserDescription>> {
+    let users = admin.users().await?;
+    // A broker without security returns an empty list, as Kafka does. Only a request for ACLs reveals the reason.
+    if users.is_empty() {
+        admin.acls(&AclBindingFilter::default()).await?;
+    }
+    Ok(users)
 }
 
 fn parse_holder(text: &str) -> Result<Holder, &'static str> {

@@ -81,6 +81,15 @@ fn the_commands_of_a_secure_cluster_print_objects() {
 }
 
 #[test]
+fn commands_for_users_and_acls_say_that_security_is_off() {
+    let home = directory();
+    let broker = Broker::start(home.path(), &["--shards", "1"]);
+    for line in ["user list", "user create alice", "user password alice", "user delete alice", "acl list"] {
+        assert_refused(&broker.run(&line.split(' ').collect::<Vec<_>>()), &["security is disabled", "--secure"]);
+    }
+}
+
+#[test]
 fn the_deletion_of_a_quota_names_it() {
     let secured = Secured::start();
     stdout_of(&secured.run_with_token("quota set --user alice --produce 1MiB"));

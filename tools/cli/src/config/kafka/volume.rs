@@ -38,7 +38,7 @@ const REPLACED_FILES: [&str; 4] = [
     "/kafka/config/server.properties",
 ];
 
-/// Returns the properties files to apply, the weaker first: the one that is mounted into the image, and the `named` one.
+/// Returns the properties files to read, the weaker first: the one that is mounted into the image, and the `named` one.
 pub(super) fn properties_files(named: Option<&Path>) -> Result<Vec<PathBuf>> {
     let mounts = mounts::of_container();
     let is_mounted = |file: &Path| mounts.iter().any(|mount| file.starts_with(&mount.point));

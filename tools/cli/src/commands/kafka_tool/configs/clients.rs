@@ -143,9 +143,6 @@ async fn credential_lines(connection: &mut Connection, name: Option<&str>) -> Re
     let users = name.map(|name| [UserName { name }].into());
     let response = connection.call(&DescribeUserScramCredentialsRequest { users }).await?;
     let described: DescribeUserScramCredentialsResponse<'_> = response.decode()?;
-    if described.error_code == KafkaError::SECURITY_DISABLED {
-        return Ok(Vec::new());
-    }
     RunError::check(ApiKey::DescribeUserScramCredentials, described.error_code, described.error_message)?;
 
     let mut lines = Vec::new();
