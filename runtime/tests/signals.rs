@@ -6,8 +6,8 @@ use ouzel_runtime::sync::oneshot;
 use ouzel_runtime::{ExecutorKind, RunConfig, Signal, Signals, run};
 
 fn raise(name: &str) {
-    let status =
-        Command::new("kill").args(["-s", name, &std::process::id().to_string()]).status().expect("kill exists");
+    // A minimal Debian has only the shell's own `kill`.
+    let status = Command::new("sh").args(["-c", &format!("kill -s {name} $PPID")]).status().expect("a shell");
     assert!(status.success());
 }
 

@@ -6,6 +6,7 @@ mod records;
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::common::{self, Broker, RunningCommand, assert_refused, directory, stdout_of};
@@ -113,8 +114,8 @@ fn a_consumer_follows_and_ends_on_ctrl_c() {
         // Each line arrives before the next one is sent, so no line waits in a buffer.
         assert_eq!(following.line(), line);
     }
-    let signalled = Command::new("kill").args(["-INT", &following.pid().to_string()]).status().expect("kill");
-    assert!(signalled.success());
+    let pid = Pid::from_raw(following.pid().try_into().expect("a process id")).expect("not 0");
+    kill_process(pid, Signal::INT).expect("it runs");
     let (rest, status) = following.rest();
     assert!(rest.is_empty() && status.success(), "{status}: {rest}");
     broker.stop();

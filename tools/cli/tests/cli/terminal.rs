@@ -35,6 +35,8 @@ impl Terminal {
         tcsetwinsize(&line, Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 }).expect("a size");
         let modes_before = tcgetattr(&line).expect("a terminal").local_modes;
         let end = || Stdio::from(line.try_clone().expect("a descriptor"));
+        // Without TERM, as in a container or under cron, progress bars stay hidden.
+        command.env("TERM", "xterm");
         let child = command.stdin(end()).stdout(end()).stderr(end()).spawn().expect("the binary runs");
         drop(command);
         let keys = File::from(controller);
