@@ -33,6 +33,8 @@ PASSWORDS = {"alice": "alice-password", "bob": "bob-password"}
 SESSION_MS = 1_800_000
 # A batch of this size bypasses the journal, as a direct write.
 LARGE_BYTES = 700_000
+# The journal carries at most 64 KiB of a partition past a checkpoint.
+FILLER_BYTES = 100_000
 
 
 def write(installation):
@@ -42,11 +44,12 @@ def write(installation):
     write_metadata(installation, client)
     write_round(installation, client, "first")
     compact(installation, client)
-    roll(installation, client)
+    outgrow_journal(client)
     tier(client)
     client.delete_records("trimmed", 1)
 
     assert installation.broker.stop()
+    check_segments(installation)
     installation.broker.start()
     client = installation.client()
     contents.topics_of(client)
@@ -114,17 +117,18 @@ def compact(installation, client):
     assert eventually(True, lambda: all(any(Path(node.data).glob("partitions/*/*-*.segment")) for node in installation.nodes))
 
 
-def roll(installation, client):
-    """Moves the batches so far into segments. Even a clean stop would leave so few bytes in the journal."""
-    for topic in PARTITION_COUNTS:
-        client.configure(topic, "segment.ms", 100)
+def outgrow_journal(client):
+    """Adds enough bytes for the batches so far to reach their segments. Even a clean stop leaves small partitions in the journal."""
+    for topic, count in PARTITION_COUNTS.items():
+        for partition in range(count):
+            error, _ = client.produce(topic, records.build(["filler".ljust(FILLER_BYTES, ".")]), partition)
+            assert not error
 
-    def is_written(node):
-        stored = b"".join(path.read_bytes() for path in Path(node.data).glob("partitions/*/0000000000000000.segment"))
-        return stored.count(b"aborted first-1") == 2
-    assert eventually(True, lambda: all(map(is_written, installation.nodes)))
-    for topic in PARTITION_COUNTS:
-        client.configure(topic, "segment.ms", "7d")
+
+def check_segments(installation):
+    for node in installation.nodes:
+        stored = b"".join(path.read_bytes() for path in Path(node.data).glob("partitions/*/*.segment"))
+        assert stored.count(b"aborted first-1") == PARTITION_COUNTS["transactions"]
 
 
 def tier(client):
