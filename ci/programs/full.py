@@ -25,6 +25,37 @@ ECOSYSTEM = {
 }
 
 
+@dataclasses.dataclass(frozen=True)
+class SimulatorMode:
+    """A combination of features in the cluster simulator, with the seeds that this tier plays and their usual time."""
+
+    flags: str
+    seeds: int
+    usual_s: int
+    # ci/test plays the seeds before this one.
+    first: int = 1
+
+    def words(self, first, seeds):
+        return " ".join(["cluster", *self.flags.split(), "--first", str(first), "--seeds", str(seeds)])
+
+
+# More seeds only repeat the same checks on other schedules, so most of them are left to ci/soak.
+SIMULATOR_MODES = {
+    "cluster": SimulatorMode("", 160, 120, first=41),
+    "moves": SimulatorMode("--moves", 25, 30),
+    "mistakes": SimulatorMode("--mistakes", 40, 40),
+    "transactions": SimulatorMode("--transactions", 45, 50, first=16),
+    "tiers": SimulatorMode("--tiers", 15, 30, first=11),
+    "queues": SimulatorMode("--transactions --queues", 10, 40, first=11),
+    "transactions-moves": SimulatorMode("--transactions --moves", 25, 40),
+    "tiers-moves": SimulatorMode("--tiers --moves", 15, 30),
+    "tiers-transactions": SimulatorMode("--tiers --transactions", 15, 30),
+    "queues-moves": SimulatorMode("--transactions --queues --moves", 10, 30),
+    "queues-tiers": SimulatorMode("--transactions --queues --tiers", 10, 30, first=21),
+    "direct-writes": SimulatorMode("--direct-writes", 10, 20),
+}
+
+
 def on_glommio(name, usual_s, words, load=Load.WAITS):
     return on_release(f"glommio-{name}", usual_s, words, load, OUZEL_EXECUTOR="glommio")
 
@@ -62,20 +93,10 @@ REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power
 COMPUTING = [
     nextest("crates-slow", 300, "--profile untimed --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
     on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
-    # ci/test has the first seeds of the simulators that begin at a later one here.
+    # ci/test plays the first 2,000 seeds.
     simulator("sim-replicas", 50, "replicas --seed 2001 --seeds 8000"),
-    simulator("sim-cluster", 380, "cluster --first 41 --seeds 960"),
-    simulator("sim-moves", 100, "cluster --moves --seeds 100"),
-    simulator("sim-mistakes", 100, "cluster --mistakes --seeds 100"),
-    simulator("sim-transactions", 210, "cluster --transactions --first 16 --seeds 245"),
-    simulator("sim-tiers", 50, "cluster --tiers --first 11 --seeds 40"),
-    simulator("sim-queues", 40, "cluster --transactions --queues --first 11 --seeds 10"),
-    simulator("sim-transactions-moves", 150, "cluster --transactions --moves --seeds 100"),
-    simulator("sim-tiers-moves", 80, "cluster --tiers --moves --seeds 50"),
-    simulator("sim-tiers-transactions", 100, "cluster --tiers --transactions --seeds 50"),
-    simulator("sim-queues-moves", 80, "cluster --transactions --queues --moves --seeds 30"),
-    simulator("sim-queues-tiers", 60, "cluster --transactions --queues --tiers --first 21 --seeds 20"),
-    simulator("sim-direct-writes", 60, "cluster --direct-writes --seeds 40"),
+    *(simulator(f"sim-{name}", mode.usual_s, mode.words(mode.first, mode.seeds))
+      for name, mode in SIMULATOR_MODES.items()),
     simulator("sim-busy", 120, "cluster --busy 10000 --seeds 1"),
     compaction_power_cuts("sim-compaction", 60, 50),
     *MUTATIONS,

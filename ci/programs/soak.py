@@ -14,6 +14,8 @@ from programs import full, tier
 from programs.tier.step import BUILD_CLIENTS, BUILD_DEV, BUILD_RELEASE, Load, Step, nextest, on_dev, on_release, simulator
 
 TURN_MINUTES = 25
+# Each mode of the cluster simulator plays this many times as many seeds as in ci/full.
+SEEDS_FACTOR = 5
 
 ONCE = [
     Step("sanitize", 600, "ci/sanitize"),
@@ -72,11 +74,18 @@ def turn(number, data_dir):
     ]
 
 
+def new_seeds():
+    """Returns a run of the replica simulator and of each mode of the cluster simulator, with new seeds."""
+    first = random.randrange(1 << 30)
+    return [simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000"),
+            *(simulator(f"sim-seeds-{name}", SEEDS_FACTOR * mode.usual_s, mode.words(first, SEEDS_FACTOR * mode.seeds))
+              for name, mode in full.SIMULATOR_MODES.items())]
+
+
 def steps(minutes, data_dir=None):
-    schedules = simulator("sim-schedules", 600, f"replicas --seed {random.randrange(1 << 40)} --seeds 100000")
     turns = [step for number in range(1, max(1, minutes // TURN_MINUTES) + 1) for step in turn(number, data_dir)]
     # The long forms mix timed checks with others, so each step runs alone.
-    return [dataclasses.replace(step, load=Load.TIMED) for step in (*ONCE, schedules, *turns, GLOMMIO)]
+    return [dataclasses.replace(step, load=Load.TIMED) for step in (*ONCE, *new_seeds(), *turns, GLOMMIO)]
 
 
 def main():
