@@ -93,6 +93,16 @@ impl BrokerConfig {
         self.advertised_by(listener).is_some_and(|advertised| !is_loopback(&advertised.host))
     }
 
+    /// Returns whether a listener that is bound to the loopback address `bound` advertises another address, at which
+    /// it does not accept connections. That includes another loopback address.
+    #[must_use]
+    pub fn advertises_elsewhere(&self, listener: &str, bound: IpAddr) -> bool {
+        self.advertised_by(listener).is_some_and(|advertised| match advertised.host.parse::<IpAddr>() {
+            Ok(address) => address.to_canonical() != bound.to_canonical(),
+            Err(_) => !is_loopback(&advertised.host),
+        })
+    }
+
     /// Returns the names of the listeners that other hosts can reach.
     #[must_use]
     pub fn exposed_listeners(&self) -> Vec<String> {
@@ -229,6 +239,15 @@ mod tests {
         let plan = config(vec![external("external", ListenerProtocol::Kafka)], own).planned_listeners();
         let seen: Vec<_> = plan.iter().map(|listener| (listener.host.as_deref(), listener.port)).collect();
         assert_eq!(seen, [(Some("broker.lan"), None), (Some("broker.lan"), None), (Some("broker.example"), Some(1))]);
+    }
+
+    #[test]
+    fn a_listener_on_loopback_is_reached_only_at_its_own_address() {
+        let hosts = [("127.0.0.1", false), ("localhost", false), ("127.0.0.11", true), ("::1", true), ("a.lan", true)];
+        for (host, expected) in hosts {
+            let config = config(Vec::new(), vec![advertised(None, host, None)]);
+            assert_eq!(config.advertises_elsewhere("kafka", IpAddr::from([127, 0, 0, 1])), expected, "{host}");
+        }
     }
 
     #[test]

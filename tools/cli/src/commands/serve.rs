@@ -162,15 +162,15 @@ fn create_with_nocow(data_dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Warns if clients on other hosts would get an address that they cannot reach.
+/// Warns if clients would get an address that they cannot reach.
 fn warn_of_unreachable_addresses(config: &BrokerConfig) {
     for (listener, bound) in [("kafka", config.kafka), ("native", Some(config.native))] {
         let Some(bound) = bound else { continue };
-        if bound.ip().is_loopback() && config.advertises_to_others(listener) {
+        if bound.ip().is_loopback() && config.advertises_elsewhere(listener, bound.ip()) {
             tracing::warn!(
                 listener, %bound,
-                "`advertise` names another host, but this listener is on the loopback interface: clients reach it only through a \
-                 proxy on this host"
+                "this listener only accepts connections on a loopback address that is not the one in `advertise`, so clients \
+                 can't reach it without a proxy on this host; set the listener's address to the advertised one or to 0.0.0.0"
             );
         }
         if bound.ip().is_unspecified() && config.advertised.is_empty() && is_in_container() {
