@@ -32,7 +32,7 @@ const WARM_CLIMB_MAX: f64 = 1.1;
 /// A turn with fewer samples is too short to show a trend.
 const TREND_SAMPLES_MIN: usize = 9;
 
-const WARM_UP_REMEDY: &str = "run the command again without restarting the broker, or raise --warmup-max and --warmup";
+const WARM_UP_REMEDY: &str = "raise --warmup-max and --warmup, or run the command again if the broker stays up";
 
 /// A reason not to trust a result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
