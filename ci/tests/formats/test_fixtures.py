@@ -62,6 +62,8 @@ def check_data_directories(testbed, fixture):
     client.must(client.coordinator("classic", OF_GROUP), "Heartbeat", 4, **clients["classic_member"])
     client.must(client.coordinator("consumer", OF_GROUP), "ConsumerGroupHeartbeat", 1, **clients["consumer_member"])
     retry_and_continue(client, clients["last_batch"])
+    # The client may have connected before the coordinators had loaded. Rule X8 closes such a connection at EndTxn.
+    client.close()
     for known in clients["open_transactions"]:
         commit(client, **known)
     finish_jobs(client, clients["unfinished_jobs"])
