@@ -34,6 +34,9 @@ DEATH_SHARE, WORK_S_MAX = 0.02, 0.2
 RESTART_SHARE = 0.03
 # In the poisoned group, one job in so many always crashes its worker, and one always outlasts its lock.
 CRASH_EVERY, HANG_EVERY, HANG_S = 70, 250, 3.5
+# Those jobs turn their neighbours into suspects, which arrive one at a time (rule S9), so the workers fall behind. Stretches of
+# this many offsets therefore alternate with and without them, or the backlog would grow for as long as a soak lasts.
+STRETCH_OFFSETS = 1_000
 TURN_S = 0.6
 # Time after the first resets of a firewall in which a deposed leader may have its lease (rule G22).
 DECEIVED_S = 1
@@ -192,7 +195,7 @@ class Queues:
 
         for one in deliveries:
             one.is_started = True
-            if ledger.group != POISONED or self.draining.is_set():
+            if ledger.group != POISONED or self.draining.is_set() or one.job.offset // STRETCH_OFFSETS % 2:
                 continue
             number = one.job.offset * load.PARTITIONS + one.job.partition + 1
             if number % HANG_EVERY == 0:
