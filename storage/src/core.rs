@@ -379,6 +379,7 @@ impl Core {
         StoreStats {
             dirty_bytes: sizes.dirty_bytes,
             cache_bytes: (sizes.cached_bytes + self.reads.bytes()) as u64,
+            cache_overhead_bytes: self.cache.overhead_bytes() as u64,
             producers: sizes.producers as u64,
             producers_pooled: sizes.pooled_producers as u64,
             producers_max: self.config.producers_max.min(self.config.producers.partition_limit()) as u64,

@@ -138,6 +138,8 @@ pub struct StoreStats {
     /// Appended bytes that no segment holds yet.
     pub dirty_bytes: u64,
     pub cache_bytes: u64,
+    /// Memory that the cache takes beyond `cache_bytes`: its lists of batches, and free buffers that it keeps for reuse.
+    pub cache_overhead_bytes: u64,
     /// Share of the journal in use, 0..=1.
     pub journal_occupancy: f64,
     /// The reason why the log is poisoned, if it is.

@@ -79,6 +79,11 @@ impl Cache {
         self.ledger.live_bytes()
     }
 
+    /// Returns the memory of the tails' lists and of the buffers that are kept for reuse, in bytes.
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        self.list_bytes.get() + self.ledger.kept_bytes()
+    }
+
     /// Returns the memory of the chunks that still take appends, in bytes.
     pub(crate) fn open_bytes(&self) -> usize {
         self.ledger.open_bytes()

@@ -30,6 +30,7 @@ pub(super) fn write(text: &mut Text, shards: &[Arc<ShardSnapshot>], view: &View)
     }
 
     let parts = || shards.iter().filter_map(|shard| shard.bucket.as_ref());
+    text.family(&table::BUCKET_MEMORY).sample(&[], parts().map(|part| part.memory_bytes).sum::<usize>());
     text.family(&table::BUCKET_UNREADABLE).sample(&[], parts().map(|part| part.unreadable_partitions).sum::<usize>());
     text.family(&table::UNTIERED).sample(&[], parts().map(|part| part.untiered_bytes).sum::<u64>());
 

@@ -53,6 +53,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::DIFFERING_PARTITIONS, |shard| shard.differing_partitions.to_string()),
     (&table::DIRTY_BYTES, |shard| shard.stats.dirty_bytes.to_string()),
     (&table::CACHE_BYTES, |shard| shard.stats.cache_bytes.to_string()),
+    (&table::CACHE_OVERHEAD, |shard| shard.stats.cache_overhead_bytes.to_string()),
     (&table::CACHE_HITS, |shard| shard.store.reads_memory.to_string()),
     (&table::CACHE_MISSES, |shard| shard.store.reads_disk.to_string()),
     (&table::PRODUCERS, |shard| shard.stats.producers.to_string()),

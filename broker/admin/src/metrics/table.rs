@@ -203,6 +203,8 @@ metrics! {
     SEGMENTS_REPAIRED = Counter "ouzel_repaired_segments_total" ["shard"]
         "Damaged segments that were rewritten, using records from other replicas where needed.";
     CACHE_BYTES = Gauge "ouzel_cache_bytes" ["shard"] "Memory used by the tail cache and the read cache.";
+    CACHE_OVERHEAD = Gauge "ouzel_cache_overhead_bytes" ["shard"]
+        "Memory used by the tail cache's index of batches, and by free buffers that the caches keep for reuse.";
     CACHE_HITS = Counter "ouzel_cache_hits_total" ["shard"] "Partition reads served from memory.";
     CACHE_MISSES = Counter "ouzel_cache_misses_total" ["shard"] "Partition reads served from disk or page cache.";
     PRODUCERS = Gauge "ouzel_idempotent_producers" ["shard"] "Idempotent producers with state, counted once for each partition.";
@@ -232,6 +234,8 @@ metrics! {
         "Requests to the bucket, excluding retries: put, get, copy, list or delete.";
     BUCKET_FAILURES = Counter "ouzel_bucket_failures_total" ["request"] "Failed requests to the bucket.";
     BUCKET_BYTES = Counter "ouzel_bucket_bytes_total" ["request"] "Bytes written to the bucket (put) and read from it (get).";
+    BUCKET_MEMORY = Gauge "ouzel_bucket_memory_bytes" []
+        "Memory used by running uploads, and by the cache for reads from the bucket.";
     BUCKET_UNREADABLE = Gauge "ouzel_bucket_unreadable_partitions" []
         "Partitions in which a read found a missing or damaged chunk.";
     UNTIERED = Gauge "ouzel_untiered_bytes" [] "Estimated bytes that this node still has to upload to tiered storage.";

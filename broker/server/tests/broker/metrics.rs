@@ -88,6 +88,7 @@ fn each_request_and_record_is_counted_once() {
         ]
         .map(value);
         assert!(dirty >= 2.0 * bytes && used >= 2.0 * bytes && limit > used, "{dirty} dirty, {used} of {limit} used");
+        assert!(value("ouzel_cache_overhead_bytes") > 0.0, "the index of the cached batches takes memory");
         assert!(occupancy > 0.0 && occupancy < 1.0, "{occupancy}");
         assert_eq!(metrics.sum("ouzel_queue_length", &[("shard", shard), ("lane", "produce")]), Some(0.0));
     }

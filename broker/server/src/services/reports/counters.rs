@@ -69,6 +69,8 @@ pub struct BucketSnapshot {
     pub status: BucketStatus,
     /// The bytes that the shard still has to upload as a leader.
     pub untiered_bytes: u64,
+    /// The memory of the shard's running uploads, and of its cache for reads from the bucket.
+    pub memory_bytes: usize,
     /// The partitions in which a read has run into a missing or damaged chunk.
     pub unreadable_partitions: usize,
     /// The newest backup. Only shard 0 knows it.
@@ -98,6 +100,7 @@ impl Reporter {
             bucket: state.bucket.as_ref().map(|bucket| BucketSnapshot {
                 status: bucket.status(),
                 untiered_bytes: self.tiers.untiered_bytes(),
+                memory_bytes: bucket.used_bytes(),
                 unreadable_partitions: self.tiers.unreadable_partition_count(),
                 last_backup: self.backups.newest(),
             }),
