@@ -16,6 +16,10 @@ MIB = 1 << 20
 PR_SET_THP_DISABLE = 41
 # The gauges that count time or offsets, and so grow by their nature.
 GROWING = re.compile(r".*(_seconds|_offset|_term|_topic_records|_topic_size_bytes|_remote_bytes)")
+# The gauges of the memory that a node fills on purpose, up to its budget.
+CACHES = ("ouzel_cache_bytes", "ouzel_cache_overhead_bytes", "ouzel_bucket_memory_bytes")
+# The link of a deleted file ends in " (deleted)", and so does not match.
+SEGMENT_FILE = re.compile(r".*/partitions/.*\.(segment|check)")
 
 
 def disable_huge_pages():
@@ -37,10 +41,10 @@ def measure(nodes, at, directory):
             values = {trends.CPU: 100 * (node.cpu_s() - cpu_s) / (time.monotonic() - began)}
             page, process, sizes = node.get("/metrics")[1], pathlib.Path(f"/proc/{node.process.pid}"), file_sizes(node)
             values |= {name: p99_ms(earlier, page, api) for api, name in trends.LATENCIES.items()}
-            values |= gauges(page) | disk_use(node, sizes) | count_by_kind(trends.DESCRIPTORS, process / "fd", os.readlink)
-            values |= count_by_kind(trends.THREADS, process / "task", lambda task: (task / "comm").read_text().strip())
+            values |= gauges(page) | disk_use(node, sizes) | descriptors(process)
+            values |= count_by_kind(trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip()))
             values |= {trends.MEMORY: node.memory_bytes() / MIB, trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
-                       trends.HEAP: (node.memory_bytes("RssAnon") - values.get("ouzel_cache_bytes", 0)) / MIB}
+                       trends.HEAP: (node.memory_bytes("RssAnon") - sum(values.get(name, 0) for name in CACHES)) / MIB}
             samples.append(trends.Sample(at, node.id, node.process.pid, {name: value for name, value in values.items() if value is not None}))
 
             listing = "".join(f"{size} {path}\n" for path, size in sorted(sizes.items()))
@@ -49,13 +53,25 @@ def measure(nodes, at, directory):
     return samples
 
 
-def count_by_kind(figure, directory, name_of):
-    """Returns the number of all entries of a directory in /proc, and of each kind."""
-    counts = collections.Counter()
+def descriptors(process):
+    """Returns the counts of descriptors. A node caches open segments, but a deleted one or a second descriptor may be a leak."""
+    links = names_in(process / "fd", os.readlink)
+    cached = set(filter(SEGMENT_FILE.fullmatch, links))
+    return count_by_kind(trends.DESCRIPTORS, links) | {trends.OTHER_DESCRIPTORS: len(links) - len(cached)}
+
+
+def names_in(directory, name_of):
+    """Returns the name of each entry of a directory in /proc, except those that disappear meanwhile."""
+    names = []
     for entry in directory.iterdir():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            counts[f"{figure}: {kind_of(name_of(entry))}"] += 1
-    return {figure: counts.total(), **counts}
+            names.append(name_of(entry))
+    return names
+
+
+def count_by_kind(figure, names):
+    """Returns the number of all names, and of each kind."""
+    return {figure: len(names), **collections.Counter(f"{figure}: {kind_of(name)}" for name in names)}
 
 
 def file_sizes(node):

@@ -9,12 +9,13 @@ from dataclasses import dataclass
 from programs.nemesis.history import Violation
 
 CHECKS = {"leaks": "memory, descriptors, threads and disk use level off on the nodes that never restart"}
-MEMORY, HEAP = "resident memory, MiB", "anonymous memory without the cache of records, MiB"
-DESCRIPTORS, THREADS, DISK, FILES = "descriptors", "threads", "disk use, MiB", "files"
+MEMORY, HEAP = "resident memory, MiB", "anonymous memory without the caches, MiB"
+DESCRIPTORS, OTHER_DESCRIPTORS = "descriptors", "descriptors without open segments"
+THREADS, DISK, FILES = "threads", "disk use, MiB", "files"
 CPU, HOST_LOAD = "CPU, % of a core", "load average of the host, for each core"
 LATENCIES = {api: f"p99 of {api}, ms" for api in ("Produce", "OffsetCommit", "ShareAcknowledge")}
 # The growth from the second quarter to the fourth that counts as a leak. Moves of partitions cause smaller ones.
-LEAKS = {HEAP: 16, DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
+LEAKS = {HEAP: 16, OTHER_DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
 # The report shows any other figure if it grows by this share.
 SHOWN_SHARE = 0.1
 QUARTERS = 4
@@ -40,7 +41,7 @@ class Trends:
 
     def names(self):
         """Returns the figures of the report: the usual ones, and all that grow."""
-        usual = [MEMORY, *LEAKS, CPU, *LATENCIES.values(), HOST_LOAD]
+        usual = [MEMORY, DESCRIPTORS, *LEAKS, CPU, *LATENCIES.values(), HOST_LOAD]
         others = sorted({name for sample in self.samples for name in sample.values} - {*usual})
         return usual + [name for name in others if any(self.is_shown(node, name) for node in self.veterans)]
 
