@@ -124,9 +124,9 @@ class Ouzel(Broker):
             raise RuntimeError(f"ouzel {' '.join(map(str, words))} ended with {done.returncode}: {done.stderr.strip()}")
         return done.stdout
 
-    def metric(self, name):
-        """Returns a metric of the only shard."""
-        found = re.search(rf'^{name}\{{shard="0"\}} (.+)$', self.get("/metrics")[1], re.MULTILINE)
+    def metric(self, name, labels='{shard="0"}'):
+        """Returns one series of a metric, by default that of the only shard."""
+        found = re.search(rf"^{re.escape(name + labels)} (.+)$", self.get("/metrics")[1], re.MULTILINE)
         if not found:
             raise RuntimeError(f"there is no metric {name}")
         return float(found[1])

@@ -234,9 +234,9 @@ def test_a_hundred_readers_stay_within_the_memory_and_do_not_evict_each_others_b
 
     with ThreadPoolExecutor(100) as pool:
         list(pool.map(read, range(0, 100 * share, share)))
-    [read_bytes] = [float(line.split()[-1]) for line in node.get("/metrics")[1].splitlines() if line.startswith('ouzel_bucket_bytes_total{request="get"}')]
+    read_bytes = node.metric("ouzel_bucket_bytes_total", '{request="get"}')
     peak = node.memory_bytes("VmHWM")
     print(f"{peak // MIB} MiB of memory, and {read_bytes // MIB} MiB from the bucket")
     assert peak < 128 * MIB and read_bytes < 2 * 300 * MIB
-    [cached_bytes] = [int(line.split()[-1]) for line in node.get("/metrics")[1].splitlines() if line.startswith("ouzel_bucket_memory_bytes")]
+    cached_bytes = node.metric("ouzel_bucket_memory_bytes", labels="")
     assert MIB < cached_bytes <= 128 * MIB / 8, "blocks and footers take up to an eighth of the memory"
