@@ -286,11 +286,8 @@ impl Accumulator {
     /// Closes an open batch. Returns whether its queue became ready.
     fn close_batch(&mut self, key: QueueKey) -> bool {
         let delivery_timeout = self.config.delivery_timeout;
-        let topic = &mut self.topics[key.topic];
-        let count = topic.topic.partition_count();
-        let queue = &mut topic.queues[key.partition.0 as usize];
+        let queue = &mut self.topics[key.topic].queues[key.partition.0 as usize];
         let Some(open) = queue.open.take() else { return false };
-        topic.chooser.batch_closed(key.partition, count);
         queue.closed.push_back(Batch {
             estimate_bytes: open.builder.bytes_estimate(),
             records: u32::try_from(open.builder.len()).unwrap_or(u32::MAX),

@@ -17,8 +17,8 @@ pub type CustomPartitioner = dyn Fn(Option<&[u8]>, Option<&[u8]>, u32) -> Partit
 #[non_exhaustive]
 pub enum Partitioner {
     /// Uses murmur2 of the key, like Kafka's Java client, so that a key has the same partition in both. Records without
-    /// a key go to one partition until a batch of it is full, then to another. This makes full batches instead of many
-    /// small ones.
+    /// a key stay on one partition until it has received a batch's worth of bytes, and then move to another. That fills
+    /// batches, and the choice does not depend on timing, as in the Java client since KIP-794.
     #[default]
     KeyOrSticky,
     /// Uses one partition after another, with or without keys.
@@ -90,13 +90,6 @@ impl PartitionerState {
         }
     }
 
-    /// Chooses another sticky partition if a batch of the current one was closed.
-    pub(crate) fn batch_closed(&mut self, partition: PartitionIndex, count: u32) {
-        if self.sticky % count.max(1) == partition.0 {
-            self.move_on(count.max(1));
-        }
-    }
-
     /// Chooses any other partition, if there is one.
     fn move_on(&mut self, count: u32) {
         let step = if count > 1 { self.rng.random_range(1..count) } else { 0 };
@@ -133,16 +126,6 @@ mod tests {
             assert_ne!(pair[0][0], pair[1][0]);
         }
         assert!((0..6).all(|partition| chosen.contains(&partition)));
-    }
-
-    #[test]
-    fn an_early_batch_changes_the_sticky_partition() {
-        let mut state = PartitionerState::new(7);
-        let first = choose(&mut state, &Partitioner::KeyOrSticky, None);
-        state.batch_closed(PartitionIndex((first + 1) % 6), 6);
-        assert_eq!(choose(&mut state, &Partitioner::KeyOrSticky, None), first);
-        state.batch_closed(PartitionIndex(first), 6);
-        assert_ne!(choose(&mut state, &Partitioner::KeyOrSticky, None), first);
     }
 
     #[test]

@@ -104,6 +104,35 @@ fn a_full_batch_is_sent_at_once() {
 }
 
 #[test]
+fn records_without_a_key_get_the_same_partitions_however_slowly_they_arrive() {
+    let partitions = |pause: Duration, flush: bool| {
+        let mut now = Instant::now();
+        let mut accumulator = accumulator(config(), 6);
+        let record = Record::to("t").value(&[0; 60][..]);
+        let mut counts = [0; 6];
+        for _ in 0..25 {
+            accumulator.push(&record, record.bytes(), 0, now).unwrap();
+            now += pause;
+            accumulator.advance(now);
+            if flush {
+                accumulator.close_all();
+            }
+        }
+
+        accumulator.close_all();
+        for (count, queue) in counts.iter_mut().zip(&accumulator.topics[0].queues) {
+            *count = queue.closed.iter().map(|batch| batch.records).sum();
+        }
+        counts
+    };
+
+    let in_a_burst = partitions(Duration::ZERO, false);
+    assert!(in_a_burst.iter().filter(|count| **count > 0).count() > 1, "{in_a_burst:?}");
+    assert_eq!(partitions(2 * SECOND, false), in_a_burst, "each record outlasts its linger");
+    assert_eq!(partitions(Duration::ZERO, true), in_a_burst, "each record is flushed");
+}
+
+#[test]
 fn partitions_of_one_owner_share_a_request() {
     let start = Instant::now();
     let mut accumulator = accumulator(config(), 6);

@@ -74,6 +74,9 @@ pub(crate) struct ProduceArgs {
     #[arg(long, default_value = "all", value_parser = acks().try_map(|name| name.parse::<Acks>()))]
     pub(crate) acks: Acks,
     /// Send everything to this partition
+    ///
+    /// By default, the key decides the partition. Records without a key move to another partition after each full
+    /// batch (at most 64 KiB), so use this flag or --key if a long input must keep its order.
     #[arg(short, long, value_name = "P")]
     pub(crate) partition: Option<u32>,
     /// Disable idempotence, so a retry may write a record twice
