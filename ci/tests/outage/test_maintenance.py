@@ -1,4 +1,5 @@
 """The maintenance of a node, with the commands of its page."""
+import json
 import subprocess
 
 import pytest
@@ -21,12 +22,13 @@ def leads(node):
 def test_a_rolling_restart_moves_only_leaders_and_an_open_transaction_commits(testbed, cluster, ouzel):
     ouzel("topic create orders -p 6")
     replicas = cluster.replicas_of("orders")
-    producer = subprocess.Popen([testbed.binary, "produce", "orders", "--transactional-id", "shop", "--transaction-timeout", "10m"],
-                                stdin=subprocess.PIPE, text=True)
+    producer = subprocess.Popen([testbed.binary, "produce", "orders", "--format", "json", "--transactional-id", "shop",
+                                 "--transaction-timeout", "10m"], stdin=subprocess.PIPE, text=True)
     testbed.callback(producer.kill)
 
     for node in cluster.nodes:
-        print(node.id, file=producer.stdin, flush=True)
+        # The transaction gains another partition before each restart.
+        print(json.dumps({"value": str(node.id), "partition": node.id}), file=producer.stdin, flush=True)
         assert until(True, lambda: "Ongoing" in ouzel("transaction list").stdout)
         with Section("guides/maintenance.md", "Restart each node") as steps:
             steps.run(node, replaced={"2": str(node.id)})

@@ -10,8 +10,8 @@ use ouzel_client::access::{
 };
 use ouzel_client::{
     Admin, Client, ClientConfig, ClientError, ClientSecurity, ConsumerConfig, ErrorCode, GroupConsumer,
-    GroupConsumerConfig, Login, Mechanism, NewTopic, OutOfRange, Partitions, ProducerConfig, Record, StartAt,
-    Subscription, Tls,
+    GroupConsumerConfig, Login, Mechanism, NewTopic, OutOfRange, Partitioner, Partitions, ProducerConfig, Record,
+    StartAt, Subscription, Tls,
 };
 use ouzel_security::Keyring;
 use ouzel_security::server::ca::token_client_config;
@@ -164,7 +164,9 @@ mod timed {
         let dir = directory();
         let node = Node::start(dir.path(), 3_000).await;
         node.allow_only(&[(Operation::Write, ResourceType::Topic)]).await;
-        let producer = node.alice().await.producer(ProducerConfig::default().retries(0)).unwrap();
+        // Alternating between the partitions keeps the connections to both shards in use.
+        let config = ProducerConfig::default().retries(0).partitioner(Partitioner::RoundRobin);
+        let producer = node.alice().await.producer(config).unwrap();
         let started = std::time::Instant::now();
         while started.elapsed() < Duration::from_secs(4) {
             producer.send(Record::to("orders").value(b"tea")).await.unwrap();

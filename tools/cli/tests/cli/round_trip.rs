@@ -32,7 +32,9 @@ fn produced_records_are_consumed_and_described() {
         broker.ready
     );
     broker.stdout(&["topic", "create", "orders", "--partitions", "6"]);
-    stdout_of(&broker.produce(&["orders"], &numbers(20_000)));
+    // Keys reach every shard for certain, whereas records without a key only do so by chance.
+    let lines: String = (1..=20_000).map(|number| format!("{number}:{number}\n")).collect();
+    stdout_of(&broker.produce(&["orders", "--key-separator", ":"], &lines));
     let text = broker.stdout(&["consume", "orders", "--from", "earliest", "--count", "20000"]);
     assert_eq!(sorted(&text), (1..=20_000).collect::<Vec<_>>());
 
