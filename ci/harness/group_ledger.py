@@ -48,6 +48,21 @@ class Member:
         return [event for event in self.events if event["e"] == kind]
 
 
+@dataclass
+class OvertakenCommit:
+    """One partition of a commit from a revoke callback, which was rejected because its member had already rejoined.
+
+    When librdkafka learns of a new partition or topic while a revoke callback is still pending, it rejoins without
+    waiting for that callback (see `rd_kafka_cgrp_revoke_all_rejoin` in rdkafka_cgrp.c). Any broker then rejects the
+    callback's commit, and may give the partition to another member before the callback returns.
+    """
+
+    name: str
+    sent: int
+    place: str
+    offset: int
+
+
 def processed(members, before=FOREVER):
     """Returns place -> offset after the last record that was processed before a time, up to the first gap."""
     ends = {}
@@ -67,21 +82,33 @@ def acks(members):
                   for place, offset in event["at"].items())
 
 
-def checked(members, ends, each_once=False, all_own=True):
+def committed_before(history, place, before):
+    """Returns the highest offset of a place among the `acks` before a time."""
+    return max((offset for time, at, offset, _ in history if at == place and time < before), default=0)
+
+
+def overtaken_commits(members):
+    return [OvertakenCommit(member.name, event["sent"], place, offset)
+            for member in members for event in member.said("overtaken") for place, offset in event["at"].items()]
+
+
+def checked(members, ends, each_once=False, all_own=True, topics_grow=False):
     """Returns title -> first fault, or an empty text if the rule holds. `ends` has the end offset of each place. With
     `each_once` no record may be processed twice, because no member was killed. Without `all_own` the members assigned
-    partitions to themselves, so that they are not checked as owners.
+    partitions to themselves, so that they are not checked as owners. `topics_grow` says that the group got new
+    partitions or topics while it ran, which is the only excuse for an `OvertakenCommit`.
     """
+    overtaken = overtaken_commits(members) if topics_grow else []
     found = {
         "every record processed": missing(members, ends),
         "none skipped": skipped(members),
-        "no two owners": two_owners(members),
+        "no two owners": two_owners(members, overtaken),
         "processed by its owner": strangers(members) if all_own else [],
         "repeats only uncommitted records": repeats(members),
         "no member failed": [f"{member.name}: {event['why']}" for member in members for event in member.said("failed")],
     }
     if each_once:
-        found["each record once"] = twice(members)
+        found["each record once"] = twice(members, overtaken)
     return {title: some(faults) for title, faults in found.items()}
 
 
@@ -99,19 +126,23 @@ def skipped(members):
     return faults
 
 
-def two_owners(members):
+def two_owners(members, overtaken):
     """Returns the overlaps of two owners. A member of librdkafka is an owner only until it calls `close()`.
 
     If a revocation waits for its callback, `close()` leaves the group before `on_revoke` has run for all partitions.
     See `rd_kafka_cgrp_revoke_all_rejoin` and `rd_kafka_cgrp_consumer_incr_unassign_done` in rdkafka_cgrp.c. Any broker
     then assigns those partitions to other members. `strangers` checks that the closing member processes no record.
+
+    Likewise, a member whose commit was overtaken had already given up the partition when it sent that commit.
     """
     faults, by_place = [], {}
     for member in members:
         closing_at = member.closing_at()
         for place, start, end, generation in member.periods():
+            given_up = [commit.sent for commit in overtaken
+                        if commit.name == member.name and commit.place == place and commit.sent > start]
             if start < closing_at:
-                by_place.setdefault(place, []).append((start, min(end, closing_at), member.name, generation))
+                by_place.setdefault(place, []).append((start, min(end, closing_at, *given_up), member.name, generation))
     for place, periods in sorted(by_place.items()):
         periods.sort()
         for (_, end, name, generation), (start, _, other, later) in zip(periods, periods[1:]):
@@ -140,15 +171,24 @@ def repeats(members):
     for member in members:
         for place, start, end, _ in member.periods():
             first = next((event["at"][place][0] for event in member.said("read") if start <= event["t"] <= end and place in event["at"]), None)
-            committed = max((offset for time, at, offset, _ in history if at == place and time < start), default=0)
+            committed = committed_before(history, place, start)
             if first is not None and first < committed:
                 faults.append(f"{member.name} began {place} at {first}; {committed} was committed")
     return faults
 
 
-def twice(members):
-    faults, ends = [], {}
-    for _, place, first, last, name in reads(members):
+def twice(members, overtaken):
+    """Returns the records that were processed again. Those that an overtaken commit would have committed count as
+    unprocessed from then on, so each such commit excuses one repeat of its own records and nothing else.
+    """
+    faults, ends, history = [], {}, acks(members)
+    pending = sorted(overtaken, key=lambda commit: commit.sent)
+    for time, place, first, last, name in reads(members):
+        while pending and pending[0].sent < time:
+            commit = pending.pop(0)
+            if commit.offset == ends.get(commit.place):
+                ends[commit.place] = committed_before(history, commit.place, commit.sent)
+
         if first < ends.get(place, 0):
             faults.append(f"{name} processed {place} from {first}; it was processed up to {ends[place]}")
         ends[place] = max(ends.get(place, 0), last + 1)

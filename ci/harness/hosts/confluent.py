@@ -18,6 +18,9 @@ COMMON = {"bootstrap.servers": sys.argv[1], **logins.librdkafka()}
 WAIT_S = 30
 # Retries of a commit that was refused for its member epoch.
 STALE_RETRIES = 3
+# The errors for a commit that follows the member's own JoinGroup: the first if the client has not seen the response
+# yet, and the second if it has, but the group is still waiting for its assignment.
+REJOINED = (KafkaError.ILLEGAL_GENERATION, KafkaError.REBALANCE_IN_PROGRESS)
 
 
 def configuration(settings):
@@ -257,10 +260,11 @@ class Verbs(Members):
             # librdkafka's own serialised form has a tag of 7 bytes, followed by the generation.
             return int.from_bytes(consumer.consumer_group_metadata()[7:11], "little", signed=True)
 
-        def commit(places, retries=STALE_RETRIES):
+        def commit(places, retries=STALE_RETRIES, is_revoking=False):
             offsets = ledger.uncommitted(places)
             if not offsets or "assign" in settings:
                 return
+            sent = time.monotonic_ns()
             try:
                 done = consumer.commit(offsets=[TopicPartition(*parts_of(place), at) for place, at in offsets.items()], asynchronous=False)
                 for one in done:
@@ -270,17 +274,19 @@ class Verbs(Members):
                 ledger.acked({place: at for place, at in offsets.items() if place in good})
             except KafkaException as error:
                 ledger.say("refused", why=str(error))
+                if is_revoking and error.args[0].code() in REJOINED:
+                    ledger.say("overtaken", at=offsets, sent=sent)
                 # The response to a heartbeat with a new epoch is on its way. librdkafka leaves this retry to us.
                 if retries and error.args[0].code() == KafkaError.STALE_MEMBER_EPOCH:
                     time.sleep(POLL_S)
-                    commit(places, retries - 1)
+                    commit(places, retries - 1, is_revoking)
 
         def assigned(_, partitions):
             ledger.owns(ledger.owned | {place_of(p.topic, p.partition) for p in partitions}, generation())
 
         def revoked(_, partitions):
             gone = {place_of(p.topic, p.partition) for p in partitions}
-            commit(gone)
+            commit(gone, is_revoking=True)
             ledger.owns(ledger.owned - gone)
 
         def lost(_, partitions):

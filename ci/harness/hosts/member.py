@@ -9,6 +9,9 @@ time of the machine's monotonic clock (the same for all processes), and one of t
     read     partition -> [first, last] offset of the records processed since the last such line. Written before their
              commit
     acked    partition -> offset of a commit that the broker acknowledged
+    overtaken
+             only librdkafka: partition -> offset of a commit from the revoke callback that the broker rejected because
+             the group had moved on to its next generation, and `sent`, the time of that commit
     closing  only librdkafka: the member has processed its last record, and calls close()
     refused / closed / failed
 """

@@ -26,6 +26,10 @@ def closing(at):
     return at, "closing", {}
 
 
+def overtaken(at, sent, offset, place=A):
+    return at, "overtaken", {"at": {place: offset}, "sent": sent}
+
+
 ENDS = {A: 20, B: 5}
 OTHER = [owns(1, B), read(2, 0, 4, B), owns(90)]
 COMMITTED = [owns(1, A), read(2, 0, 9), acked(3, 10)]
@@ -73,3 +77,40 @@ CASES = [
 @pytest.mark.parametrize("members, each_once, broken", [pytest.param(*case, id=title) for title, *case in CASES])
 def test_the_ledger_finds_exactly_the_planted_faults(members, each_once, broken):
     assert {rule for rule, fault in ledger.checked(members, ENDS, each_once=each_once).items() if fault} == broken
+
+
+# Member a has committed 10 and processed two more records when its partition is revoked.
+BEHIND = [*COMMITTED, read(4, 10, 11)]
+REJECTED = [*BEHIND, overtaken(6, 5, 12), owns(7)]
+REPEATING = [owns(10, A), read(11, 10, 19)]
+TWICE, OWNERS, COMMITTED_AGAIN = "each record once", "no two owners", "repeats only uncommitted records"
+
+# Title, the events of the old and of the new owner, and the titles of the expected faults.
+GROWTH_CASES = [
+    ("the records of the rejected commit again", REJECTED, REPEATING, set()),
+    ("the same member reads them again", [*REJECTED, *REPEATING], [], set()),
+    ("the new owner starts before the rejection arrives", [*BEHIND, overtaken(12, 5, 12), owns(13)], REPEATING, set()),
+    ("a repeat without a rejected commit", [*BEHIND, owns(7)], REPEATING, {TWICE}),
+    ("a repeat after another kind of error", [*BEHIND, (6, "refused", {"why": "x"}), owns(7)], REPEATING, {TWICE}),
+    ("a rejected commit of another partition", [*BEHIND, overtaken(6, 5, 12, B), owns(7)], REPEATING, {TWICE}),
+    ("a repeat beyond the rejected commit", [*BEHIND, overtaken(6, 5, 11), owns(7)], REPEATING, {TWICE}),
+    ("a repeat of a committed record", REJECTED, [owns(10, A), read(11, 9, 19)], {TWICE, COMMITTED_AGAIN}),
+    ("two repeats after one rejection", REJECTED, [owns(10, A), read(11, 10, 11), read(12, 10, 19)], {TWICE}),
+    ("a new owner before the commit was sent", [*BEHIND, overtaken(13, 12, 12), owns(14)], REPEATING, {TWICE, OWNERS}),
+    ("two owners long after the rejection", [*REJECTED, owns(8, A), owns(12)], REPEATING, {OWNERS}),
+]
+
+
+@pytest.mark.parametrize("old, new, broken", [pytest.param(*case, id=title) for title, *case in GROWTH_CASES])
+def test_an_overtaken_commit_excuses_only_its_own_records(old, new, broken):
+    assert broken_rules(old, new, topics_grow=True) == broken
+
+
+def test_an_overtaken_commit_is_no_excuse_unless_topics_grow():
+    assert broken_rules(REJECTED, REPEATING, topics_grow=False) == {TWICE}
+
+
+def broken_rules(old, new, topics_grow):
+    members = [member("a", *old), member("b", *new), member("c", *OTHER)]
+    faults = ledger.checked(members, ENDS, each_once=True, topics_grow=topics_grow)
+    return {rule for rule, fault in faults.items() if fault}

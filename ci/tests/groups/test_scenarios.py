@@ -192,7 +192,7 @@ def test_members_share_added_partitions(new_group, client):
 
     group.drained()
     group.close_all()
-    assert group.faults(each_once=True) == {}
+    assert group.faults(each_once=True, topics_grow=True) == {}
 
 
 @with_clients(["kafka-clients+consumer"])
@@ -220,7 +220,7 @@ def test_a_pattern_finds_later_topics(new_group, client, prefix):
 
     group.drained()
     group.close_all()
-    assert group.faults(each_once=True) == {}
+    assert group.faults(each_once=True, topics_grow=True) == {}
 
 
 @with_clients(["confluent-kafka"])
