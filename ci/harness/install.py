@@ -188,13 +188,15 @@ class Installed:
         return os.path.join(cache.entry(kind, packages, fill), "node_modules")
 
     @once
-    def go(self, name="go"):
-        """Returns the path of the Go program in this directory of the hosts. go.mod and go.sum pin its versions."""
+    def go(self, name="go", source=None):
+        """Returns the path of the Go program in `source`, which by default is the directory of the hosts with this
+        name. go.mod and go.sum pin its versions.
+        """
         def fill(directory):
             self.run([self.go_compiler(), "build", "-mod=readonly", "-buildvcs=false", "-o", os.path.join(directory, "client"), "."], cwd=source,
                      env={**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": ""})
 
-        source = os.path.join(HOSTS, name)
+        source = source or os.path.join(HOSTS, name)
         pins = [contents(os.path.join(source, file)) for file in sorted(os.listdir(source))]
         return os.path.join(cache.entry(name, pins, fill), "client")
 

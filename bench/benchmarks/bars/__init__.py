@@ -3,7 +3,7 @@ if any falls short or cannot be measured. A round takes each sample of a bar onc
 both sides of a ratio. Bars that share a sample share their rounds.
 
 Uses cores 0 (broker, fio) and 1 (generator). Needs about 15 GB of disk. Installs fio and librdkafka (apt-get) and Apache
-Kafka (Maven) where they are missing.
+Kafka (Maven) where they are missing, and the stock clients (PyPI, Go modules) for the bars that use them.
 """
 import contextlib
 import doctest
@@ -19,7 +19,7 @@ from benchmarks.bars.fixtures import Fixtures
 from benchmarks.measuring import Machine, Missing
 
 HEADER = ("bar", "required", "verdict", "measured")
-LINE = "{:18}  {:36}  {:12}  {}"
+LINE = "{:19}  {:36}  {:12}  {}"
 
 
 def main():

@@ -6,7 +6,7 @@ import statistics
 from dataclasses import dataclass
 from typing import Callable
 
-from benchmarks.bars import backfill, cluster, slices, tls, volume
+from benchmarks.bars import backfill, cluster, consumers, slices, tls, volume
 from benchmarks.bars import samples as take
 from benchmarks.compare import servers
 from benchmarks.compare import tables as comparison
@@ -32,7 +32,7 @@ class Bar:
     judge: Callable
 
 
-SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | tls.SAMPLES | volume.SAMPLES
+SAMPLES = take.SAMPLES | backfill.SAMPLES | cluster.SAMPLES | consumers.SAMPLES | tls.SAMPLES | volume.SAMPLES
 
 
 def median(rounds, pick):
@@ -47,6 +47,14 @@ def on_steady_disk(found, fio_rounds):
     """Voids a verdict if the disk's own rounds differ too much."""
     factor = spread([fio["mb_per_s"] for fio in fio_rounds])
     return Verdict("void" if factor > REFERENCE_SPREAD_MAX else found.word, f"{found.measured}, disk spread {factor:.2f} x")
+
+
+def on_steady_reference(found, *references):
+    """Voids a pass if the rounds of a reference differ too much."""
+    factor = max(map(spread, references))
+    if found.word == "holds" and factor > REFERENCE_SPREAD_MAX:
+        return Verdict("void", f"{found.measured}, reference spread {factor:.2f} x")
+    return found
 
 
 def peer_bar(name, load, peer, bound, key="mb_per_s"):
@@ -129,6 +137,53 @@ def judge_backfill(rounds):
     return Verdict(word, f"{text} {rounds[-1]['tail-under-backfill']['note']}")
 
 
+def judge_fairness(rounds):
+    """Compares the least-served partition with an equal share, for the clients that Kafka treats evenly."""
+    def share(records):
+        return min(records) * len(records) / max(sum(records), 1)
+
+    own, other = ({client: median(rounds, lambda s: share(s["fairness"][side][client])) for client in consumers.CLIENTS}
+                  for side in ("ouzel", "Kafka"))
+    text = ", ".join(f"{client} {own[client]:.2f} (Kafka {other[client]:.2f})" for client in own)
+    judged = [own[client] for client in own if other[client] >= 0.5]
+    return verdict(min(judged) >= 0.5, text) if judged else Verdict("void", text)
+
+
+def neighbours_bar(name):
+    """Returns a bar on slow readers. Kafka is judged by the same rule, but only for comparison."""
+    def judge(rounds):
+        own, other = (judge_neighbours([samples[name][side] for samples in rounds]) for side in ("ouzel", "Kafka"))
+        return Verdict(own.word, f"{own.measured}; Kafka {other.word}: {other.measured}")
+    return Bar(name, "0 closed, >= 0.7 x, p99 2 x or +5 ms", (name,), judge)
+
+
+def judge_neighbours(taken):
+    closed = sum(sample["closed"] for sample in taken)
+    # A broker must not hold the bar by starving the slow readers.
+    served = median(taken, lambda s: s["slow_bytes_per_s"])
+    kept = {client: median(taken, lambda s: s["mb_per_s"]["subject"][client] / s["mb_per_s"]["reference"][client])
+            for client in consumers.FAST_CLIENTS}
+    client = min(kept, key=kept.get)
+    alone = [sample["mb_per_s"]["reference"][client] for sample in taken]
+    beside_ms, alone_ms = (slices.percentile([latencies for sample in taken for latencies in sample[side]]) / 1000
+                           for side in ("subject", "reference"))
+
+    is_met = (not closed and served >= 0.7 * consumers.SLOW_BYTES_PER_S and kept[client] >= 0.7
+              and beside_ms <= max(2 * alone_ms, alone_ms + 5))
+    text = (f"{closed} closed at {served / 1000:.0f} KB/s, {client} {kept[client]:.2f} x "
+            f"{statistics.median(alone):.0f} MB/s, p99 {beside_ms:.1f} ms ({alone_ms:.1f} alone)")
+    return on_steady_reference(verdict(is_met, text), alone)
+
+
+def judge_distance(rounds):
+    taken = [samples["distance"] for samples in rounds]
+    ratios = {client: median(taken, lambda s: s["ouzel"][client] / s["Kafka"][client]) for client in consumers.CLIENTS}
+    kafka = {client: [sample["Kafka"][client] for sample in taken] for client in ratios}
+    text = ", ".join(f"{client} {ratio:.2f} x {statistics.median(kafka[client]):.0f} MB/s"
+                     for client, ratio in ratios.items())
+    return on_steady_reference(verdict(min(ratios.values()) >= 0.6, text), *kafka.values())
+
+
 def judge_start(rounds):
     empty, idle = (median(rounds, lambda s, at=at: s["empty-broker"][at]) for at in ("ready_s", "idle_cpu"))
     killed = median(rounds, lambda s: s["restart"]["ready_s"])
@@ -207,6 +262,10 @@ BARS = [
     suite_bar("cached-reads", 0.5),
     Bar("native-reads", "client CPU <= 0.8 x Kafka protocol", ("native-reads",), judge_native_reads),
     Bar("backfill", "tail p99 <= 2 x without", ("tail-under-backfill",), judge_backfill),
+    Bar("fairness", "each partition >= 0.5 x equal share", ("fairness",), judge_fairness),
+    neighbours_bar("slow-neighbours"),
+    neighbours_bar("slow-neighbours-10m"),
+    Bar("distance", f">= 0.6 x Kafka, {consumers.ROUND_TRIP_MS} ms away", ("distance",), judge_distance),
     Bar("start", "< 1 s, < 3 s after a kill, < 0.5 %", ("empty-broker", "restart"), judge_start),
     Bar("memory", f"<= {servers.MEMORY_MIB} MiB under each load", MEMORY_LOADS, judge_memory),
     Bar("partitions-100000", "<= 1.5 x CPU of 10,000, <= 512 MiB", ("crowd-10000", "crowd-100000"), judge_crowd),
