@@ -1,12 +1,14 @@
 """Compares one ouzel with one Apache Kafka. The seed is fixed, so that each known difference must occur. With --seed,
 other sequences run, and only new differences count.
 """
+import contextlib
 import functools
 import pathlib
+import struct
 
 import pytest
 
-from harness import command, queues, schemas
+from harness import command, queues, schemas, wire
 from harness.options import only_if
 from harness.transactions.client import Client
 from tests.differential import areas, known, sequence, sides
@@ -76,6 +78,53 @@ def test_a_wrong_state_behind_a_right_response_is_found(testbed, kafka):
 
     ouzel.send = commit_one_more
     assert any(line.endswith("CommittedOffset is 8, not 7") for line in unlisted(sequence.run(Commits, kafka, ouzel, SEED)))
+
+
+def test_a_group_of_two_is_described_alike_throughout_its_rebalances(testbed, kafka):
+    expected = descriptions_during_rebalances(kafka)
+    assert [state for state, *_ in expected] == ["CompletingRebalance", "Stable", "PreparingRebalance", "CompletingRebalance",
+                                                 "PreparingRebalance", "CompletingRebalance", "Stable", "PreparingRebalance", "Empty"]
+    assert descriptions_during_rebalances(sides.Side(testbed.ouzel(settings=sides.OUZEL_SETTINGS).bootstrap)) == expected
+
+
+def descriptions_during_rebalances(side):
+    """Takes a classic group through every state, and returns its state, protocol and members after each step."""
+    group, members, descriptions = {"GroupId": "rebalancing"}, {}, []
+
+    def join(name):
+        """Sends a join without waiting for its response, which may have to wait for the other member."""
+        fields = {**group, "SessionTimeoutMs": 600_000, "RebalanceTimeoutMs": 600_000, "ProtocolType": "connect",
+                  "Protocols": [{"Name": "default", "Metadata": name}]}
+        if name not in members:
+            members[name] = side.request("JoinGroup", 5, fields)["MemberId"]
+        message = schemas.request("JoinGroup", 5, {**fields, "MemberId": members[name]})
+        connections.enter_context(wire.Client(side.address)).socket.sendall(struct.pack(">i", len(message)) + message)
+
+    def sync(generation):
+        rows = [{"MemberId": member, "Assignment": b"%b %d" % (name, generation)} for name, member in members.items()]
+        side.client.change("SyncGroup", 3, **group, MemberId=members[b"first"], GenerationId=generation, Assignments=rows)
+
+    def leave(name):
+        side.client.change("LeaveGroup", 2, **group, MemberId=members.pop(name))
+
+    def describe(state):
+        [found] = side.until(lambda found: found["Groups"][0]["GroupState"] == state, "DescribeGroups", 5, Groups=[group["GroupId"]])["Groups"]
+        shown = {row["MemberId"]: (row["MemberMetadata"], row["MemberAssignment"]) for row in found["Members"]}
+        descriptions.append((state, found["ProtocolType"], found["ProtocolData"], {name: shown[member] for name, member in members.items()}))
+
+    with contextlib.ExitStack() as connections:
+        for step, argument, state in [
+                (join, b"first", "CompletingRebalance"), (sync, 1, "Stable"),
+                (join, b"second", "PreparingRebalance"), (join, b"first", "CompletingRebalance"),
+                # This interrupts the rebalance before the leader has synced.
+                (leave, b"second", "PreparingRebalance"), (join, b"first", "CompletingRebalance"), (sync, 3, "Stable"),
+                (join, b"third", "PreparingRebalance")]:
+            step(argument)
+            describe(state)
+        leave(b"third")
+        leave(b"first")
+        describe("Empty")
+    return descriptions
 
 
 @pytest.mark.parametrize("attempts", [2, 3, 4, 5, 10])

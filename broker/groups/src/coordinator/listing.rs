@@ -38,7 +38,8 @@ pub struct GroupDescription {
     pub protocol_type: Arc<str>,
     /// Name of the chosen protocol; empty unless the group is stable.
     pub protocol: Arc<str>,
-    /// Members. Their metadata and assignments are empty unless the group is stable.
+    /// Members. Their metadata is empty unless the group is stable, but they keep their assignments until the leader
+    /// replaces them. Programs such as Iceberg's Connect sink rely on that to see who held a partition in a rebalance.
     pub members: Vec<ClassicMemberState>,
 }
 
@@ -106,13 +107,8 @@ impl GroupCoordinator {
     pub fn describe_classic(&self, group_id: &str) -> Option<GroupDescription> {
         let GroupKind::Classic(group) = &self.groups.get(group_id)?.kind else { return None };
         let is_stable = group.phase() == ClassicPhase::Stable;
-        let nothing: Arc<[u8]> = Arc::from([]);
-        let shown = |member: ClassicMemberState| match is_stable {
-            true => member,
-            false => {
-                ClassicMemberState { subscription: Arc::clone(&nothing), assignment: Arc::clone(&nothing), ..member }
-            }
-        };
+        let shown =
+            |member| if is_stable { member } else { ClassicMemberState { subscription: Arc::default(), ..member } };
         Some(GroupDescription {
             state: group.phase().into(),
             generation: group.generation(),

@@ -208,6 +208,27 @@ fn subscriptions_and_assignments_are_stored_as_opaque_bytes() {
 }
 
 #[test]
+fn a_rebalancing_group_shows_its_last_assignments_but_no_protocol_or_subscriptions() {
+    let mut fixture = Fixture::new(hasty());
+    let ids = fixture.stable(&[JoinFields::default(), JoinFields::default()]);
+    let check = |fixture: &Fixture, state: &str, assignment: &[u8]| {
+        let group = fixture.coordinator.describe_classic(GROUP).expect("the group exists");
+        let member = group.members.iter().find(|member| member.member_id.as_str() == ids[0]).expect("it has stayed");
+        assert_eq!((group.state, &*group.protocol), (state, ""));
+        assert_eq!((&*member.subscription, &*member.assignment), (&[][..], assignment));
+    };
+
+    fixture.leave(&[(&ids[1], None)]);
+    check(&fixture, "PreparingRebalance", &[0]);
+    fixture.ask_join(&again(&ids[0], &JoinFields::default()));
+    check(&fixture, "CompletingRebalance", &[0]);
+
+    // As in Kafka, a rebalance that restarts before the leader's sync forgets the assignments.
+    fixture.join_twice(&JoinFields::default());
+    check(&fixture, "PreparingRebalance", &[]);
+}
+
+#[test]
 fn a_member_without_heartbeats_expires_after_its_session_timeout() {
     let mut fixture = Fixture::new(hasty());
     let ids = fixture.stable(&[JoinFields::default(), JoinFields::default()]);

@@ -89,7 +89,7 @@ impl<'a> Member<'a> {
             .target
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|partition| TopicPartition::new(&*topic.name, *partition)));
-        // A classic group has no epochs, and no assignments during a rebalance.
+        // A classic group has no epochs, and shows the previous assignments during a rebalance.
         let is_assigned = group.epoch.map_or(group.state == "Stable", |epoch| group.assignment_epoch == Some(epoch));
         Ok(is_assigned && target.all(|at| is_read(&at)))
     }
