@@ -383,7 +383,7 @@ fn consumer_member(member: &ConsumerGroupMember<'_>) -> MemberDescription {
         host: member.client_host.to_owned(),
         epoch: Some(MemberEpoch(member.member_epoch)),
         topics: member.subscribed_topic_names.iter().map(str::to_owned).collect(),
-        pattern: member.subscribed_topic_regex.map(str::to_owned),
+        pattern: member.subscribed_topic_regex.filter(|pattern| !pattern.is_empty()).map(str::to_owned),
         assignment: assigned(&member.assignment),
         target: assigned(&member.target_assignment),
     }

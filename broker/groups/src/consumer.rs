@@ -172,6 +172,11 @@ impl ConsumerGroup {
             || self.patterns.values().any(|pattern| is_in(&pattern.topics))
     }
 
+    /// Returns whether the group has this member, and the member uses KIP-848 rather than the classic protocol.
+    pub(crate) fn uses_member_epochs(&self, member_id: &str) -> bool {
+        self.members.get(member_id).is_some_and(|member| member.subscription.classic.is_none())
+    }
+
     /// Returns the time before which a tick has nothing to do.
     pub(crate) fn wake_at(&self) -> MonotonicMs {
         self.wake_at

@@ -45,7 +45,7 @@ pub enum GroupError {
     /// A part of a request has too many bytes.
     #[error("{what} of {got} bytes is too large: the limit is {max}")]
     TooLarge { what: &'static str, got: usize, max: usize },
-    #[error("offset metadata of {got} bytes is too large: the limit is {max}")]
+    #[error("offset metadata of {got} characters is too large: the limit is {max}")]
     OffsetMetadataTooLarge { got: usize, max: usize },
     /// The group has members, but the request needs a group without members.
     #[error("the group is not empty")]

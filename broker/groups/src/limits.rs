@@ -21,8 +21,9 @@ pub const MEMBER_METADATA_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const GROUP_METADATA_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Largest assignment of all members of one group together, in bytes.
 pub const GROUP_ASSIGNMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Longest text with a committed offset, in bytes: Kafka's `offset.metadata.max.bytes`.
-pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
+/// Longest text with a committed offset. Despite its name, Kafka's `offset.metadata.max.bytes` counts UTF-16 code
+/// units, so the text can take three times as many bytes.
+pub const OFFSET_METADATA_CHARS_MAX: usize = 4_096;
 /// Largest number of groups in one partition of `__consumer_offsets`.
 pub const GROUP_COUNT_MAX: usize = 262_144;
 /// Largest number of committed offsets in one partition of `__consumer_offsets`: about 400 MiB of them.

@@ -53,7 +53,7 @@ VALUES = {
     r".*Quotas\.Value": 1e6, r".*Credentials\.Mechanism": 1, r".*Iterations": 4096, r".*\.Salt.*": bytes(32), r".*\.BrokerId": 99,
     r".*\.Records": wire.batch(b"x"), r"Produce\.TransactionalId": None, r"InitProducerId\.Producer.*": -1, r".*States?Filters?": "Empty",
     r"(ConsumerGroupHeartbeat|Share.*|LeaveGroup|SyncGroup)\.MemberId|JoinGroup\.GroupInstanceId": "member", r"ApiVersions\.Client.*": "suites",
-    r"ShareFetch\.MaxRecords": 2**31 - 1,
+    r"ShareFetch\.MaxRecords": 2**31 - 1, r"SyncGroup\.ProtocolName": "range",
 }
 # Arrays that stay empty unless they are the long one, because a row would end the request early.
 OPTIONAL = (r"Create.*\.Assignments|.*\.(Configs|ConfigurationKeys|ForgottenTopicsData|Deletions|Upsertions)|ConsumerGroupHeartbeat\.TopicPartitions"

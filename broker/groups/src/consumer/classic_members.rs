@@ -11,7 +11,7 @@ use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, ConsumerProtocolTopic};
 
 use super::footprint::{decoded_topic_bytes, topic_bytes};
-use super::heartbeat::{HeartbeatSender, reads_other};
+use super::heartbeat::HeartbeatSender;
 use super::member::{Member, check_topic_count, sorted};
 use super::record::{ClassicSubscription, Subscription};
 use super::{ConsumerContext, ConsumerGroup, MemberState};
@@ -104,9 +104,8 @@ impl ConsumerGroup {
         )?;
         let after = Arc::new(classic_subscription(before.as_deref(), request, &subscription));
         self.admit(ctx.room, &sender, &after)?;
-        let is_changed = reads_other(before.as_deref(), &after);
         let after = (before.as_ref() != Some(&after)).then_some(after);
-        let member_id = self.seat(sender, before, after, effects);
+        let (member_id, is_changed) = self.update_member(sender, before, after, effects);
         self.assign(ctx, is_changed, effects);
         self.step(ctx.now.monotonic, &member_id, Some(&owned), effects);
 

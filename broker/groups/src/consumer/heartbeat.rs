@@ -71,8 +71,7 @@ impl ConsumerGroup {
         after.as_deref().map_or(Ok(()), |after| self.admit(ctx.room, &sender, after))?;
         let matches = self.check_pattern(ctx, before.as_deref(), after.as_deref(), caller.matches)?;
 
-        let is_changed = after.as_deref().is_some_and(|after| reads_other(before.as_deref(), after));
-        let member_id = self.seat(sender, before, after, effects);
+        let (member_id, is_changed) = self.update_member(sender, before, after, effects);
         if let Some((pattern, resolved)) = matches {
             self.set_matches(pattern, resolved, effects);
         }
@@ -157,8 +156,29 @@ impl ConsumerGroup {
         }
     }
 
+    /// Seats a member, and returns its id and whether the group needs a new assignment. That is the case if the member
+    /// is new, subscribes to other topics, or tips the vote on the assignor.
+    pub(super) fn update_member(
+        &mut self,
+        sender: HeartbeatSender,
+        before: Option<Arc<Subscription>>,
+        after: Option<Arc<Subscription>>,
+        effects: &mut Effects,
+    ) -> (MemberId, bool) {
+        let (is_changed, assignor) = match (before.as_deref(), after.as_deref()) {
+            (Some(before), Some(after)) => (
+                before.topics != after.topics || before.pattern != after.pattern,
+                // Counting the votes visits every member, so it is only done if this one has changed its vote.
+                (before.server_assignor != after.server_assignor).then(|| self.assignor()),
+            ),
+            _ => (before.is_none(), None),
+        };
+        let member_id = self.seat(sender, before, after, effects);
+        (member_id, is_changed || assignor.is_some_and(|assignor| assignor != self.assignor()))
+    }
+
     /// Adds or updates a member and writes its subscription. Returns its id.
-    pub(super) fn seat(
+    fn seat(
         &mut self,
         sender: HeartbeatSender,
         before: Option<Arc<Subscription>>,
@@ -291,15 +311,6 @@ impl ConsumerGroup {
         self.members.get_mut(member_id.as_str()).expect("it is a member").session_ends = session_ends;
         self.wake_at = self.wake_at.min(session_ends);
     }
-}
-
-/// Returns whether a member reads other topics than before, or wants another assignor.
-pub(super) fn reads_other(before: Option<&Subscription>, after: &Subscription) -> bool {
-    before.is_none_or(|before| {
-        before.topics != after.topics
-            || before.pattern != after.pattern
-            || before.server_assignor != after.server_assignor
-    })
 }
 
 /// Returns whether a heartbeat has all fields. A member sends them after an error, and until its first assignment.

@@ -61,5 +61,11 @@ impl ConsumerGroup {
         self.last_leave_at = Some(now.wall);
         self.forget_patterns(effects);
         self.bump(effects);
+
+        // No heartbeat will follow to compute the assignment of an empty group, and there is nothing to compute.
+        if self.is_vacant() {
+            self.is_job_outdated = true;
+            self.set_assignment_epoch(self.epoch, effects);
+        }
     }
 }

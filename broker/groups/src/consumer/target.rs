@@ -145,7 +145,7 @@ impl ConsumerGroup {
         self.set_assignment_epoch(epoch, effects);
     }
 
-    fn set_assignment_epoch(&mut self, epoch: Generation, effects: &mut Effects) {
+    pub(super) fn set_assignment_epoch(&mut self, epoch: Generation, effects: &mut Effects) {
         self.assignment_epoch = epoch;
         self.record(ConsumerRecord::TargetEpoch(Some(epoch)), effects);
     }

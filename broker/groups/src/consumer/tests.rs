@@ -346,6 +346,27 @@ fn the_group_uses_the_assignor_that_most_members_prefer() {
 }
 
 #[test]
+fn a_new_preference_only_begins_an_epoch_if_it_changes_the_assignor_of_the_group() {
+    use ouzel_protocol::kafka::ConsumerGroupHeartbeatRequest as Request;
+    let mut fixture = Fixture::new(&[("orders", 4)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    for (assignor, epoch) in [("uniform", 1), ("range", 2)] {
+        fixture.hear(&Request { server_assignor: Some(assignor), ..beat("one", 1) }).unwrap();
+        assert_eq!(fixture.group.epoch().0, epoch, "{assignor}");
+    }
+}
+
+#[test]
+fn the_assignment_is_up_to_date_once_the_last_member_has_left() {
+    let mut fixture = Fixture::new(&[("orders", 4)]);
+    fixture.hear(&join("one", &["orders"])).unwrap();
+    fixture.hear(&beat("one", -1)).unwrap();
+    assert_eq!((fixture.group.epoch().0, fixture.group.assignment_epoch().0), (2, 2));
+    fixture.restart();
+    assert_eq!(fixture.group.assignment_epoch().0, 2);
+}
+
+#[test]
 fn a_member_commits_a_partition_with_any_epoch_since_it_got_the_partition() {
     let mut fixture = pair();
     let old = fixture.assigned("one");

@@ -11,7 +11,7 @@ use super::{GroupCoordinator, GroupKind, check_group_id, find_or_create};
 use crate::effects::{Effects, PartitionOutcome, Response, TopicOutcomes};
 use crate::error::GroupError;
 use crate::ids::{GroupId, TopicName};
-use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_BYTES_MAX};
+use crate::limits::{OFFSET_COUNT_MAX, OFFSET_METADATA_CHARS_MAX};
 use crate::record::{CommittedOffset, GroupRecord};
 use crate::request::{DeleteTopicOffsets, OffsetCommitRequest};
 use crate::room::MemoryRequester;
@@ -218,7 +218,8 @@ impl GroupCoordinator {
             results.push(TopicOutcomes { topic, partitions });
         }
         effects.respond(waiter, Response::OffsetDelete(Ok(results)));
-        self.settle(group_id);
+        // A group that has lost its last offset is left to the next sweep, because a tool may delete it next.
+        self.recount(group_id);
         effects
     }
 
@@ -256,8 +257,8 @@ impl GroupCoordinator {
 }
 
 fn check_metadata(commit: &CommittedOffset) -> Result<(), GroupError> {
-    let got = commit.metadata.len();
-    let max = OFFSET_METADATA_BYTES_MAX;
+    let got = commit.metadata.encode_utf16().count();
+    let max = OFFSET_METADATA_CHARS_MAX;
     if got > max { Err(GroupError::OffsetMetadataTooLarge { got, max }) } else { Ok(()) }
 }
 

@@ -121,6 +121,12 @@ impl GroupCoordinator {
         }
     }
 
+    /// Returns whether a group has this member, and the member uses KIP-848 rather than the classic protocol.
+    pub fn uses_member_epochs(&self, group_id: &str, member_id: &str) -> bool {
+        let kind = self.groups.get(group_id).map(|group| &group.kind);
+        matches!(kind, Some(GroupKind::Consumer(group)) if group.uses_member_epochs(member_id))
+    }
+
     /// Checks whether a caller may fetch offsets of the group. A caller without member id and epoch may.
     pub fn check_fetch(&self, group_id: &str, member_id: Option<&str>, epoch: Generation) -> Result<(), GroupError> {
         match self.groups.get(group_id).map(|group| &group.kind) {

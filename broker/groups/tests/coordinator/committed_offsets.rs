@@ -55,7 +55,7 @@ fn a_commit_needs_the_current_generation_and_counts_as_a_heartbeat() {
 fn each_partition_of_a_commit_has_its_own_outcome_and_keeps_all_fields() {
     let mut fixture = Fixture::new(hasty());
     let long = "x".repeat(4_097);
-    let fits = "y".repeat(4_096);
+    let fits = "€".repeat(4_096);
     let partitions: &[(u32, u64, &str)] = &[(0, 1, ""), (1, 2, &long), (2, 3, &fits)];
     let waiter = fixture.ask_commit_for(
         caller("", NOBODY),
@@ -211,6 +211,23 @@ fn offsets_of_topics_that_nobody_subscribes_to_expire_under_a_live_group() {
         assert_eq!(opaque.heartbeat(caller(&ids[0], 2)), Ok(()));
     }
     assert_eq!(opaque.offset("bills", 0), Some(1));
+}
+
+#[test]
+fn a_group_outlives_its_last_deleted_offset_until_it_is_deleted_or_swept() {
+    let mut fixture = Fixture::new(hasty());
+    for is_deleted in [true, false] {
+        fixture.commit(caller("", NOBODY), "orders", 0, 7).expect("the group has no members");
+        fixture.delete_offsets("orders", &[0]).expect("the group exists");
+        assert_eq!(fixture.state(), "Empty");
+
+        if is_deleted {
+            assert_eq!(fixture.delete_group(), Ok(()));
+        } else {
+            fixture.pass(hasty().offsets_retention_check_interval_ms.into());
+        }
+        assert_eq!(fixture.coordinator.group_count(), 0);
+    }
 }
 
 #[test]

@@ -380,8 +380,12 @@ fn two_members_share_the_partitions_and_the_last_one_takes_over() {
         group_id: "shared",
         generation_id: follower.generation,
         member_id: &follower.member_id,
+        protocol_type: Some("consumer"),
+        protocol_name: Some("range"),
         ..SyncGroupRequest::default()
     };
+    let response = two.ask(5, &SyncGroupRequest { protocol_name: None, ..follower_asks.clone() });
+    assert_eq!(response.decode::<SyncGroupResponse<'_>>().error_code, KafkaError::INCONSISTENT_GROUP_PROTOCOL);
     two.send(5, &follower_asks);
     let parts = [
         SyncAssignment { member_id: &leader.member_id, assignment: b"0" },

@@ -171,14 +171,19 @@ async fn commit_event(
     group_id: &str,
     reassignment: CommitRequest<'_>,
 ) -> Result<Vec<TopicOutcomes>, KafkaError> {
+    // Earlier versions cannot report a stale member epoch, so they are not for members that use KIP-848.
+    let member_id = reassignment.caller.member_id;
+    if frame.version < EPOCHS_FROM
+        && matches!(coordinator.direct(|groups, _| groups.uses_member_epochs(group_id, member_id)), Ok(true))
+    {
+        return Err(KafkaError::UNSUPPORTED_VERSION);
+    }
+
     let response = coordinator
         .ask(|groups, now, waiter| groups.used_by(&frame.holder).commit_offsets(now, waiter, group_id, reassignment));
     let response = response.await.map_err(errors::of_unavailable)?;
     let Response::OffsetCommit(outcomes) = response else { unreachable!("a commit got the response {response:?}") };
     outcomes.map_err(|error| match error {
-        // Earlier versions do not have this error. As in Kafka, their clients cannot be members of a group whose broker
-        // assigns partitions.
-        GroupError::StaleMemberEpoch { .. } if frame.version < EPOCHS_FROM => KafkaError::UNSUPPORTED_VERSION,
         GroupError::UnknownGroup if frame.version >= EPOCHS_FROM => KafkaError::GROUP_ID_NOT_FOUND,
         error => errors::of_commit(&error),
     })
@@ -224,7 +229,7 @@ async fn delete_here(
     for topics in deletion_events(&request, &checked).await {
         match coordinator.ask(|groups, _, waiter| groups.delete_offsets(waiter, request.group_id, &topics)).await {
             Ok(Response::OffsetDelete(Ok(more))) => outcomes.extend(more),
-            // A group that only stores offsets may end with its last one, so the other offsets do not exist.
+            // The group was removed between two events, so the other offsets do not exist.
             Ok(Response::OffsetDelete(Err(GroupError::UnknownGroup))) if !outcomes.is_empty() => break,
             Ok(Response::OffsetDelete(Err(error))) => refusal = Some(errors::of_group(&error)),
             Ok(other) => unreachable!("a deletion got the response {other:?}"),

@@ -243,7 +243,7 @@ fn member_response<'a>(image: &'a MetadataImage, member: &'a ConsumerMemberDescr
         client_id: &asks.client_id,
         client_host: &asks.client_host,
         subscribed_topic_names: asks.topics.iter().map(TopicName::as_str).collect(),
-        subscribed_topic_regex: asks.pattern.as_deref(),
+        subscribed_topic_regex: Some(asks.pattern.as_deref().unwrap_or_default()),
         // The member reads a partition until it has revoked it.
         assignment: named(image, &member.current.assigned.or(&member.current.revoking)),
         target_assignment: named(image, &member.target),

@@ -27,6 +27,8 @@ const ID_FIRST_FROM: i16 = 4;
 const SKIPS_ASSIGNMENT_FROM: i16 = 9;
 /// First version in which the protocol of a response can be null.
 const NULL_PROTOCOL_FROM: i16 = 7;
+/// First version in which a sync has to name the group's protocol and its type (KIP-559).
+const NAMES_PROTOCOL_FROM: i16 = 5;
 /// First version in which several members can leave in one request.
 const SEVERAL_LEAVE_FROM: i16 = 3;
 
@@ -127,6 +129,10 @@ pub(in crate::api::kafka) async fn sync(
 
 async fn sync_here(coordinator: CoordinatorRef, frame: Arc<Frame>) -> Result<GroupResponse, ConnectionError> {
     let request: SyncGroupRequest<'_> = frame.message()?;
+    if frame.version >= NAMES_PROTOCOL_FROM && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+        return sync_refused(&frame, KafkaError::INCONSISTENT_GROUP_PROTOCOL).map(GroupResponse::Encoded);
+    }
+
     let reassignment = SyncRequest {
         caller: Caller {
             member_id: request.member_id,
