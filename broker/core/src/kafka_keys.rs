@@ -9,12 +9,15 @@ mod reasons;
 mod resources;
 #[cfg(test)]
 mod tests;
+mod time_units;
 
 use ouzel_protocol::access::QuotaEntity;
 
 use crate::error::MetadataError;
 use crate::limits::QUOTED_CHARS_MAX;
 use crate::topic_config::{ConfigKind, Domain, Value};
+
+pub use time_units::{TIME_KEYS, TimeUnitKey};
 
 /// The Kafka release that we match, in the form of its `metadata.version`.
 pub const KAFKA_VERSION: &str = "4.4-IV2";

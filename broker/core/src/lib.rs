@@ -66,7 +66,9 @@ pub use error::MetadataError;
 pub use group_settings::{
     ConfiguredGroup, DeadLetterRules, GroupRules, GroupSetting, GroupSettings, Heartbeats, ShareRules, ShareStart,
 };
-pub use kafka_keys::{KAFKA_METADATA_LEVEL, KAFKA_VERSION, KafkaKey, Protects, Treatment, UpdateMode};
+pub use kafka_keys::{
+    KAFKA_METADATA_LEVEL, KAFKA_VERSION, KafkaKey, Protects, TIME_KEYS, TimeUnitKey, Treatment, UpdateMode,
+};
 pub use metadata::{BatchLimits, LargestBatch};
 pub use metadata::{Cause, Decommission, Move, MoveRecord, NodeTraits, Phase, ReplicaAssignment, ReplicaDisposition};
 pub use metadata::{ChunkEntry, ChunkId, Tier, TierChange, TierStep};

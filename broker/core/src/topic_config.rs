@@ -332,7 +332,10 @@ impl TopicConfig {
 
     /// Returns the settings that describe a topic. Those of older Kafka versions and of its tests appear only if set.
     pub fn listed(&self) -> impl Iterator<Item = &'static TopicSetting> {
-        SETTINGS.iter().filter(|setting| setting.is_listed || self.override_of(setting).is_some())
+        SETTINGS.iter().filter(|setting| {
+            setting.is_listed
+                || self.values(setting, ConfigOrigin::Topic).any(|(_, origin)| origin != ConfigOrigin::BuiltIn)
+        })
     }
 
     /// Returns the [listed](Self::listed) settings of a topic with their effective values.
@@ -393,6 +396,19 @@ impl TopicConfig {
     pub(crate) fn override_of(&self, setting: &TopicSetting) -> Option<&str> {
         let own = self.overrides.iter().find(|(position, _)| SETTINGS[*position].name == setting.name);
         own.map(|(_, text)| text.as_str())
+    }
+
+    /// Rejects a topic's own compaction deadline if its own minimum lag makes that impossible to meet. A conflict with
+    /// a default only gets a warning, because the default can change at any time.
+    pub(crate) fn check_compaction_lags(&self) -> Result<(), MetadataError> {
+        let key = "max.compaction.lag.ms";
+        let is_own = |key| self.overrides().any(|(name, _)| name == key);
+        let CompactionRules { lag_ms_min, lag_ms_max, .. } = self.rules.compaction_rules;
+        if lag_ms_max < lag_ms_min && is_own(key) && is_own("min.compaction.lag.ms") {
+            let expected = format!("at least min.compaction.lag.ms, which is {lag_ms_min}");
+            return Err(MetadataError::InvalidConfig { key, value: lag_ms_max.to_string(), expected });
+        }
+        Ok(())
     }
 
     /// Returns the bytes of the overrides that are longer than any number or word.

@@ -28,15 +28,12 @@ SETTING = r"(CreateTopics|DescribeConfigs)~: \w+.Configs."
 COORDINATED = "(EndTxn|AddOffsetsToTxn|AddPartitionsToTxn) (V3AndBelow)?"
 
 KNOWN = [
-    Known("Topic configs", "Kafka's own", "also `ouzel.*` and `message.downconversion.enable`",
-          "Older tools still set the latter.",
-          [SETTING + r"(ouzel.durability|ouzel.flush.interval.ms|message.downconversion.enable) is present, not None"]),
+    Known("Topic configs", "Kafka's own", "also `ouzel.*`",
+          "They show when a topic acknowledges records.",
+          [SETTING + r"(ouzel.durability|ouzel.flush.interval.ms) is present, not None"]),
     Known("Config source of `min.insync.replicas`", "dynamic default", "built-in default",
           "Kafka's controller sets a dynamic default on its own.",
           [SETTING + r"min.insync.replicas.ConfigSource is 5, not 3"]),
-    Known("Synonyms of `retention.ms`", "omit the default", "include the default",
-          "Kafka keeps its default in a different setting, in hours.",
-          [r"DescribeConfigs IncludeSynonyms=True: \S+.retention.ms.Synonyms is (2 rows, not 1|1 rows, not 0) rows"]),
     Known("`min.cleanable.dirty.ratio=.5`", "reported as `0.5`", "reported as you wrote it",
           "Tools that compare strings don't see a false change.",
           [SETTING + r"min.cleanable.dirty.ratio.Value is (0, not 0.0|1, not 1.0|.5, not 0.5|1e-1, not 0.1)"]),
@@ -46,9 +43,6 @@ KNOWN = [
           [code(f"IncrementalAlterConfigs Name={name} Value={value}", 0, 40) for name, value in [
               ("compression.gzip.level", 0), ("message.format.version", 3.0), ("remote.storage.enable", "true"),
               ("leader.replication.throttled.replicas", 0)]]),
-    Known("`max.compaction.lag.ms` below `min.compaction.lag.ms`", "`INVALID_CONFIG`", "accepted with a warning",
-          "Compaction waits for the longer of the two.",
-          [code(r"IncrementalAlterConfigs Name=(min|max).compaction.lag.ms Value=[1-9]\d*", 0, 40)]),
     Known("The same resource twice in DescribeConfigs", "described twice", "`INVALID_REQUEST`",
           "A small request could otherwise trigger a huge response.",
           [code("DescribeConfigs Twice=Resources", 42, 0)]),

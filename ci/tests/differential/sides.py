@@ -96,10 +96,10 @@ class KafkaSide(Side):
         self.until(lambda found: schemas.values(found, "Value") == [rate], "DescribeClientQuotas", 1, Components=[entity])
 
 
-def start_kafka(testbed):
+def start_kafka(testbed, settings=None):
     # The optimizing compiler would take more CPU than the requests.
     with mock.patch.dict(os.environ, JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1"):
-        kafka = brokers.Kafka(testbed.installed.jars(), testbed.mkdir("kafka"), settings=KAFKA_SETTINGS, node_id=0)
+        kafka = brokers.Kafka(testbed.installed.jars(), testbed.mkdir("kafka"), settings=KAFKA_SETTINGS | (settings or {}), node_id=0)
         return KafkaSide(testbed.start(kafka).bootstrap)
 
 

@@ -127,6 +127,23 @@ def descriptions_during_rebalances(side):
     return descriptions
 
 
+@pytest.mark.parametrize("settings", [{}, {"log.retention.hours": 72, "log.retention.minutes": 90, "log.roll.hours": 168, "log.roll.jitter.hours": 1}])
+def test_times_in_hours_and_minutes_are_described_alike(testbed, kafka, tmp_path, settings):
+    keys = ["log.retention.hours", "log.retention.minutes", "log.roll.hours", "log.roll.jitter.hours"]
+    broker = {"ResourceType": 4, "ResourceName": "0"}
+
+    def outcomes(side):
+        described = side.request("DescribeConfigs", 4, {"Resources": [{**broker, "ConfigurationKeys": keys}], "IncludeSynonyms": True})
+        rows = {row["Name"]: row | {"Documentation": None} for row in described["Results"][0]["Configs"]}
+        changes = [{"Resources": [{**broker, "Configs": [{"Name": key, "Value": "5"}]}]} for key in keys]
+        return rows, [schemas.errors(side.request("IncrementalAlterConfigs", 1, change)) for change in changes]
+
+    file = tmp_path / "server.properties"
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    ouzel = sides.Side(testbed.ouzel(extra=("--config", file)).bootstrap)
+    assert outcomes(ouzel) == outcomes(sides.start_kafka(testbed, settings) if settings else kafka)
+
+
 @pytest.mark.parametrize("attempts", [2, 3, 4, 5, 10])
 def test_a_failing_batch_returns_in_the_same_parts(testbed, kafka, attempts):
     def deliveries(address):

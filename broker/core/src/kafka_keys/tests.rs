@@ -80,6 +80,15 @@ fn a_topic_default_is_treated_like_the_topic_setting() {
 }
 
 #[test]
+fn a_default_in_hours_equals_the_default_in_milliseconds() {
+    for (name, units) in TIME_KEYS {
+        let coarsest = units.last().expect(name);
+        let count: i64 = coarsest.default.expect(name).parse().expect(name);
+        assert_eq!((count * coarsest.unit_ms).to_string(), TopicConfig::setting_of_broker(name).expect(name).default);
+    }
+}
+
+#[test]
 fn every_topic_and_group_key_reads_back_at_both_ends_of_its_range() {
     for key in resources::TOPIC {
         for text in samples(key) {

@@ -233,6 +233,7 @@ impl MetadataImage {
         self.shares.check(&holder, 1, (limits::TOPIC_COUNT_MAX, "topics"), |share| share.topic_count)?;
         check_config_count(configs.len())?;
         let config = TopicConfig::from_entries(configs.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
+        config.check_compaction_lags()?;
         self.check_long_lists(&holder, 0, &config)?;
         if self.nodes.is_empty() {
             return Err(MetadataError::NoNode);
@@ -261,6 +262,7 @@ impl MetadataImage {
         for (key, value) in configs {
             config.set(key, value.as_deref())?;
         }
+        config.check_compaction_lags()?;
         internal::check_alter(topic, partitions, &config)?;
         self.check_long_lists(&topic.holder, topic.config.long_list_bytes(), &config)?;
         self.check_tiering(topic, &config)?;

@@ -194,7 +194,8 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .warns(warnings::above_largest_batch),
     TopicSetting::of_kafka("message.downconversion.enable", "true")
         .about("Whether Kafka 3 converts records for old consumers.")
-        .of_broker("log.message.downconversion.enable"),
+        .of_broker("log.message.downconversion.enable")
+        .unlisted(),
     TopicSetting::of_kafka("message.format.version", "3.0-IV1")
         .about("Format in which Kafka 2 stores records.")
         .unlisted(),

@@ -1,7 +1,7 @@
 //! Maps internal errors to the error codes of both protocols. The choice of code matters, because it decides whether a
 //! client retries or gives up. Group errors are mapped in `services/groups/errors.rs`.
 
-use ouzel_broker_core::MetadataError;
+use ouzel_broker_core::{KafkaKey, MetadataError};
 use ouzel_groups::queue::{AcknowledgeError, SessionError};
 use ouzel_protocol::kafka::{KafkaError, RecordsError};
 use ouzel_protocol::records::RecordFault;
@@ -191,6 +191,8 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::IllegalTopicName { .. } | MetadataError::InternalTopic { .. } => ErrorCode::InvalidTopic,
         MetadataError::InvalidPartitions { .. } => ErrorCode::InvalidPartitions,
         MetadataError::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor,
+        // Kafka treats a change of a read-only key as a bad request rather than a bad value.
+        MetadataError::FixedSetting { key } if KafkaKey::broker(key).is_some() => ErrorCode::InvalidRequest,
         MetadataError::UnknownConfig { .. }
         | MetadataError::InvalidConfig { .. }
         | MetadataError::FixedSetting { .. }

@@ -35,7 +35,7 @@ impl Setting {
         let synonyms =
             config.synonyms.iter().map(|synonym| (synonym.name.to_owned(), owned(synonym.value), synonym.source));
         let setting = Self {
-            value: owned(config.value),
+            value: config.value.unwrap_or("null").to_owned(),
             source: config.config_source,
             read_only: config.read_only,
             kind: config.config_type,
@@ -263,7 +263,7 @@ fn only_the_requested_settings_are_described() {
     assert!(some.values().all(|setting| setting.synonyms.is_empty() && !setting.has_documentation));
     let all = describe_all(&mut client, &[topic], None, false).remove(0).expect("a topic");
     let none_named = describe_all(&mut client, &[topic], Some(&[]), false).remove(0).expect("a topic");
-    assert_eq!((all.len(), none_named.len()), (40, 40), "37 of Kafka 4.4, one of Kafka 3, and two of ouzel's own");
+    assert_eq!((all.len(), none_named.len()), (39, 39), "37 of Kafka 4.4, and two of ouzel's own");
     let resources = [
         topic,
         (resource_type::TOPIC, "nowhere"),
@@ -303,11 +303,13 @@ fn the_broker_describes_its_own_settings() {
     let broker = support::try_start(config).expect("the broker starts");
     let mut client = KafkaClient::connect(&broker);
     let all = describe(&mut client, resource_type::BROKER, "0").expect("this node");
-    assert!(all.values().all(|setting| setting.has_documentation && setting.synonyms.len() == 1));
+    assert!(all.values().all(|setting| setting.has_documentation && setting.synonyms.len() <= 1));
     let setting_of = |key: &str| (all[key].value.as_str(), all[key].source, all[key].kind);
     assert_eq!(setting_of("num.partitions"), ("3", config_source::STATIC_BROKER, config_type::INT));
     assert_eq!(setting_of("auto.create.topics.enable"), ("true", config_source::DEFAULT, config_type::BOOLEAN));
     assert_eq!(setting_of("log.retention.ms"), ("604800000", config_source::DEFAULT, config_type::LONG));
+    assert_eq!(setting_of("log.retention.hours"), ("168", config_source::DEFAULT, config_type::INT));
+    assert_eq!(setting_of("log.retention.minutes"), ("null", config_source::DEFAULT, config_type::INT));
     let changeable = |key: &str| !all[key].read_only;
     assert!(changeable("log.retention.ms") && changeable("num.partitions") && !changeable("node.id"));
     assert_eq!(setting_of("node.id"), ("0", config_source::STATIC_BROKER, config_type::INT));
@@ -329,8 +331,8 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
     let set = config_operation::SET;
     let delete = config_operation::DELETE;
     let all_brokers = (resource_type::BROKER, "");
-    let unknown = [("log.dirs", set, Some("/tmp"))];
-    assert_eq!(change_of(&mut client, all_brokers, &unknown, false), KafkaError::INVALID_CONFIG);
+    let read_only = [("log.dirs", set, Some("/tmp"))];
+    assert_eq!(change_of(&mut client, all_brokers, &read_only, false), KafkaError::INVALID_REQUEST);
     let never_set = [("log.dirs", delete, None), ("log.roll.ms", delete, None), ("no.such.thing", delete, None)];
     assert_eq!(change_of(&mut client, all_brokers, &never_set, false), KafkaError::NONE);
     let legal = [("log.retention.ms", set, Some("1h")), ("num.partitions", set, Some("4"))];
@@ -353,6 +355,21 @@ fn topics_follow_the_cluster_defaults_before_and_after_a_restart() {
     let back = [("log.retention.ms", delete, None), ("num.partitions", delete, None)];
     assert_eq!(change_of(&mut client, all_brokers, &back, false), KafkaError::NONE);
     assert_eq!(setting(&mut client, "follows", "retention.ms"), ("604800000".to_owned(), config_source::DEFAULT));
+    broker.stop().expect("a clean stop");
+}
+
+#[test]
+fn a_setting_that_kafka_has_removed_is_described_once_a_topic_inherits_a_value() {
+    let dir = directory();
+    let broker = start(dir.path(), 1);
+    let mut client = KafkaClient::connect(&broker);
+    create(&mut client, "orders", &[]);
+    let key = "message.downconversion.enable";
+    assert!(!describe(&mut client, resource_type::TOPIC, "orders").expect("a topic").contains_key(key));
+
+    let set = [("log.message.downconversion.enable", config_operation::SET, Some("false"))];
+    assert_eq!(change_of(&mut client, (resource_type::BROKER, ""), &set, false), KafkaError::NONE);
+    assert_eq!(setting(&mut client, "orders", key), ("false".to_owned(), config_source::BROKER_DEFAULT));
     broker.stop().expect("a clean stop");
 }
 
@@ -456,13 +473,17 @@ fn a_resource_gets_all_changes_or_none() {
     let append = config_operation::APPEND;
     let subtract = config_operation::SUBTRACT;
     let delete = config_operation::DELETE;
-    let refused: [(Changes<'_>, KafkaError); 9] = [
+    let refused: [(Changes<'_>, KafkaError); 10] = [
         (&[("max.message.bytes", set, Some("2000")), ("retention.ms", set, Some("-2"))], KafkaError::INVALID_CONFIG),
         (&[("max.message.bytes", set, Some("2000")), ("no.such.key", append, Some("1"))], KafkaError::INVALID_CONFIG),
         (&[("max.message.bytes", set, Some("2000")), ("max.message.bytes", delete, None)], KafkaError::INVALID_REQUEST),
         (&[("max.message.bytes", set, None)], KafkaError::INVALID_REQUEST),
         (&[("max.message.bytes", 9, Some("2000"))], KafkaError::INVALID_REQUEST),
         (&[("max.message.bytes", append, Some("2000"))], KafkaError::INVALID_CONFIG),
+        (
+            &[("min.compaction.lag.ms", set, Some("2")), ("max.compaction.lag.ms", set, Some("1"))],
+            KafkaError::INVALID_CONFIG,
+        ),
         (&[("retention.ms", subtract, Some("-1"))], KafkaError::INVALID_CONFIG),
         (&[("cleanup.policy", set, Some("delete,"))], KafkaError::INVALID_CONFIG),
         (&[("cleanup.policy", append, Some("delete,compress"))], KafkaError::INVALID_CONFIG),

@@ -26,6 +26,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use ouzel_broker::{Scope, Setting};
+use ouzel_broker_core::TIME_KEYS;
 
 use self::given::{KafkaSetting, first_directory, items};
 pub(crate) use self::jaas::{client_option, client_section};
@@ -40,16 +41,6 @@ use self::translation::OF_NODES;
 pub(super) use self::translation::Translation;
 pub(crate) use self::volume::{check_remains_of_kafka, data_dir_of_kafka};
 use super::effective::{EffectiveSettings, Layer};
-
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
-
-/// Times that Kafka takes in several units: the key here, and Kafka's other keys. The finest unit wins, as in Kafka.
-const TIMES: [(&str, &[(&str, i64)]); 3] = [
-    ("log.retention.ms", &[("log.retention.minutes", MINUTE_MS), ("log.retention.hours", HOUR_MS)]),
-    ("log.roll.ms", &[("log.roll.hours", HOUR_MS)]),
-    ("log.roll.jitter.ms", &[("log.roll.jitter.hours", HOUR_MS)]),
-];
 
 impl<'a> Translation<'a> {
     /// Applies Kafka's settings to `settings`, which has all other sources already. `secure` applies the remaining
@@ -135,17 +126,17 @@ impl<'a> Translation<'a> {
     }
 
     fn times(&mut self) {
-        for (key, others) in TIMES {
+        for (key, others) in TIME_KEYS {
             // As in Kafka, each unit reads back as it was given, even if a finer one wins.
-            for &(other, _) in others {
-                if let Some(given) = self.given.get(other).cloned() {
-                    self.store(other, &given.text);
+            for other in others {
+                if let Some(given) = self.given.get(other.name).cloned() {
+                    self.store(other.name, &given.text);
                 }
             }
 
-            let keys = std::iter::once(key).chain(others.iter().map(|(other, _)| *other));
+            let keys = std::iter::once(key).chain(others.iter().map(|other| other.name));
             let Some((found, given)) = self.take_first(keys) else { continue };
-            let unit_ms = others.iter().find(|(other, _)| *other == found).map_or(1, |(_, unit_ms)| *unit_ms);
+            let unit_ms = others.iter().find(|other| other.name == found).map_or(1, |other| other.unit_ms);
             match given.text.parse::<i64>() {
                 // Kafka takes every negative retention for no limit.
                 Ok(..0) if key == "log.retention.ms" => self.offer(key, "-1".to_owned(), &given),

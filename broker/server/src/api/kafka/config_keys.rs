@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ouzel_broker_core::metadata::internal::INTERNAL_PARTITION_COUNT;
 use ouzel_broker_core::{
     ClusterKey, ClusterSettings, ConfigKind, ConfigOrigin, ConfigWarning, GroupSetting, KAFKA_VERSION, KafkaKey,
-    ListenerProtocol, MetadataImage, Topic, TopicConfig, TopicSetting, UpdateMode,
+    ListenerProtocol, MetadataImage, TIME_KEYS, TimeUnitKey, Topic, TopicConfig, TopicSetting, UpdateMode,
 };
 use ouzel_protocol::kafka::config_type::{BOOLEAN, DOUBLE, INT, LIST, LONG, STRING};
 use ouzel_protocol::kafka::{CONFIG_WARNING_MARK, config_source};
@@ -30,7 +30,8 @@ pub(super) type Name = Cow<'static, str>;
 #[derive(Debug)]
 pub(super) struct ConfigEntry {
     pub(super) name: Name,
-    pub(super) value: String,
+    /// `None` for a key that is not set and has no default.
+    pub(super) value: Option<String>,
     pub(super) read_only: bool,
     pub(super) source: i8,
     pub(super) kind: i8,
@@ -44,7 +45,7 @@ impl ConfigEntry {
     pub(super) fn new(name: impl Into<Name>, value: String, source: i8, kind: i8, about: &'static str) -> Self {
         let name = name.into();
         let synonyms = vec![(name.clone(), value.clone(), source)];
-        Self { name, value, read_only: false, source, kind, about: about.into(), synonyms }
+        Self { name, value: Some(value), read_only: false, source, kind, about: about.into(), synonyms }
     }
 
     fn warn(&mut self, message: &str) {
@@ -76,9 +77,14 @@ fn kind(kind: ConfigKind) -> i8 {
     }
 }
 
-pub(super) fn topic_entries(topic: &Topic) -> Vec<ConfigEntry> {
-    let entries = topic.config.listed();
-    let entries = entries.map(|setting| topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic));
+pub(super) fn topic_entries(image: &MetadataImage, topic: &Topic) -> Vec<ConfigEntry> {
+    let entries = topic.config.listed().map(|setting| {
+        let mut entry = topic_entry(setting.name, setting, &topic.config, ConfigOrigin::Topic);
+        if let Some((ms_key, units)) = TIME_KEYS.iter().find(|(ms_key, _)| setting.broker_name == Some(*ms_key)) {
+            add_unit_synonyms(&mut entry, ms_key, units, image.node_settings());
+        }
+        entry
+    });
     with_warnings(entries.collect(), topic.warnings())
 }
 
@@ -157,7 +163,7 @@ fn overlay<'a>(entries: &mut Vec<ConfigEntry>, values: impl Iterator<Item = (&'a
         if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
             entry.synonyms.retain(|(.., other)| *other != source);
             entry.synonyms.insert(0, (entry.name.clone(), text.to_owned(), source));
-            entry.value = text.to_owned();
+            entry.value = Some(text.to_owned());
             entry.source = source;
         } else if let Some(key) = KafkaKey::broker(name) {
             let entry = ConfigEntry::new(name.to_owned(), text.to_owned(), source, kind(key.kind()), KAFKA_KEY);
@@ -186,8 +192,8 @@ fn cluster_entry(image: &MetadataImage, key: ClusterKey) -> ConfigEntry {
     let mut entry = setting(key.name(), kind, text(configured), configured == key.default_value());
     entry.read_only = !image.is_changeable(key);
     if let Some(changed) = image.changed_settings().get(key) {
-        (entry.value, entry.source) = (text(changed), config_source::BROKER_DEFAULT);
-        entry.synonyms.insert(0, (entry.name.clone(), entry.value.clone(), entry.source));
+        (entry.value, entry.source) = (Some(text(changed)), config_source::BROKER_DEFAULT);
+        entry.synonyms.insert(0, (entry.name.clone(), text(changed), entry.source));
     }
     entry
 }
@@ -205,10 +211,59 @@ fn with_differences(mut entries: Vec<ConfigEntry>, image: &MetadataImage) -> Vec
         let entry = entries.iter_mut().find(|entry| entry.name == key).expect("every cluster setting has an entry");
         entry.source = config_source::BROKER_DEFAULT;
         entry.synonyms.retain(|(.., source)| *source == config_source::DEFAULT);
-        let values = [(entry.value.clone(), entry.source), (differing.of_node.clone(), config_source::STATIC_BROKER)];
+        let value = entry.value.clone().expect("every cluster setting has a value");
+        let values = [(value, entry.source), (differing.of_node.clone(), config_source::STATIC_BROKER)];
         entry.synonyms.splice(..0, values.map(|(value, source)| (key.into(), value, source)));
     }
     with_warnings(entries, warnings)
+}
+
+/// Lists the keys in minutes and hours, such as `log.retention.hours`, also as synonyms of those in milliseconds.
+fn add_time_units(entries: &mut Vec<ConfigEntry>, node: &ClusterSettings) {
+    for (ms_key, units) in TIME_KEYS {
+        let entry = entries.iter_mut().find(|entry| entry.name == ms_key).expect("every topic default has an entry");
+        add_unit_synonyms(entry, ms_key, units, node);
+
+        for (index, unit) in units.iter().enumerate() {
+            let mut synonyms = unit_values(&units[index..], node);
+            let own = synonyms.first().filter(|(name, ..)| name == unit.name).cloned();
+            if own.is_none() {
+                synonyms.clear();
+            }
+            entries.push(ConfigEntry {
+                name: unit.name.into(),
+                source: own.as_ref().map_or(config_source::DEFAULT, |(.., source)| *source),
+                value: own.map(|(_, value, _)| value),
+                read_only: true,
+                kind: INT,
+                about: format!("An alternative to {ms_key} for a node's configuration. The finest unit wins.").into(),
+                synonyms,
+            });
+        }
+    }
+}
+
+/// Replaces the built-in default among an entry's synonyms with the keys in coarser units, where Kafka keeps that
+/// default. Like Kafka, it only lists them if the key in milliseconds is set.
+fn add_unit_synonyms(entry: &mut ConfigEntry, ms_key: &str, units: &[TimeUnitKey], node: &ClusterSettings) {
+    entry.synonyms.retain(|(.., source)| *source != config_source::DEFAULT);
+    if entry.synonyms.iter().any(|(name, ..)| name == ms_key) {
+        entry.synonyms.extend(unit_values(units, node));
+    }
+}
+
+/// Returns the configured values and the defaults of these keys, in order of precedence.
+fn unit_values(units: &[TimeUnitKey], node: &ClusterSettings) -> Vec<(Name, String, i8)> {
+    let mut values = Vec::new();
+    for unit in units {
+        if let Some((_, text)) = node.stored().find(|(name, _)| *name == unit.name) {
+            values.push((unit.name.into(), text.to_owned(), config_source::STATIC_BROKER));
+        }
+        if let Some(text) = unit.default {
+            values.push((unit.name.into(), text.to_owned(), config_source::DEFAULT));
+        }
+    }
+    values
 }
 
 /// Returns a setting of this node that cannot be changed while it runs.
@@ -270,11 +325,13 @@ pub(super) fn broker_entries(state: &ShardState, peer: SocketAddr) -> Vec<Config
     entries.extend(with_differences(cluster_entries(&image), &image));
     // Where we have already listed what the node really uses, a value without effect from its file must not hide that.
     let mut from_file: Vec<_> = image.node_settings().stored().collect();
-    from_file.retain(|(name, _)| entries.iter().all(|entry| entry.name != *name));
+    let is_time_unit = |name: &str| TIME_KEYS.iter().flat_map(|(_, units)| *units).any(|unit| unit.name == name);
+    from_file.retain(|(name, _)| !is_time_unit(name) && entries.iter().all(|entry| entry.name != *name));
     overlay(&mut entries, from_file.into_iter(), config_source::STATIC_BROKER);
     overlay(&mut entries, image.changed_settings().stored(), config_source::BROKER_DEFAULT);
     let own = image.node_overrides(state.node).map(ClusterSettings::declared).unwrap_or_default();
     overlay(&mut entries, own.iter().map(|(name, text)| (name.as_str(), text.as_str())), config_source::BROKER);
+    add_time_units(&mut entries, image.node_settings());
     warn_all(&mut entries, image.broker_warnings(state.node));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     entries

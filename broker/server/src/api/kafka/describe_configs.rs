@@ -60,7 +60,7 @@ async fn describe(
     }
     config_resources::authorize(connection, Operation::DescribeConfigs, resource.resource_type, name)?;
     let mut entries = match resource.resource_type {
-        resource_type::TOPIC => topic_entries(&*known_topic(state, name)?),
+        resource_type::TOPIC => topic_entries(&state.topics.image(), &*known_topic(state, name)?),
         resource_type::GROUP if name.is_empty() => {
             return refused(KafkaError::INVALID_REQUEST, "The group id is empty.".to_owned());
         }
@@ -88,7 +88,7 @@ fn config<'a>(request: &DescribeConfigsRequest<'_>, entry: &'a ConfigEntry) -> D
     let synonyms = entry.synonyms.iter().filter(|_| request.include_synonyms);
     DescribedConfig {
         name: &entry.name,
-        value: Some(&entry.value),
+        value: entry.value.as_deref(),
         read_only: entry.read_only,
         config_source: entry.source,
         is_sensitive: false,
