@@ -32,7 +32,7 @@ def configs(*pairs):
 class Topics(Sequence):
     boundaries = {
         "CreateTopics": {
-            "Name": [*NAMES, "$", "__consumer_offsets"], "Topics": [[]],
+            "Name": [*NAMES, "$", "__consumer_offsets", "__cluster_metadata"], "Topics": [[]],
             "NumPartitions": [-2, -1, 0, {"Name": "$-huge", "NumPartitions": INT_MAX}], "ReplicationFactor": [-2, -1, 0, 2, 32767],
             "validateOnly": [True], "Twice": ["Topics"],
             "Configs": configs(("unknown", "1"), ("retention.ms", None), ("retention.ms", "x"), ("cleanup.policy", "compact")),

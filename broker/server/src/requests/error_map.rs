@@ -89,6 +89,8 @@ pub(crate) fn of_fault(fault: RecordFault) -> ErrorCode {
 pub(crate) fn of_records(error: &RecordsError) -> ErrorCode {
     match error {
         RecordsError::Missing | RecordsError::Several { .. } | RecordsError::Magic { .. } => ErrorCode::InvalidRecord,
+        // Kafka does not count a partial batch as a batch at all.
+        RecordsError::Batch(BatchError::Truncated { .. }) => ErrorCode::InvalidRecord,
         RecordsError::Version { .. } => ErrorCode::UnsupportedVersion,
         RecordsError::Zstd { .. } => ErrorCode::UnsupportedCompression,
         RecordsError::Batch(error) => of_batch(error),

@@ -110,7 +110,7 @@ fn illegal_requests_are_refused_with_an_error_code_and_a_message() {
     }
     let cases = [
         (client.create("orders", 1, &[]).error, ErrorCode::TopicAlreadyExists),
-        (client.create("new", 10_001, &[]).error, ErrorCode::InvalidPartitions),
+        (client.create("new", 10_001, &[]).error, ErrorCode::PolicyViolation),
         (client.create("new", 1, &[("ouzel.durability", "maybe")]).error, ErrorCode::InvalidConfig),
         (client.create("new", 1, &[("no.such.key", "1")]).error, ErrorCode::InvalidConfig),
         (client.delete("bills").error, ErrorCode::UnknownTopicOrPartition),

@@ -79,7 +79,7 @@ fn cases() -> Vec<(&'static str, Vec<u8>, KafkaError)> {
     vec![
         ("a checksum that does not fit", wrong_crc, CORRUPT),
         ("a flipped bit in a record", flipped, CORRUPT),
-        ("a length beyond the bytes", set(LENGTH, longer), CORRUPT),
+        ("a length beyond the bytes", set(LENGTH, longer), INVALID),
         ("a length of 2 GiB", set(LENGTH, 0x7fff_ffff_u32.to_be_bytes()), KafkaError::MESSAGE_TOO_LARGE),
         ("a negative length", set(LENGTH, [0xff; 4]), CORRUPT),
         ("a length of less than a header", set(LENGTH, 48_u32.to_be_bytes()), CORRUPT),
@@ -160,7 +160,7 @@ fn a_truncated_batch_is_refused_and_the_connection_stays_open() {
         let whole = batch(codec, &["x".repeat(300).as_str(), "two", "three"]);
         for cut in 0..whole.len() {
             let (error, _, sentence) = refusal(&mut client, &whole[..cut]);
-            assert!(error == CORRUPT || error == INVALID, "{codec:?} cut at {cut}: {error:?} {sentence}");
+            assert_eq!(error, INVALID, "{codec:?} cut at {cut}: {sentence}");
         }
     }
     assert_eq!(client.produce("orders", 0, &batch(Codec::None, &["good"])).base_offset, 0, "nothing was stored");

@@ -16,6 +16,7 @@ use ouzel_protocol::{NodeId, TopicId, check_topic_name};
 use ouzel_runtime::pace;
 
 use super::metadata::creates_on_first_use;
+use super::quorum::METADATA_TOPIC;
 use super::refusal::{ApiError, change_all, check_count, error_code, error_message, repeated_paced};
 use super::{config_keys, replicas};
 use crate::api::kafka::connection::KafkaConnection;
@@ -79,7 +80,7 @@ async fn once_formed(
     loop {
         let to_change = |topic: CreatableTopic<'_>| {
             connection.gate.authorizer().check_cluster_or_topic(Operation::Create, topic.name)?;
-            to_create(state, &topic, &repeated, request.validate_only)
+            to_create(state, &topic, &repeated)
         };
         let mut changes = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -131,11 +132,16 @@ fn to_create(
     state: &ShardState,
     topic_request: &CreatableTopic<'_>,
     repeated: &BTreeSet<&str>,
-    validate_only: bool,
 ) -> Result<(NewTopic, Command), ApiError> {
     let name = topic_request.name;
     if repeated.contains(name) {
         return Err(ApiError::new(KafkaError::INVALID_REQUEST, "Duplicate topic name."));
+    }
+    if name == METADATA_TOPIC {
+        return Err(ApiError::new(
+            KafkaError::INVALID_REQUEST,
+            format!("The topic name {METADATA_TOPIC} is reserved."),
+        ));
     }
     if let Err(error) = check_topic_name(name) {
         return Err(ApiError::new(KafkaError::INVALID_TOPIC_EXCEPTION, format!("Topic name is invalid: {error}")));
@@ -147,6 +153,7 @@ fn to_create(
     let replicas = assigned(state, topic_request)?;
     let of_assigned = replicas.first().map(|nodes| Ok((replicas.len() as u32, nodes.len() as u16)));
     let (partitions, replication_factor) = of_assigned.unwrap_or_else(|| counts(state, topic_request))?;
+    check_count("partitions", partitions as usize, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::POLICY_VIOLATION)?;
     let configs = configs(topic_request)?;
     let topic_id = TopicId(state.shard.random().max(1));
     let entries = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
@@ -167,7 +174,7 @@ fn to_create(
     };
     forming::check(state, &command).map_err(|(code, message)| ApiError::new(error_map::kafka(code), message))?;
     let created = NewTopic {
-        topic_id: if validate_only { TopicId(0) } else { topic_id },
+        topic_id,
         partitions,
         // An impossible factor is refused when the command is proposed.
         replication_factor: state
@@ -216,7 +223,7 @@ fn assigned(state: &ShardState, topic_request: &CreatableTopic<'_>) -> Result<Ve
         }
     }
     let count = topic_request.assignments.len();
-    check_count("partitions", count, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::INVALID_PARTITIONS)?;
+    check_count("partitions", count, TOPIC_PARTITION_COUNT_MAX as usize, KafkaError::POLICY_VIOLATION)?;
     let mut indices = BTreeMap::new();
     for assignment in &topic_request.assignments {
         if indices

@@ -15,6 +15,7 @@ use ouzel_protocol::{NodeId, PartitionIndex, SetId, check_topic_name};
 
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::names;
+use crate::api::kafka::quorum::METADATA_TOPIC;
 use crate::api::kafka::refused_response::refuse;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::api::kafka::row_response::RowResponse;
@@ -167,7 +168,7 @@ async fn find<'a>(
     if !state.topics.leaders().is_started {
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
-    if !(may_create && creates_on_first_use(state)) {
+    if !(may_create && creates_on_first_use(state)) || name == METADATA_TOPIC {
         return refused(KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     }
     if connection.gate.authorizer().check_cluster_or_topic(Operation::Create, name).is_err() {

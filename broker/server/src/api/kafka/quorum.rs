@@ -15,7 +15,7 @@ use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::connection::advertised_nodes::registered_nodes;
 use crate::shard::state::ShardState;
 
-const METADATA_TOPIC: &str = "__cluster_metadata";
+pub(super) const METADATA_TOPIC: &str = "__cluster_metadata";
 /// First version with the addresses of the voters (KIP-853).
 const ADDRESSES_FROM: i16 = 2;
 
