@@ -26,8 +26,11 @@ use crate::state::read_cache::{CacheLookup, SegmentVersion};
 
 /// Largest read from the disk, unless one batch is larger.
 const EXTENT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Bytes that are read ahead of a sequential reader.
-const AHEAD_BYTES: u64 = 2 * EXTENT_BYTES_MAX as u64;
+/// Fetches that are read ahead of a sequential reader. A fixed number of bytes would let a few readers with small
+/// fetches fill the read cache.
+const AHEAD_FETCH_COUNT: usize = 4;
+/// Largest read-ahead of one reader.
+const AHEAD_BYTES_MAX: usize = 2 * EXTENT_BYTES_MAX;
 /// Bytes that one fetch returns for a partition, unless one batch is larger.
 const FETCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The same for a resident extent while somebody appends. Larger copies would hold up the clients at the tail.
@@ -128,7 +131,6 @@ impl<'a> Reader<'a> {
         let range = self.resident_extent()?;
         let (bytes, private_memory) = match self.core.reads.find(self.content, self.start) {
             CacheLookup::Ready(bytes) => {
-                self.core.reads.note_served(self.content, self.start + bytes.len() as u64);
                 self.core.metrics.read_memory();
                 (bytes, 0)
             }
@@ -136,6 +138,9 @@ impl<'a> Reader<'a> {
         };
 
         let (selection, end) = self.select(&bytes, 0, self.plan.request.bytes_max)?;
+        if private_memory == 0 {
+            self.core.reads.note_served(self.content, self.start + bytes.len() as u64, end == bytes.len());
+        }
         if selection.bytes() == 0 && end == bytes.len() {
             return None;
         }
@@ -209,7 +214,8 @@ impl<'a> Reader<'a> {
         let reads = &self.core.reads;
         let bytes_max = self.core.background.read_bytes(self.plan.request.bytes_max);
         if self.is_sequential() {
-            self.read_ahead(self.start..self.start + AHEAD_BYTES, EXTENT_BYTES_MAX);
+            let ahead_bytes = (AHEAD_FETCH_COUNT * bytes_max).clamp(WIDE_EXTENT_BYTES, AHEAD_BYTES_MAX);
+            self.read_ahead(self.start..self.start + ahead_bytes as u64, ahead_bytes);
         }
 
         let mut parts = Vec::new();
@@ -223,7 +229,7 @@ impl<'a> Reader<'a> {
                     let (selection, end) = self.select(&bytes, taken, bytes_max)?;
                     self.segment.note_fetched(&(position..position + end as u64));
                     (position, taken) = (position + bytes.len() as u64, taken + selection.bytes());
-                    reads.note_served(self.content, position);
+                    reads.note_served(self.content, position, end == bytes.len());
                     parts.extend(selection.parts(&bytes));
                     if end < bytes.len() {
                         break true;

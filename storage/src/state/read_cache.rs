@@ -47,7 +47,8 @@ struct Extent {
     bytes: Option<Bytes>,
     /// Size of the buffer, in bytes.
     memory: usize,
-    has_served: bool,
+    /// Whether a fetch has reached its end, or it was resident and so is cheap to read again.
+    is_consumed: bool,
     /// Whether its read needed no disk.
     was_resident: bool,
     used_at: u64,
@@ -60,7 +61,7 @@ struct State {
     by_use: BTreeMap<u64, Key>,
     /// Size of all buffers, in bytes.
     memory: usize,
-    /// Bytes of the extents that have served nobody yet.
+    /// Bytes of the extents that are not consumed yet.
     unread_bytes: u64,
     clock: u64,
     /// The latest reads of resident extents, the newest first.
@@ -113,7 +114,7 @@ impl ReadCache {
     /// Adds an absent, resident extent with the size of its buffer.
     pub(crate) fn keep_resident(&self, content: SegmentVersion, start: u64, bytes: Bytes, memory: usize) {
         let key = (content, start + bytes.len() as u64);
-        let extent = Extent { start, bytes: Some(bytes), memory, has_served: true, was_resident: true, used_at: 0 };
+        let extent = Extent { start, bytes: Some(bytes), memory, is_consumed: true, was_resident: true, used_at: 0 };
         self.state.borrow_mut().put(key, extent);
     }
 
@@ -134,11 +135,11 @@ impl ReadCache {
         self.loaded.notify_all();
     }
 
-    /// Notes that a fetch has used the extent that ends at `end`.
-    pub(crate) fn note_served(&self, content: SegmentVersion, end: u64) {
+    /// Notes that a fetch has used the extent that ends at `end`, and whether it has reached that end.
+    pub(crate) fn note_served(&self, content: SegmentVersion, end: u64, has_reached_end: bool) {
         let mut state = self.state.borrow_mut();
         let Some(extent) = state.take((content, end)) else { return };
-        state.put((content, end), Extent { has_served: true, ..extent });
+        state.put((content, end), Extent { is_consumed: extent.is_consumed || has_reached_end, ..extent });
     }
 
     /// Drops the least recently used extent. Returns false if the cache is empty.
@@ -171,7 +172,8 @@ impl ReadCache {
         self.state.borrow().memory
     }
 
-    /// Returns the bytes that were read, or are being read, and have served nobody yet.
+    /// Returns the bytes of the extents, loaded or loading, that no fetch has read to the end. They limit the
+    /// read-ahead, and an extent counts in full because its reader needs it until then.
     pub(crate) fn unread_bytes(&self) -> u64 {
         self.state.borrow().unread_bytes
     }
@@ -186,7 +188,7 @@ impl State {
     fn put(&mut self, key: Key, mut extent: Extent) {
         self.clock += 1;
         extent.used_at = self.clock;
-        if !extent.has_served {
+        if !extent.is_consumed {
             self.unread_bytes += key.1 - extent.start;
         }
         if extent.bytes.is_some() {
@@ -198,7 +200,7 @@ impl State {
 
     fn take(&mut self, key: Key) -> Option<Extent> {
         let extent = self.extents.remove(&key)?;
-        if !extent.has_served {
+        if !extent.is_consumed {
             self.unread_bytes -= key.1 - extent.start;
         }
         self.by_use.remove(&extent.used_at);

@@ -9,6 +9,7 @@ mod damage;
 mod model;
 mod page_cache;
 mod producer_table;
+mod read_ahead;
 mod repair;
 mod returns;
 mod shard_transfers;
