@@ -122,7 +122,8 @@ class Offsets(Sequence):
     }
     # Kafka lists the versions 0 to 2, but refuses them.
     versions = {"Produce": range(3, 14)}
-    scripts = [["DeleteRecords", ("ListOffsets", "Timestamp", 0), *[("ListOffsets", "Timestamp", -3)] * 4], ["OffsetCommit", "OffsetDelete", "OffsetDelete"]]
+    scripts = [["DeleteRecords", ("ListOffsets", "Timestamp", 0), *[("ListOffsets", "Timestamp", -3)] * 4], ["OffsetCommit", "OffsetDelete", "OffsetDelete"],
+               [("OffsetCommit", "CommittedMetadata", "x" * 4097), "OffsetDelete"]]
 
     def begin(self):
         super().begin()
