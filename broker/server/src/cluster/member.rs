@@ -35,8 +35,8 @@ pub(crate) struct ShardPeers {
     pub(crate) wants_last_step: Cell<bool>,
     pub(crate) last_step_made: Event,
     pub(crate) changes: Rc<Changes>,
-    /// The bytes that this shard had appended when a peer last asked for a copy of records.
-    pub(crate) appended_at_copy: Cell<u64>,
+    /// When this shard last served a request for copied records, and the bytes that had been appended to it by then.
+    pub(crate) last_copy: Cell<(Instant, u64)>,
     /// As [`ShardSetup::throttled_until_ns`].
     pub(crate) throttled_until_ns: Arc<AtomicU64>,
     /// The peers to which a task keeps the link connected.
@@ -77,7 +77,7 @@ impl ShardPeers {
             wants_last_step: Cell::new(false),
             last_step_made: Event::new(),
             changes: Rc::default(),
-            appended_at_copy: Cell::new(0),
+            last_copy: Cell::new((Instant::from_nanos(0), 0)),
             throttled_until_ns: Arc::clone(&setup.throttled_until_ns),
             dialed: RefCell::default(),
             levels: RefCell::default(),

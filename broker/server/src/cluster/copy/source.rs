@@ -24,6 +24,8 @@ use crate::shard::state::ShardState;
 pub(super) const COPY_BYTES_MIN: usize = 1024 * 1024;
 /// Bytes that are copied for each byte that producers append meanwhile.
 const COPY_GAIN: u64 = 4;
+/// The rate that responses allow for even if nobody appends, in bytes per millisecond: about 100 MB/s.
+const COPY_BYTES_PER_MS: u64 = 100 * 1024;
 /// Smallest limit for the responses to a node that has many shards for each shard of this one.
 const SHARED_BYTES_MIN: usize = 64 * 1024;
 /// Longest wait for the metadata of another node.
@@ -64,11 +66,16 @@ fn replica_of(state: &ShardState, partition: PartitionId) -> Option<Rc<LocalRepl
     state.replica(state.topics.image().locate(partition)?.2.set?)
 }
 
-/// Returns the size of a response that gains on the producers. The shards of a larger node share that size.
+/// Returns the size of a response. Small ones disturb the producers least, but the copy has to gain on them, and must
+/// not crawl because the other node is far away. The shards of a larger node share that size.
 fn response_bytes_max(member: &ShardPeers, node: NodeId) -> usize {
     let state = &member.state;
+    let now = state.shard.now();
     let appended = state.store.stats().payload_bytes;
-    let needed = (appended - member.appended_at_copy.replace(appended)).saturating_mul(COPY_GAIN);
+    let (last_at, last_appended) = member.last_copy.replace((now, appended));
+
+    let elapsed_ms = now.saturating_duration_since(last_at).as_millis() as u64;
+    let needed = (appended - last_appended).saturating_mul(COPY_GAIN).max(elapsed_ms * COPY_BYTES_PER_MS);
     let needed = needed.clamp(COPY_BYTES_MIN as u64, copy_bytes_max(state) as u64) as usize;
     let shards = state.topics.image().members().get(&node).map_or(1, |asker| asker.registration.shards());
     (needed / usize::from(shards).div_ceil(state.links.len())).max(SHARED_BYTES_MIN)
