@@ -126,6 +126,7 @@ WAITING = [
     on_dev("tiers-mutation", 40, f"ci/pytest ci/tests/tiers -k {TIER_MUTATION}"),
     on_release("log-life", 60, f"ci/pytest ci/tests/test_log_life.py {UNTIMED}"),
     on_release("outage", 120, "ci/pytest ci/tests/outage -n 2"),
+    on_release("consumers", 150, f"ci/pytest ci/tests/consumers {UNTIMED}"),
     on_release("shortage", 250, "ci/pytest ci/tests/shortage"),
     on_release("crash-secure", 25, "ci/pytest ci/tests/test_crash.py --secure --rounds 6"),
     on_release("compaction", 40, "ci/pytest ci/tests/compaction --rounds 5"),
@@ -184,6 +185,7 @@ TIMED = [
     on_release("log-life-timed", 20, "ci/pytest ci/tests/test_log_life.py -m timed", Load.TIMED),
     on_glommio("power-cut", 20, "ci/pytest ci/tests/power_cut -m timed -k ext4 --rounds 10", Load.TIMED),
     on_glommio("cluster-timed", 25, "ci/pytest ci/tests/cluster --short -m timed", Load.TIMED),
+    on_release("consumers-timed", 60, "ci/pytest ci/tests/consumers -m timed", Load.TIMED),
     on_glommio("stall", 10, "ci/pytest ci/tests/stall --short", Load.TIMED),
     REAL_MUTATIONS,
 ]

@@ -504,9 +504,9 @@ impl Store {
         self.0.metrics.measures(self.0.pacer.confirmed_limit(self.0.shard.now()))
     }
 
-    /// Returns the memory of chunks that the cache has evicted and that responses in flight still hold, in bytes.
-    pub fn evicted_bytes(&self) -> usize {
-        self.0.evicted_bytes()
+    /// Returns whether unsent responses keep so much evicted memory alive that producers may have to wait for it.
+    pub fn is_cache_pinned(&self) -> bool {
+        self.0.evicted_bytes() > self.0.cache.budget() / 8 * 3
     }
 
     /// Returns the runner of all work that inspects, unpacks or compresses records.

@@ -15,10 +15,13 @@ pub(crate) mod frame_reader;
 pub(crate) mod gate;
 pub(crate) mod handler_permits;
 pub(crate) mod opening;
+pub(crate) mod records_permit;
 pub(crate) mod request;
 pub(crate) mod response_queue;
+mod response_window;
 pub(crate) mod throttle;
 pub(crate) mod transactional_ids;
+mod transfer;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 
@@ -31,8 +34,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
-use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{FrameHeader, error_frame};
+use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
 use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, pace};
 
@@ -49,6 +52,7 @@ use crate::net::addresses::{BoundListener, unmapped};
 use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
+use crate::requests::partition_requests::PartitionRef;
 use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::meter::Meter;
@@ -79,13 +83,16 @@ pub(crate) struct Connection {
     /// Set when no response can be sent any more.
     closed: Event,
     /// Bytes of records in responses that are not sent yet.
-    pub(crate) response_bytes: Semaphore,
+    response_bytes: Semaphore,
     /// One permit. The only fetch of this connection that waits in the shard's queue for memory holds it.
-    pub(crate) response_turn: Semaphore,
+    response_turn: Semaphore,
     /// Set while the reader handles a request itself, in its own slot.
     pub(crate) is_handling: Cell<bool>,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
+    /// The partition at which the next fetch starts, with its shard, if one of our limits has cut the last response
+    /// short (`partitions/read_order.rs`).
+    pub(crate) resume_at: Cell<Option<(ShardIndex, PartitionRef)>>,
     /// The client's authentication, permissions and quotas.
     pub(crate) gate: Rc<Gate>,
     pub(crate) transactional_ids: TransactionalIds,
@@ -125,6 +132,7 @@ impl Connection {
             response_turn: Semaphore::new(1),
             is_handling: Cell::new(false),
             reads_disk: Cell::new(false),
+            resume_at: Cell::new(None),
             gate,
             transactional_ids: TransactionalIds::default(),
             transport: transport.clone(),
@@ -334,7 +342,7 @@ impl Connection {
         if let Some(permit) = memory.try_reserve_body(taken + frames.here(), body_bytes) {
             return Ok(permit);
         }
-        self.watch.waits_for_memory(shard.now());
+        self.watch.waits_for_memory();
         // All bytes that have arrived count. Most of them may still be in the kernel's buffer.
         let arrived_bytes = || {
             let unread = self.peer_progress().received.saturating_sub(frames.position());
@@ -347,7 +355,7 @@ impl Connection {
                     return permit;
                 }
                 shard.sleep(pause).await;
-                pause *= 4;
+                pause = (4 * pause).min(limits::ARRIVED_MORE_PAUSE_MAX);
             }
         };
         // On the heap, because each connection would otherwise have memory for this rare case.

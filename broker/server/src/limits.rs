@@ -18,15 +18,13 @@ pub(crate) const BULK_BYTES_MIN: usize = 4096;
 /// Body bytes of one connection's requests without a response yet. At this number, reading stops. A larger body is
 /// accepted alone.
 pub(crate) const CONNECTION_REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Record bytes of one connection's fetch responses that are not sent yet. At this number, its fetches wait.
+/// Record bytes of one connection's fetch responses that are not sent yet. At this number, its fetches wait. A larger
+/// response is sent alone.
 pub(crate) const CONNECTION_RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Size of the smallest receive buffer.
 pub(crate) const RECV_BUFFER_BYTES_MIN: u32 = 64 * 1024;
 /// Record bytes of a small response, at most.
 pub(crate) const SMALL_RECORDS_BYTES: usize = 64 * 1024;
-/// Bytes that a client must have acknowledged to count as one that reads its responses. The kernel buffers fewer for a
-/// client that does not read.
-pub(crate) const READER_BYTES_MIN: u64 = 1024 * 1024;
 /// Messages with responses that a client must have taken before its connection runs ahead of newer ones. The response
 /// to a native client's Hello is the first.
 pub(crate) const PREFERRED_MESSAGE_COUNT: u32 = 3;
@@ -41,6 +39,8 @@ pub(crate) const BODY_GROWTH: usize = 64;
 /// Pause before a body that waits for memory is checked again. Each further pause is four times as long. More of the
 /// body may have arrived by then, which may give it memory at once.
 pub(crate) const ARRIVED_MORE_MS: u64 = 5;
+/// Longest such pause, so that a body also notices memory that has become free outside its own line.
+pub(crate) const ARRIVED_MORE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Work memory that a request has without a grant, in bytes. It counts among the fixed memory of a connection.
 pub(crate) const WORK_FREE_BYTES: usize = 16 * 1024;
 /// Largest grant from the part of the work memory that is reserved for small requests, in bytes.
@@ -84,6 +84,8 @@ pub(crate) const DISK_READER_COUNT_MAX: usize = 8;
 /// Time after which a fetch reads no more partitions of a shard. The client must get its response before it gives up,
 /// also if the disk is slow or the background budget is small.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// Time after which a fetch starts no further read of the same partition.
+pub(crate) const REFILL_TIME_MAX: Duration = Duration::from_millis(50);
 /// A first batch of up to this size is read from disk without a loan from the node, however small the shards are.
 pub(crate) const LARGE_READ_BYTES_MIN: usize = 2 * 1024 * 1024;
 /// Longest wait for such a loan. A fetch then returns no records of the partition, and the client asks again.
@@ -133,18 +135,21 @@ pub(crate) const QUOTA_CHECK_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const QUOTA_CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Longest wait of a produce request for its quota. With their default settings, all clients have given it up by then.
 pub(crate) const QUOTA_WAIT_MAX: Duration = Duration::from_secs(300);
-/// Default for the time in which a client must send a whole frame or take its responses. The time that follows from
-/// [`PEER_BYTES_PER_MS_MIN`] is added.
+/// Default for the time after which a client is closed if it has stopped in the middle of a frame or of a response.
 pub(crate) const PEER_WAIT_MS_MAX: u64 = 30_000;
-/// Rate of the slowest client that is waited for: about 1 MiB a second.
-pub(crate) const PEER_BYTES_PER_MS_MIN: u64 = 1024;
 /// Default for the time after which a connection without a request is closed: that of Kafka's
 /// `connections.max.idle.ms`.
 pub(crate) const IDLE_MS_MAX: u64 = 600_000;
 /// Time in which a client must show progress while others wait for the memory that it holds.
 pub(crate) const SHORTAGE_MS_MAX: u64 = 1_000;
-/// Rate that counts as progress in [`SHORTAGE_MS_MAX`]: 64 KiB a second.
+/// Time in which a client must send a frame while others wait for its memory. Kafka's clients give up after as long.
+pub(crate) const SHORTAGE_FRAME_TIME_MAX: Duration = Duration::from_secs(30);
+/// Rate at which a frame may take longer than that: 64 KiB a second.
 pub(crate) const SHORTAGE_BYTES_PER_MS_MIN: u64 = 64;
+/// Time in which a client must take its responses while others wait for their memory. That is a MiB at the same rate.
+pub(crate) const SHORTAGE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(16);
+/// Time that closed connections get to release their memory, before more are closed for the same shortage.
+pub(crate) const CLOSING_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between two checks of all connections, in milliseconds.
 pub(crate) const LOOK_MS_MAX: u64 = 5_000;
 /// Checks within the shortest timeout of a client.
@@ -263,8 +268,8 @@ pub(crate) const KEEPALIVE_S: u64 = 60;
 pub(crate) const KEEPALIVE_PROBES: u32 = 4;
 /// Time between two probes, in seconds.
 pub(crate) const KEEPALIVE_EVERY_S: u64 = 15;
-/// Time after which sent bytes without an acknowledgement end the connection, in milliseconds.
-pub(crate) const UNACKNOWLEDGED_MS_MAX: u64 = 60_000;
+/// Time after which sent bytes without an acknowledgement end a connection to the admin port.
+pub(crate) const ADMIN_UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time that requests in flight have to finish when the broker stops.
 pub(crate) const DRAIN_WAIT_MS_MAX: u64 = 10_000;
 /// Time after which the broker gives up a stop, which is then no worse than a crash.
@@ -323,7 +328,6 @@ const _: () = assert!(WORK_FREE_BYTES < WORK_SMALL_BYTES_MAX && WORK_SMALL_BYTES
 // A response that repeats the names of its request fits into a native frame.
 const _: () = assert!(WORK_BYTES_MAX / TEXT_COPY_COUNT < ouzel_protocol::native::FRAME_BYTES_MAX);
 const _: () = assert!(SHORTAGE_MS_MAX < PEER_WAIT_MS_MAX && PEER_WAIT_MS_MAX < IDLE_MS_MAX);
-const _: () = assert!(SHORTAGE_BYTES_PER_MS_MIN < PEER_BYTES_PER_MS_MIN);
 const _: () = assert!(REQUEST_CREDIT_COUNT / 4 >= CONNECTION_REQUEST_COUNT_MAX);
 const _: () = assert!(STOP_WAIT_MS_MAX > 2 * DRAIN_WAIT_MS_MAX);
 const _: () = assert!(COORDINATOR_SNAPSHOT_BUFFER_BYTES.is_multiple_of(ouzel_runtime::ALIGN));

@@ -18,6 +18,7 @@ pub(crate) mod owners;
 pub(crate) mod participation;
 pub(crate) mod produce;
 pub(crate) mod produce_queues;
+pub(crate) mod read_order;
 pub(crate) mod replica_reads;
 pub(crate) mod retention;
 mod scrubbing;

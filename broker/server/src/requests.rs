@@ -7,4 +7,5 @@ pub(crate) mod change_log;
 pub(crate) mod error_map;
 pub(crate) mod paced;
 pub(crate) mod partition_requests;
+pub(crate) mod read_limit;
 pub(crate) mod wire_protocol;

@@ -324,7 +324,7 @@ impl<'a> Reader<'a> {
 
         let cache = &self.core.cache;
         // Slow clients keep whole extents alive with small parts of them. That memory must not block producers.
-        bytes <= cache.read_share() / 2 && self.core.evicted_bytes() + bytes <= cache.budget() / 8
+        bytes <= cache.read_share() / 2 && self.core.evicted_bytes() + bytes <= cache.budget() / 4
     }
 
     /// Returns the extent from `start` to the last indexed batch within `bytes`, or else to the next indexed batch.

@@ -42,6 +42,19 @@ fn readers_that_are_far_apart_do_not_evict_each_others_read_ahead() {
     }
 }
 
+#[test]
+fn a_read_from_disk_is_small_while_somebody_appends() {
+    let config = StoreConfig::for_shard(8 * MIB as u64, 32 * MIB);
+    live(&SimDisk::new(1), 1, &config, 1, async |shard, store| {
+        fill(store).await;
+        let fetch = async |from| store.fetch(ID, Offset(from), MIB, true).await.expect("readable").concat().len();
+        assert!((BATCH_BYTES..=128 * KIB).contains(&fetch(0).await));
+
+        shard.sleep(Duration::from_secs(1)).await;
+        assert!(fetch(100).await > MIB / 2);
+    });
+}
+
 async fn fill(store: &Store) {
     let mut builder = BatchBuilder::new(Dialect::Kafka2, Codec::None, None);
     builder.push(1_000, None, Some(&[7; BATCH_BYTES]), &[]);

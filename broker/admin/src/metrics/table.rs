@@ -152,6 +152,9 @@ metrics! {
     SENT_BYTES = Counter "ouzel_network_sent_bytes_total" ["shard", "protocol"] "Response bytes passed to the kernel.";
     CONNECTION_MEMORY = Gauge "ouzel_connection_memory_bytes" ["shard"]
         "Memory used by requests, responses, fetch sessions and codecs.";
+    FETCH_MEMORY_WAIT = Counter "ouzel_fetch_memory_wait_seconds_total" ["shard"]
+        "Time that fetches have waited for memory, which slow consumers hold until they have read their responses. \
+         Its rate is the average number of waiting fetches.";
 
     REQUESTS = Counter "ouzel_requests_total" ["protocol", "api"] "Requests received.";
     REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"]

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
-use std::time::Duration;
 
 use ouzel_broker_core::ClusterSettings;
 use ouzel_broker_core::history::History;
@@ -121,8 +120,7 @@ pub struct ClientLimits {
     pub hello_ms: u64,
     /// Time after which a connection without a request is closed, in milliseconds.
     pub idle_ms: u64,
-    /// Time in which a client must send a whole frame or take a response, in milliseconds. It also gets the time that
-    /// the bytes take at 1 MiB a second.
+    /// Time after which a client is closed if it has stopped in the middle of a frame or a response, in milliseconds.
     pub wait_ms: u64,
     /// Time in which a client must show progress while others wait for the memory that it holds, in milliseconds.
     pub shortage_ms: u64,
@@ -142,11 +140,6 @@ impl Default for ClientLimits {
 }
 
 impl ClientLimits {
-    /// Returns the time that a client has to send or to take this many bytes.
-    pub(crate) fn wait(&self, bytes: usize) -> Duration {
-        Duration::from_millis(self.wait_ms + bytes as u64 / limits::PEER_BYTES_PER_MS_MIN)
-    }
-
     /// Returns the pause between two checks of all connections, in milliseconds.
     pub(crate) fn look_ms(&self) -> u64 {
         (self.idle_ms.min(self.wait_ms) / limits::LOOKS_PER_WAIT).min(limits::LOOK_MS_MAX)

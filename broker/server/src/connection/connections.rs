@@ -11,17 +11,20 @@ use std::time::Duration;
 use futures_util::future::{select, select_all};
 use ouzel_protocol::holders::Holder;
 use ouzel_runtime::sync::Notify;
-use ouzel_runtime::{Socket, pace};
+use ouzel_runtime::{Instant, Socket, pace};
 
 use crate::connection::Connection;
 use crate::connection::admission::{self, Admission};
 use crate::connection::handler_permits::HandlerPermits;
+use crate::connection::transfer::Laggard;
+use crate::connection::watch::Check;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::net::connection_table::{ConnectionId, TooManyConnections};
 use crate::net::unauthenticated_connections::UnauthenticatedConnections;
 use crate::requests::wire_protocol::WireProtocol;
 use crate::security::node_security::SecurityMode;
+use crate::shard::connection_memory::Shortage;
 use crate::shard::state::ShardState;
 
 /// The open connections of one shard, with their limits.
@@ -163,6 +166,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
     let state = &connections.state;
     let limits = state.connection_limits.settings;
     state.shard.spawn(follow_codecs(Rc::clone(state)));
+    let mut were_fetches_waiting = false;
     while !state.stopping.is_set() {
         let shortage = state.memory.shortage();
         let pause = if shortage.is_any() { limits.shortage_ms / limits::LOOKS_PER_WAIT } else { limits.look_ms() };
@@ -174,6 +178,7 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
         ];
         if !shortage.is_any() {
             waking.push(Box::pin(state.memory.connections.short.notified()));
+            waking.push(Box::pin(state.memory.records.short.notified()));
             waking.push(Box::pin(state.memory.work.changed.notified()));
         }
         select_all(waking).await;
@@ -181,6 +186,26 @@ pub(crate) async fn watchman(connections: Rc<Connections>) {
         state.memory_changed();
         look(&connections).await;
         state.lines.report_left_out(state.index.0, state.shard.now());
+
+        let are_fetches_waiting = state.memory.records.waits.is_sustained();
+        if are_fetches_waiting != were_fetches_waiting {
+            log_fetch_waits(state, are_fetches_waiting);
+        }
+        were_fetches_waiting = are_fetches_waiting;
+    }
+}
+
+fn log_fetch_waits(state: &ShardState, are_waiting: bool) {
+    let shard = state.index.0;
+    if are_waiting {
+        tracing::warn!(
+            shard,
+            held_bytes = state.memory.records.used_bytes(None),
+            "fetches are waiting for memory, which is held by responses that consumers have not read yet; raise \
+             memory.bytes.max if this persists"
+        );
+    } else {
+        tracing::info!(shard, "fetches are no longer waiting for memory");
     }
 }
 
@@ -198,11 +223,11 @@ async fn follow_codecs(state: Rc<ShardState>) {
 /// connection was just closed: other requests may be waiting for the memory that the next one frees.
 async fn look(connections: &Connections) {
     let state = &connections.state;
-    // The shortage of an account is read once, so that all of its stalled clients are closed together.
+    // The shortage of an account is read once, so that all of its slow clients are ranked together.
     let mut shortages = BTreeMap::new();
     let now = state.shard.now();
     let all = connections.all();
-    let limits = &state.connection_limits.settings;
+    let mut laggards = Vec::new();
     let pause = limits::looking_pause(all.len());
     let mut slice_ends = now + limits::LOOKING_SLICE;
     let mut has_closed = false;
@@ -217,12 +242,48 @@ async fn look(connections: &Connections) {
         }
         let account = connection.gate.account();
         let shortage = *shortages.entry(account).or_insert_with(|| state.memory.shortage_of(Some(account)));
-        let progress = || connection.peer_progress();
-        let is_asking = connection.is_asking();
-        let is_slow = || connection.watch().judge(now, is_asking, limits, shortage, progress);
-        if let Some(error) = connection.gate.judge(now, is_asking || connection.is_handling.get()).or_else(is_slow) {
-            connection.fail(&error);
-            has_closed = true;
+        match check(&connection, now, shortage) {
+            Ok(None) => {}
+            Ok(Some(laggard)) => laggards.push((laggard, connection)),
+            Err(error) => {
+                connection.fail(&error);
+                has_closed = true;
+            }
         }
+    }
+    close_laggards(state, laggards).await;
+}
+
+/// Checks one connection's authentication and progress, as [`Watch::check`](super::watch::Watch::check) describes.
+fn check(connection: &Connection, now: Instant, shortage: Shortage) -> Result<Option<Laggard>, ConnectionError> {
+    let is_asking = connection.is_asking();
+    if let Some(error) = connection.gate.judge(now, is_asking || connection.is_handling.get()) {
+        return Err(error);
+    }
+
+    let limits = &connection.state.connection_limits.settings;
+    let check = Check { now, limits, shortage, is_asking, queued_bytes: connection.responses.waiting_bytes() };
+    connection.watch().check(check, || connection.peer_progress())
+}
+
+/// Closes the clients that hold the most memory and move the slowest, until nobody waits for that memory any more.
+/// We cannot tell in advance how much that takes, so each round frees a quarter of what the laggards hold.
+async fn close_laggards(state: &ShardState, mut laggards: Vec<(Laggard, Rc<Connection>)>) {
+    laggards.sort_unstable_by_key(|(laggard, _)| *laggard);
+    while !laggards.is_empty() {
+        let wanted_bytes = laggards.iter().map(|(laggard, _)| laggard.held_bytes).sum::<u64>() / 4;
+        let mut freed_bytes = 0;
+        while freed_bytes <= wanted_bytes
+            && let Some((_, connection)) = laggards.pop()
+        {
+            // The shortage may be over by now, or the client may have caught up.
+            let shortage = state.memory.shortage_of(Some(connection.gate.account()));
+            if let Ok(Some(laggard)) = check(&connection, state.shard.now(), shortage) {
+                connection.fail(&ConnectionError::Slow(laggard.reason));
+                freed_bytes += laggard.held_bytes;
+            }
+            pace().await;
+        }
+        state.shard.sleep(limits::CLOSING_PAUSE).await;
     }
 }

@@ -9,7 +9,7 @@ use ouzel_protocol::native::FrameHeader;
 use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Account, Instant};
 
-use crate::memory::fair_semaphore::FairPermit;
+use crate::connection::records_permit::RecordsPermit;
 use crate::requests::wire_protocol::RequestKind;
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::state::ShardState;
@@ -22,8 +22,8 @@ pub(crate) struct RequestResources {
     in_flight: RequestInFlight,
     /// Permits for the bytes of the body, from the connection and from the shard. Released early if the body is.
     pub(crate) body: Option<BodyPermits>,
-    /// Permits for the records of the response, from the connection and from the shard.
-    pub(crate) records: Option<(Permit, FairPermit)>,
+    /// The memory for the records of the response.
+    pub(crate) records: Option<RecordsPermit>,
     /// The memory in which the request is handled. Later it covers the response without its records.
     pub(crate) work: WorkGrant,
     /// Counts the bytes of a response that are neither records nor covered by `work`.

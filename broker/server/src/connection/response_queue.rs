@@ -12,6 +12,7 @@ use ouzel_runtime::{Outgoing, Shard};
 
 use crate::connection::gate::Gate;
 use crate::connection::request::RequestResources;
+use crate::connection::response_window::ResponseWindow;
 use crate::connection::watch::Watch;
 use crate::limits::{MESSAGE_BYTES_MAX, MESSAGE_PART_COUNT_MAX, MESSAGE_SPARE_BYTES, PREFERRED_MESSAGE_COUNT};
 use crate::net::connection_error::ConnectionError;
@@ -46,6 +47,7 @@ pub(crate) struct ResponseQueue {
     sent_count: Cell<u32>,
     /// Bytes of those messages.
     pub(crate) sent: Cell<Meter>,
+    pub(super) window: ResponseWindow,
     is_closed: Cell<bool>,
 }
 
@@ -75,6 +77,11 @@ impl ResponseQueue {
         shard.prefer(self.sent_count.get() >= PREFERRED_MESSAGE_COUNT);
     }
 
+    /// Returns the bytes of the responses that wait for the one that is being sent.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting.borrow().iter().map(|message| message.outgoing.len()).sum()
+    }
+
     /// Stops sending: drops the waiting responses and ends [`send`](Self::send).
     pub(crate) fn close(&self) {
         self.is_closed.set(true);
@@ -101,7 +108,8 @@ impl ResponseQueue {
             };
 
             let bytes = outgoing.len();
-            watch.sending(Some((shard.now(), bytes)));
+            let begun = shard.now();
+            watch.sending(Some(bytes));
             let (sent, mut outgoing) = transport.send_outgoing(outgoing).await;
             sent?;
             watch.sending(None);
@@ -112,6 +120,7 @@ impl ResponseQueue {
             metrics.sent(protocol, bytes);
 
             let now = shard.now();
+            self.window.on_sent(bytes, now.saturating_duration_since(begun));
             self.sent.update(|meter| meter.plus(bytes as u64, now));
             resources.iter().for_each(|resources| resources.responded(now));
 

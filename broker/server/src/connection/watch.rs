@@ -1,16 +1,11 @@
 //! Detects clients that are too slow. Instead of setting a timer for every request, each connection records what it is
-//! waiting for and since when. One task per shard (`connections.rs`) periodically passes these records to a pure
-//! function here, which decides whether to close the connection.
+//! waiting for, and one task per shard (`connections.rs`) periodically compares that with the kernel's counts of
+//! received and acknowledged bytes.
 //!
-//! Normally a client gets the time given by [`ClientLimits::wait`]. While other requests are waiting for memory, the
-//! rule is stricter: a client that is in the middle of sending a frame or receiving responses must keep making
-//! progress, as measured by the kernel's counts of received and acknowledged bytes. Progress is measured from the first
-//! byte of a frame, even if the frame has no memory yet, so that a single check closes all stalled clients however many
-//! there are.
-//!
-//! There are two exceptions. A client whose frame is waiting for memory is not closed if it has sent all it can,
-//! because the frame is complete or the socket buffer is full. And when a principal has only used up its own share of
-//! memory, the stricter rule applies only to its own clients.
+//! As long as nobody waits for its memory, a client may be as slow as it likes, and is only closed if it stops for at
+//! least [`ClientLimits::wait_ms`] in the middle of a frame or a response. During a shortage, a client that pauses or
+//! would take too long becomes a *laggard* (`transfer.rs`), and the shard closes laggards until the shortage is over.
+//! If a principal has only used up its own share of memory, that applies only to its own clients.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,9 +13,19 @@ use std::time::Duration;
 use ouzel_runtime::{Instant, PeerProgress};
 
 use crate::config::setup::ClientLimits;
+use crate::connection::transfer::{Allowance, Laggard, Transfer};
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::shard::connection_memory::Shortage;
+
+/// How long a reader may pause during a shortage, in multiples of [`ClientLimits::shortage_ms`]. That is longer than
+/// for a frame because acknowledgements come in bursts, and longer still once we have seen it read slowly but steadily.
+const READER_GRACE_FACTOR: u32 = 2;
+const STEADY_READER_GRACE_FACTOR: u32 = 4;
+/// A reader may pause for another [`ClientLimits::wait_ms`] for each such amount that it has acknowledged. The receive
+/// buffer of a client that was fast for a while can grow to many megabytes, and we see no progress until it has worked
+/// through a good part of that, which took over a minute at 15 KB/s.
+const ACKED_BYTES_PER_WAIT: u64 = 256 * 1024;
 
 /// The bytes that a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,39 +41,48 @@ pub(crate) enum ReceiveState {
 /// A frame that has not arrived completely, or waits for memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
-    /// Time at which the frame began, plus the time for which it waited for memory.
-    since: Instant,
-    bytes: usize,
+    /// The progress since the frame began, or since it last got memory after a wait.
+    transfer: Transfer,
+    bytes: u64,
     /// Position of the frame's end in the stream.
     ends_at: u64,
-    /// Time since which the frame waits for memory; `None` if it does not.
-    waits_since: Option<Instant>,
+    is_waiting_for_memory: bool,
 }
 
 /// What one connection is waiting for, and since when.
 #[derive(Debug)]
 pub(crate) struct Watch {
     receiving: Cell<ReceiveState>,
-    /// Start of the current send, and its bytes.
-    sending: Cell<Option<(Instant, usize)>>,
-    /// Bytes that had arrived when the frame began, or at a later check.
-    received: Cell<Mark>,
-    /// Bytes that the client had acknowledged at an earlier check.
-    acked: Cell<Mark>,
+    /// The bytes of the message that is being sent.
+    sending: Cell<Option<usize>>,
+    /// The client's progress with its responses, once a check has seen it behind.
+    drain: Cell<Option<Transfer>>,
+    /// Whether checks have ever seen the client make progress with a response.
+    is_steady_reader: Cell<bool>,
     /// The time until which the client may have locks on jobs.
     locked_until: Cell<Option<Instant>>,
 }
 
-/// A count of bytes and the time at which it was read; `None` before the first check.
-type Mark = Option<(Instant, u64)>;
+/// The circumstances of one check of a connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Check<'a> {
+    pub(crate) now: Instant,
+    pub(crate) limits: &'a ClientLimits,
+    /// The memory that requests are waiting for, and that the connection's principal holds.
+    pub(crate) shortage: Shortage,
+    /// Whether the client has requests without a response.
+    pub(crate) is_asking: bool,
+    /// The bytes of the responses that wait for the message that is being sent.
+    pub(crate) queued_bytes: usize,
+}
 
 impl Watch {
     pub(crate) fn new() -> Self {
         Self {
             receiving: Cell::new(ReceiveState::Nothing),
             sending: Cell::new(None),
-            received: Cell::new(None),
-            acked: Cell::new(None),
+            drain: Cell::new(None),
+            is_steady_reader: Cell::new(false),
             locked_until: Cell::new(None),
         }
     }
@@ -79,32 +93,30 @@ impl Watch {
 
     /// Records that the next `bytes` bytes of the stream, starting at `position`, belong to one frame.
     pub(crate) fn frame(&self, now: Instant, position: u64, bytes: usize) {
-        let ends_at = position + bytes as u64;
-        self.receiving.set(ReceiveState::Frame(Frame { since: now, bytes, ends_at, waits_since: None }));
-        self.received.set(Some((now, position)));
+        let bytes = bytes as u64;
+        let transfer = Transfer::new(now, position);
+        let frame = Frame { transfer, bytes, ends_at: position + bytes, is_waiting_for_memory: false };
+        self.receiving.set(ReceiveState::Frame(frame));
     }
 
     /// Records that the frame is waiting for memory. The client may be unable to send more in the meantime.
-    pub(crate) fn waits_for_memory(&self, now: Instant) {
+    pub(crate) fn waits_for_memory(&self) {
         if let ReceiveState::Frame(frame) = self.receiving.get() {
-            self.receiving.set(ReceiveState::Frame(Frame { waits_since: Some(now), ..frame }));
+            self.receiving.set(ReceiveState::Frame(Frame { is_waiting_for_memory: true, ..frame }));
         }
     }
 
     /// Records that the frame has its memory. The time that it spent waiting does not count against the client.
     pub(crate) fn has_memory(&self, now: Instant, position: u64) {
-        if let ReceiveState::Frame(Frame { since, waits_since: Some(waits_since), bytes, ends_at }) =
-            self.receiving.get()
-        {
-            let since = since + now.saturating_duration_since(waits_since);
-            self.receiving.set(ReceiveState::Frame(Frame { since, bytes, ends_at, waits_since: None }));
-            self.received.set(Some((now, position)));
+        if let ReceiveState::Frame(frame) = self.receiving.get() {
+            self.frame(now, position, frame.ends_at.saturating_sub(position) as usize);
         }
     }
 
-    pub(crate) fn sending(&self, sending: Option<(Instant, usize)>) {
-        self.sending.set(sending);
-        self.acked.set(None);
+    /// Records that a message of this size is being sent, or that none is.
+    pub(crate) fn sending(&self, bytes: Option<usize>) {
+        self.sending.set(bytes);
+        self.drain.set(None);
     }
 
     /// Records that the client holds locks on jobs. Closing the connection would release them, so it does not count as
@@ -113,151 +125,94 @@ impl Watch {
         self.locked_until.update(|earlier| earlier.max(Some(until)));
     }
 
-    /// Checks the client. `is_asking` says whether it has requests without a response. `progress` reads the kernel's
-    /// counts, and is called only if they matter. Returns the reason if the connection has to be closed.
-    pub(crate) fn judge(
+    /// Checks the client, and returns its rating if it is too slow for a shortage.
+    /// `progress` reads the kernel's counts, and is only called if they matter.
+    ///
+    /// # Errors
+    /// The reason why the connection has to be closed.
+    pub(crate) fn check(
         &self,
-        now: Instant,
-        is_asking: bool,
-        limits: &ClientLimits,
-        shortage: Shortage,
+        check: Check<'_>,
         progress: impl FnOnce() -> PeerProgress,
-    ) -> Option<ConnectionError> {
-        let seen = self.seen(is_asking);
-        let progress = if seen.needs_progress(shortage) { progress() } else { PeerProgress::default() };
-        match judge(now, &seen, limits, shortage, progress) {
-            Verdict::Mark { received, acked } => {
-                self.received.set(received);
-                self.acked.set(acked);
-                None
+    ) -> Result<Option<Laggard>, ConnectionError> {
+        let receiving = self.receiving.get();
+        let is_sending = self.sending.get().is_some();
+        // A client with requests in flight holds memory even if its unread responses are only in the socket's buffer.
+        let may_be_behind = is_sending || (check.shortage.responses && check.is_asking);
+        let needs_progress = may_be_behind || matches!(receiving, ReceiveState::Frame(_));
+        let progress = if needs_progress { progress() } else { PeerProgress::default() };
+
+        let mut of_frame = None;
+        match receiving {
+            ReceiveState::Frame(mut frame) => {
+                frame.transfer = frame.transfer.observe(check.now, progress.received);
+                self.receiving.set(ReceiveState::Frame(frame));
+                of_frame = frame.check(check, progress)?;
             }
-            Verdict::Close(ConnectionError::Idle) if Some(now) <= self.locked_until.get() => None,
-            Verdict::Close(error) => Some(error),
+            ReceiveState::Next { since } if !is_sending && !check.is_asking => {
+                let is_idle = check.now > since + Duration::from_millis(check.limits.idle_ms);
+                if is_idle && Some(check.now) > self.locked_until.get() {
+                    return Err(ConnectionError::Idle);
+                }
+            }
+            ReceiveState::Next { .. } | ReceiveState::Nothing => {}
         }
-    }
 
-    fn seen(&self, is_asking: bool) -> Observation {
-        Observation {
-            receiving: self.receiving.get(),
-            sending: self.sending.get(),
-            is_asking,
-            received: self.received.get(),
-            acked: self.acked.get(),
+        if is_sending || (may_be_behind && progress.unsent > 0) {
+            return Ok(self.check_drain(check, progress)?.max(of_frame));
         }
+        self.drain.set(None);
+        Ok(of_frame)
     }
-}
 
-/// A connection's state at the time of one check.
-#[derive(Clone, Copy, Debug)]
-struct Observation {
-    receiving: ReceiveState,
-    sending: Option<(Instant, usize)>,
-    /// Whether requests are in flight.
-    is_asking: bool,
-    received: Mark,
-    acked: Mark,
-}
+    fn check_drain(&self, check: Check<'_>, progress: PeerProgress) -> Result<Option<Laggard>, ConnectionError> {
+        let Check { now, limits, .. } = check;
+        let drain = self.drain.get().unwrap_or(Transfer::new(now, progress.acked)).observe(now, progress.acked);
+        self.drain.set(Some(drain));
+        self.is_steady_reader.update(|is_steady| is_steady || drain.has_moved());
 
-impl Observation {
-    /// Returns whether the kernel's counts matter. They do if a frame or a response is being transferred. While memory
-    /// for responses is short, they also do if a client with requests in flight may have unread responses in the
-    /// socket's buffer.
-    fn needs_progress(&self, shortage: Shortage) -> bool {
-        let is_moving = matches!(self.receiving, ReceiveState::Frame(_)) || self.sending.is_some();
-        is_moving || (shortage.responses && self.is_asking)
-    }
-}
-
-/// The result of a check.
-#[derive(Debug)]
-enum Verdict {
-    /// The connection stays open. The counts are kept for the next check.
-    Mark {
-        received: Mark,
-        acked: Mark,
-    },
-    Close(ConnectionError),
-}
-
-fn judge(
-    now: Instant,
-    seen: &Observation,
-    limits: &ClientLimits,
-    shortage: Shortage,
-    progress: PeerProgress,
-) -> Verdict {
-    if let Some(error) = overdue(now, seen, limits) {
-        return Verdict::Close(error);
-    }
-    let received = match seen.receiving {
-        ReceiveState::Frame(frame) if frame.waits_since.is_some() && has_sent_all_it_can(&frame, progress) => {
-            Pace::Moving
+        let pause_ms_max = limits.wait_ms.saturating_mul(1 + progress.acked / ACKED_BYTES_PER_WAIT).min(limits.idle_ms);
+        if drain.stalled_for(now) > Duration::from_millis(pause_ms_max) {
+            return Err(ConnectionError::Slow("the client is not reading its responses"));
         }
-        ReceiveState::Frame(_) => measure(now, seen.received, progress.received, limits),
-        _ => Pace::Open,
-    };
-    if received == Pace::Stalled && shortage.requests {
-        return Verdict::Close(ConnectionError::Slow(
-            "the client is sending a request too slowly while other connections wait for memory",
-        ));
-    }
-    let is_taking = seen.sending.is_some() || (seen.is_asking && progress.unsent > 0);
-    let acked = if is_taking { measure(now, seen.acked, progress.acked, limits) } else { Pace::Open };
-    if acked == Pace::Stalled && shortage.responses {
-        return Verdict::Close(ConnectionError::Slow(
-            "the client is reading responses too slowly while other connections wait for memory",
-        ));
-    }
-    let marked = |pace, before, count| if pace == Pace::Open { before } else { Some((now, count)) };
-    Verdict::Mark {
-        received: marked(received, seen.received, progress.received),
-        acked: if is_taking { marked(acked, seen.acked, progress.acked) } else { None },
-    }
-}
-
-/// Returns the reason for closing a connection whose time is over, whether memory is short or not.
-fn overdue(now: Instant, seen: &Observation, limits: &ClientLimits) -> Option<ConnectionError> {
-    if let Some((since, bytes)) = seen.sending
-        && now > since + limits.wait(bytes)
-    {
-        return Some(ConnectionError::Slow("the client is not reading its responses"));
-    }
-    match seen.receiving {
-        ReceiveState::Frame(Frame { since, bytes, waits_since: None, .. }) if now > since + limits.wait(bytes) => {
-            Some(ConnectionError::Slow("the client sent only part of a request"))
+        if !check.shortage.responses {
+            return Ok(None);
         }
-        ReceiveState::Next { since }
-            if seen.sending.is_none() && !seen.is_asking && now > since + Duration::from_millis(limits.idle_ms) =>
-        {
-            Some(ConnectionError::Idle)
+
+        let held_bytes = self.sending.get().unwrap_or(progress.unsent as usize) + check.queued_bytes;
+        let factor = if self.is_steady_reader.get() { STEADY_READER_GRACE_FACTOR } else { READER_GRACE_FACTOR };
+        let allowance = Allowance {
+            pause: Duration::from_millis(limits.shortage_ms) * factor,
+            total: limits::SHORTAGE_RESPONSE_TIME_MAX,
+            reason: "the client is reading responses too slowly while other connections wait for memory",
+        };
+        Ok(drain.laggard(now, held_bytes as u64, allowance))
+    }
+}
+
+impl Frame {
+    fn check(&self, check: Check<'_>, progress: PeerProgress) -> Result<Option<Laggard>, ConnectionError> {
+        let Check { now, limits, .. } = check;
+        if !self.is_waiting_for_memory && self.transfer.stalled_for(now) > Duration::from_millis(limits.wait_ms) {
+            return Err(ConnectionError::Slow("the client sent only part of a request"));
         }
-        _ => None,
+
+        let has_sent_all_it_can = progress.received >= self.ends_at || progress.is_receive_full;
+        if !check.shortage.requests || (self.is_waiting_for_memory && has_sent_all_it_can) {
+            return Ok(None);
+        }
+
+        // A frame that is still in line holds little memory, so it may take its time. It must not have stalled though,
+        // or each of a thousand stalled frames would first get the memory and then hold up the line for a second.
+        let total = if self.is_waiting_for_memory {
+            Duration::MAX
+        } else {
+            Duration::from_millis(self.bytes / limits::SHORTAGE_BYTES_PER_MS_MIN).max(limits::SHORTAGE_FRAME_TIME_MAX)
+        };
+        let pause = Duration::from_millis(limits.shortage_ms);
+        let reason = "the client is sending a request too slowly while other connections wait for memory";
+        Ok(self.transfer.laggard(now, self.bytes, Allowance { pause, total, reason }))
     }
-}
-
-/// Returns whether the client can send no more of a frame until the broker reads from the socket.
-fn has_sent_all_it_can(frame: &Frame, progress: PeerProgress) -> bool {
-    progress.received >= frame.ends_at || progress.is_receive_full
-}
-
-/// The speed of a transfer since the last mark.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pace {
-    /// Fast enough, or measured for the first time.
-    Moving,
-    /// Not known yet, because the last mark is too recent.
-    Open,
-    Stalled,
-}
-
-fn measure(now: Instant, mark: Mark, count: u64, limits: &ClientLimits) -> Pace {
-    let Some((at, before)) = mark else { return Pace::Moving };
-    let elapsed = now.saturating_duration_since(at);
-    if elapsed < Duration::from_millis(limits.shortage_ms) {
-        return Pace::Open;
-    }
-    let enough = limits::SHORTAGE_BYTES_PER_MS_MIN * elapsed.as_millis() as u64;
-    if count.saturating_sub(before) < enough { Pace::Stalled } else { Pace::Moving }
 }
 
 #[cfg(test)]
@@ -267,100 +222,162 @@ mod tests {
     const SHORT: Shortage = Shortage { requests: true, responses: true };
     const ENOUGH: Shortage = Shortage { requests: false, responses: false };
     const START: Instant = Instant::from_nanos(0);
+    const MIB: usize = 1 << 20;
 
-    fn limits() -> ClientLimits {
-        ClientLimits { idle_ms: 1000, wait_ms: 100, shortage_ms: 10, ..ClientLimits::default() }
+    #[derive(Debug, PartialEq, Eq)]
+    enum Outcome {
+        Kept,
+        Lagging,
+        Closed,
     }
 
-    fn verdict(after_ms: u64, seen: Observation, shortage: Shortage, progress: u64) -> Verdict {
-        let progress = PeerProgress { acked: progress, received: progress, ..PeerProgress::default() };
-        judge(START + Duration::from_millis(after_ms), &seen, &limits(), shortage, progress)
+    fn after(ms: u64) -> Instant {
+        START + Duration::from_millis(ms)
     }
 
-    fn seen() -> Observation {
-        Observation { receiving: ReceiveState::Nothing, sending: None, is_asking: false, received: None, acked: None }
+    fn check_with(watch: &Watch, ms: u64, shortage: Shortage, is_asking: bool, progress: PeerProgress) -> Outcome {
+        let limits = ClientLimits { idle_ms: 1000, wait_ms: 100, shortage_ms: 10, ..ClientLimits::default() };
+        let check = Check { now: after(ms), limits: &limits, shortage, is_asking, queued_bytes: 0 };
+        match watch.check(check, || progress) {
+            Ok(None) => Outcome::Kept,
+            Ok(Some(_)) => Outcome::Lagging,
+            Err(_) => Outcome::Closed,
+        }
+    }
+
+    /// Checks a client that has sent and acknowledged this many bytes.
+    fn check(watch: &Watch, ms: u64, shortage: Shortage, bytes: u64) -> Outcome {
+        let progress = PeerProgress { acked: bytes, received: bytes, ..PeerProgress::default() };
+        check_with(watch, ms, shortage, false, progress)
+    }
+
+    fn idle() -> Watch {
+        let watch = Watch::new();
+        watch.receiving(ReceiveState::Next { since: START });
+        watch
     }
 
     /// Returns a connection in a frame of `bytes` bytes, which begins at position 0.
-    fn in_frame(bytes: usize) -> Observation {
+    fn in_frame(bytes: usize) -> Watch {
         let watch = Watch::new();
         watch.frame(START, 0, bytes);
-        watch.seen(false)
+        watch
     }
 
-    fn waiting_for_memory(bytes: usize) -> Observation {
+    fn waiting_for_memory(bytes: usize) -> Watch {
+        let watch = in_frame(bytes);
+        watch.waits_for_memory();
+        watch
+    }
+
+    /// Returns a connection whose response a check has seen at the start.
+    fn sending() -> Watch {
         let watch = Watch::new();
-        watch.frame(START, 0, bytes);
-        watch.waits_for_memory(START);
-        watch.seen(false)
+        watch.sending(Some(MIB));
+        assert_eq!(check(&watch, 0, ENOUGH, 0), Outcome::Kept);
+        watch
     }
 
     #[test]
-    fn idle_connections_and_slow_transfers_are_closed_after_their_time() {
-        let idle = Observation { receiving: ReceiveState::Next { since: START }, ..seen() };
-        let untaken = Observation { sending: Some((START, 0)), ..seen() };
-        for (case, last_ms) in [(idle, 1000), (in_frame(0), 100), (untaken, 100)] {
-            assert!(matches!(verdict(last_ms, case, ENOUGH, 0), Verdict::Mark { .. }), "{case:?}");
-            assert!(matches!(verdict(last_ms + 1, case, ENOUGH, 0), Verdict::Close(_)), "{case:?}");
+    fn idle_connections_and_stalled_transfers_are_closed_after_their_time() {
+        for (watch, last_ms) in [(idle(), 1000), (in_frame(MIB), 100), (sending(), 100)] {
+            assert_eq!(check(&watch, last_ms, ENOUGH, 0), Outcome::Kept, "{watch:?}");
+            assert_eq!(check(&watch, last_ms + 1, ENOUGH, 0), Outcome::Closed, "{watch:?}");
         }
-        let asking = Observation { is_asking: true, ..idle };
-        assert!(matches!(verdict(5000, asking, ENOUGH, 0), Verdict::Mark { .. }), "a long poll is not idle");
-        assert!(matches!(verdict(5000, seen(), SHORT, 0), Verdict::Mark { .. }), "the shard is busy, not the peer");
-        let waiting = waiting_for_memory(0);
-        assert!(matches!(verdict(5000, waiting, ENOUGH, 0), Verdict::Mark { .. }), "the shard has no memory");
+
+        let long_poll = check_with(&idle(), 5000, ENOUGH, true, PeerProgress::default());
+        assert_eq!(long_poll, Outcome::Kept, "a long poll is not idle");
+        assert_eq!(check(&Watch::new(), 5000, SHORT, 0), Outcome::Kept, "the shard is busy, not the client");
+        assert_eq!(check(&waiting_for_memory(MIB), 5000, ENOUGH, 0), Outcome::Kept, "the shard has no memory");
     }
 
     #[test]
-    fn under_shortage_a_frame_without_progress_is_closed_with_memory_or_without() {
-        for case in [in_frame(1 << 20), waiting_for_memory(1 << 20)] {
-            assert!(matches!(verdict(9, case, SHORT, 1), Verdict::Mark { .. }), "too early to say: {case:?}");
-            assert!(matches!(verdict(10, case, SHORT, 1), Verdict::Close(_)), "{case:?}");
-            assert!(matches!(verdict(10, case, ENOUGH, 1), Verdict::Mark { .. }), "nobody waits: {case:?}");
-            let moved = verdict(10, case, SHORT, 1 << 19);
-            assert!(matches!(moved, Verdict::Mark { received: Some((_, 0x8_0000)), .. }), "progress is noted anew");
+    fn a_transfer_that_makes_any_progress_is_kept_while_nobody_waits_for_memory() {
+        for watch in [in_frame(MIB), sending()] {
+            for step in 1..1000 {
+                assert_eq!(check(&watch, step * 90, ENOUGH, step), Outcome::Kept, "{watch:?}");
+            }
         }
     }
 
     #[test]
-    fn a_client_that_can_send_no_more_until_its_frame_has_memory_is_not_closed() {
-        let waiting = waiting_for_memory(1000);
-        assert!(matches!(verdict(50, waiting, SHORT, 999), Verdict::Close(_)), "a byte is missing");
-        assert!(matches!(verdict(50, waiting, SHORT, 1000), Verdict::Mark { .. }), "the frame has arrived");
+    fn a_reader_that_may_have_much_left_in_its_buffer_may_pause_for_up_to_the_idle_timeout() {
+        for (acked, last_ms) in [(MIB as u64, 500), (1 << 30, 1000)] {
+            let watch = sending();
+            assert_eq!(check(&watch, 0, ENOUGH, acked), Outcome::Kept);
+            assert_eq!(check(&watch, last_ms, ENOUGH, acked), Outcome::Kept);
+            assert_eq!(check(&watch, last_ms + 1, ENOUGH, acked), Outcome::Closed);
+        }
+    }
+
+    #[test]
+    fn during_a_shortage_a_stalled_frame_lags_with_memory_or_without() {
+        for begin in [in_frame, waiting_for_memory] {
+            assert_eq!(check(&begin(MIB), 9, SHORT, 0), Outcome::Kept, "it is too early to tell");
+            assert_eq!(check(&begin(MIB), 10, SHORT, 0), Outcome::Lagging);
+            assert_eq!(check(&begin(MIB), 10, ENOUGH, 0), Outcome::Kept, "nobody waits");
+
+            let watch = begin(MIB);
+            assert_eq!(check(&watch, 10, SHORT, 1 << 19), Outcome::Kept);
+            assert_eq!(check(&watch, 20, SHORT, 1 << 19), Outcome::Lagging, "earlier progress does not count");
+        }
+    }
+
+    #[test]
+    fn during_a_shortage_a_moving_frame_lags_only_if_it_holds_its_memory_for_too_long() {
+        for (watch, bytes_per_ms, expected) in [
+            (in_frame(MIB), 40, Outcome::Kept),
+            (in_frame(MIB), 30, Outcome::Lagging),
+            (in_frame(50 * MIB), 65, Outcome::Kept),
+            (in_frame(50 * MIB), 63, Outcome::Lagging),
+            (waiting_for_memory(MIB), 1, Outcome::Kept),
+        ] {
+            assert_eq!(check(&watch, 50, SHORT, 50 * bytes_per_ms), expected, "{watch:?}");
+        }
+    }
+
+    #[test]
+    fn a_client_that_can_send_no_more_until_its_frame_has_memory_does_not_lag() {
+        let stalled = |watch: Watch, progress| {
+            check_with(&watch, 0, SHORT, false, progress);
+            check_with(&watch, 50, SHORT, false, progress)
+        };
+        let received = |received| PeerProgress { received, ..PeerProgress::default() };
+        assert_eq!(stalled(waiting_for_memory(1000), received(999)), Outcome::Lagging, "a byte is missing");
+        assert_eq!(stalled(waiting_for_memory(1000), received(1000)), Outcome::Kept, "the frame has arrived");
+
         let full = PeerProgress { is_receive_full: true, ..PeerProgress::default() };
-        let now = START + Duration::from_millis(50);
-        assert!(matches!(judge(now, &waiting, &limits(), SHORT, full), Verdict::Mark { received: Some(_), .. }));
-        let reading = in_frame(1000);
-        assert!(matches!(judge(now, &reading, &limits(), SHORT, full), Verdict::Close(_)), "it is being read from");
+        assert_eq!(stalled(waiting_for_memory(1000), full), Outcome::Kept);
+        assert_eq!(stalled(in_frame(1000), full), Outcome::Lagging, "it is being read from");
     }
 
     #[test]
     fn time_spent_waiting_for_memory_does_not_count_against_the_client() {
-        let watch = Watch::new();
-        watch.frame(START, 0, 1000);
-        let after = |ms| START + Duration::from_millis(ms);
-        watch.waits_for_memory(after(60));
+        let watch = waiting_for_memory(1000);
         watch.has_memory(after(5000), 10);
-        let seen = watch.seen(false);
-        assert_eq!(seen.received, Some((after(5000), 10)));
-        assert!(matches!(verdict(5040, seen, ENOUGH, 10), Verdict::Mark { .. }));
-        assert!(matches!(verdict(5041, seen, ENOUGH, 10), Verdict::Close(_)));
+        assert_eq!(check(&watch, 5009, SHORT, 10), Outcome::Kept);
+        assert_eq!(check(&watch, 5100, ENOUGH, 10), Outcome::Kept);
+        assert_eq!(check(&watch, 5101, ENOUGH, 10), Outcome::Closed);
     }
 
     #[test]
-    fn under_shortage_a_client_that_takes_no_responses_is_closed() {
-        let sending = Observation { sending: Some((START, 1 << 20)), ..seen() };
-        let asking = Observation { is_asking: true, ..seen() };
-        let untaken = PeerProgress { unsent: 1, ..PeerProgress::default() };
-        for case in [sending, asking] {
-            let at = |ms, case: Observation, shortage| {
-                judge(START + Duration::from_millis(ms), &case, &limits(), shortage, untaken)
-            };
-            let Verdict::Mark { acked: Some(mark), .. } = at(1, case, SHORT) else { panic!("the first look notes") };
-            let marked = Observation { acked: Some(mark), ..case };
-            assert!(matches!(at(11, marked, SHORT), Verdict::Close(_)), "{case:?}");
-            assert!(matches!(at(11, marked, ENOUGH), Verdict::Mark { .. }), "{case:?}");
-        }
-        let taken = Observation { acked: Some((START, 0)), ..asking };
-        assert!(matches!(verdict(50, taken, SHORT, 0), Verdict::Mark { acked: None, .. }), "nothing is left to take");
+    fn during_a_shortage_a_client_that_takes_no_responses_lags() {
+        assert_eq!(check(&sending(), 19, SHORT, 0), Outcome::Kept, "it is too early to tell");
+        assert_eq!(check(&sending(), 20, SHORT, 0), Outcome::Lagging);
+        assert_eq!(check(&sending(), 20, ENOUGH, 0), Outcome::Kept, "nobody waits");
+
+        let asking = Watch::new();
+        let unread = PeerProgress { unsent: 1, ..PeerProgress::default() };
+        assert_eq!(check_with(&asking, 1, SHORT, true, unread), Outcome::Kept);
+        assert_eq!(check_with(&asking, 21, SHORT, true, unread), Outcome::Lagging);
+        assert_eq!(check_with(&asking, 22, SHORT, true, PeerProgress::default()), Outcome::Kept, "it has caught up");
+    }
+
+    #[test]
+    fn a_client_that_has_been_seen_reading_may_pause_for_longer() {
+        let watch = sending();
+        assert_eq!(check(&watch, 5, SHORT, 100_000), Outcome::Kept);
+        assert_eq!(check(&watch, 44, SHORT, 100_000), Outcome::Kept);
+        assert_eq!(check(&watch, 45, SHORT, 100_000), Outcome::Lagging);
     }
 }

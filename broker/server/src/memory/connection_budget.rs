@@ -1,5 +1,5 @@
 //! Computes how much of a shard's memory its connections may use for request bodies, responses and fetch sessions.
-//! `shard/connection_memory.rs` enforces these sizes.
+//! `shard/connection_memory.rs` and `shard/record_memory.rs` enforce these sizes.
 
 use ouzel_protocol::kafka::limits::FRAME_BYTES_MAX;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
@@ -28,17 +28,14 @@ pub(crate) struct ConnectionBudget {
     pub(crate) bodies: [BodyBudget; 4],
     /// Records that were read from disk or are held from the tail, for responses that are not sent yet.
     pub(crate) record_bytes: usize,
-    /// The same for small responses, while `record_bytes` is used up.
+    /// Each of two reserves for records that slow readers cannot use: one for fast readers, and one for new ones.
+    pub(crate) reserved_record_bytes: usize,
+    /// The reserve for small responses.
     pub(crate) small_record_bytes: usize,
-    /// The same for clients that have taken few bytes so far.
-    pub(crate) new_reader_record_bytes: usize,
     /// Responses without records that are not sent yet.
     pub(crate) response_bytes: usize,
     /// Fetch sessions. If this is used up, clients get no session.
     pub(crate) session_bytes: usize,
-    /// Chunks that the cache has dropped and unsent responses still hold. Beyond this limit, clients that take no
-    /// responses are closed.
-    pub(crate) held_bytes: usize,
     /// Memory that the node lends to all shards together, for bodies beyond their largest grant (`node_pools.rs`).
     pub(crate) pool_bytes: usize,
     /// Memory that the node lends for large batches that are read from disk (`shard/large_reads.rs`). A batch that is
@@ -54,8 +51,8 @@ impl ConnectionBudget {
 
     /// Divides a shard's memory, in 64ths:
     /// - 9 are reserved for fixed uses: receive buffers, journal images, indexes, connections.
-    /// - Requests, responses and fetch sessions use at most 28 of the other 55, and only as many as they need. While
-    ///   one principal holds those, the others have a reserve of about 10.
+    /// - Requests, responses and fetch sessions use at most 44.5 of the other 55, and only as many as they need. While
+    ///   one principal holds those, the others have a reserve of about 15.
     /// - The log's chunks use the rest.
     pub(crate) fn new(shard_bytes: usize) -> Self {
         let part = shard_bytes / 64;
@@ -73,12 +70,11 @@ impl ConnectionBudget {
             part_bytes: part,
             shared_bytes: 55 * part,
             bodies: [of(1, small), of(1, medium), of(2, large), largest],
-            record_bytes: 3 * part - part / 2,
+            record_bytes: 14 * part,
+            reserved_record_bytes: 3 * part,
             small_record_bytes: part / 2,
-            new_reader_record_bytes: part,
             response_bytes: part,
             session_bytes: 2 * part,
-            held_bytes: 4 * part,
             pool_bytes: 0,
             read_pool_bytes: 8 * part,
             frame_bytes_max: largest.grant_bytes_max.min(FRAME_BYTES_MAX),

@@ -108,6 +108,18 @@ impl FairSemaphore {
         self.0.borrow().available(Account::current())
     }
 
+    /// Returns the permits that are free for the running task within the limit for several requests.
+    pub(crate) fn available_concurrently(&self) -> usize {
+        self.0.borrow().available_concurrently(Account::current())
+    }
+
+    /// Returns whether an account holds permits and cannot get `count` more, or whether that is so for any account.
+    pub(crate) fn is_exhausted(&self, account: Option<Account>, count: usize) -> bool {
+        let state = self.0.borrow();
+        let mut holders = state.held.counts.iter().filter(|(holder, _)| account.is_none_or(|one| one == *holder));
+        holders.any(|(holder, _)| state.available_concurrently(*holder) < count)
+    }
+
     /// Returns the permits of an account, or of all accounts.
     pub(crate) fn held(&self, account: Option<Account>) -> usize {
         self.0.borrow().held.of(account)
@@ -204,6 +216,10 @@ impl AccountCounts {
 impl State {
     fn available(&self, account: Account) -> usize {
         self.share_left(account).min(self.total - self.held.total)
+    }
+
+    fn available_concurrently(&self, account: Account) -> usize {
+        self.available(account).min(self.concurrent_max.saturating_sub(self.held.of(Some(account))))
     }
 
     fn share_left(&self, account: Account) -> usize {

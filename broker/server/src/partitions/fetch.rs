@@ -8,21 +8,20 @@ use std::rc::Rc;
 
 use futures_util::future::select_all;
 use ouzel_protocol::access::{Operation, QuotaKey};
-use ouzel_protocol::native::limits::FETCH_BYTES_MAX;
 use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::Instant;
-use ouzel_runtime::sync::Permit;
 
 use crate::connection::Connection;
+use crate::connection::records_permit::{RecordsDemand, RecordsPermit, unshare};
 use crate::limits;
-use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
 use crate::partitions::log::Viewer;
 use crate::partitions::owner_reads::{self, Awaited};
 use crate::partitions::owners::{by_shard, routes};
-use crate::requests::batch_walk::Walk;
+use crate::partitions::read_order::{ReadOrder, has_backlog};
 use crate::requests::paced::{Paced, pace_at, pace_partitions};
 use crate::requests::partition_requests::{ReadOutcome, ReadRequest};
+use crate::requests::read_limit::{FirstBatch, ReadLimit};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 use crate::shard::topic_table::Route;
@@ -39,17 +38,24 @@ pub(crate) struct FetchLimits {
 /// The shard that serves each partition of a fetch, and the consumer that they were chosen for.
 type Sources<'a> = (&'a [Result<Route, ErrorCode>], Viewer);
 
+/// The records that a fetch has read.
+pub(crate) struct Collected {
+    /// The outcomes, in request order.
+    pub(crate) outcomes: Vec<ReadOutcome>,
+    /// The memory of their records.
+    pub(crate) permit: RecordsPermit,
+    pub(crate) order: ReadOrder,
+}
+
 /// Reads until there are enough records for a response, or until the deadline. Also ends if the connection or the
-/// broker does. Returns the outcomes in the order of the partitions, and the permits for the memory of their records.
-/// The caller trims the permits to the bytes that are used.
+/// broker does.
 pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
     connection: &Connection,
     requests: &[Read],
     fetch_limits: FetchLimits,
-) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
+) -> Result<Collected, ConnectionError> {
     let state = &connection.state;
     let FetchLimits { bytes_min, deadline, viewer, .. } = fetch_limits;
-    let bytes_most = bytes_most(state, fetch_limits.bytes_max);
 
     let arrived = state.shard.now();
     let mut seen = Vec::new();
@@ -74,15 +80,12 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         }
 
         let quota_bytes = connection.fetch_bytes_max();
-        let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
-
-        let among_few = disk_turn(connection).await?;
-        let (mut outcomes, permits) =
-            read_within_memory(connection, (&routes, viewer), arrived, requests, bytes_max, quota_bytes > 0).await?;
-        drop(among_few);
+        let Collected { mut outcomes, permit, order } =
+            read_within_memory(connection, &routes, arrived, requests, &fetch_limits, quota_bytes).await?;
         assert_eq!(outcomes.len(), requests.len());
         connection.reads_disk.set(outcomes.iter().any(|outcome| outcome.is_from_disk));
 
+        let read_bytes = outcomes.iter().map(ReadOutcome::bytes).sum();
         let awaited = |(request, outcome): (&Read, &ReadOutcome)| Awaited::after(request.as_ref(), outcome, viewer);
         let marks: Vec<Awaited> = requests.iter().zip(&outcomes).map(awaited).collect_paced().await;
         let is_over = state.shard.now() >= deadline || state.stopping.is_set() || connection.ended.is_set();
@@ -90,6 +93,12 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         // busy loop.
         let is_futile = marks == seen && !outcomes.iter().any(|outcome| outcome.is_loading);
         if is_over || is_futile || quota_bytes == 0 || is_enough(requests, &outcomes, viewer, bytes_min) {
+            if connection.should_unshare(read_bytes) {
+                for outcome in &mut outcomes {
+                    unshare(&mut outcome.records).await;
+                }
+            }
+
             pace_partitions(requests.len()).await;
             withhold_denied(connection, requests, &mut outcomes)?;
             // Another connection may have used the quota during the read.
@@ -101,16 +110,17 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
                 state.metrics.read(request.as_ref().at.topic_id, outcome.bytes(), || state.shard.now());
                 state.partitions.traffic.count_fetched(request.as_ref().at, outcome.bytes());
             }
-            return Ok((outcomes, permits));
+            order.advance(connection, requests, &outcomes, viewer.isolation).await;
+            return Ok(Collected { outcomes, permit, order });
         }
 
         // A full response is sent even if it is smaller than `bytes_min`. Records that the read has left out are not
         // counted as new ones, so in that case any append is a reason to try again.
-        let read_bytes = outcomes.iter().map(ReadOutcome::bytes).sum();
+        let bytes_max = connection.response_bytes_max().min(fetch_limits.bytes_max as usize).min(quota_bytes);
         let wanted_bytes = if is_left_out(requests, &outcomes, viewer) { 0 } else { bytes_min.min(bytes_max) };
         let missing_bytes = wanted_bytes.saturating_sub(read_bytes);
 
-        drop((outcomes, permits, turn));
+        drop((outcomes, permit, order, turn));
         park(connection, (&routes, viewer), requests, &marks, missing_bytes, deadline).await;
         seen = marks;
     }
@@ -135,88 +145,42 @@ pub(crate) fn withhold_denied<Read: AsRef<ReadRequest>>(
     Ok(())
 }
 
-/// Returns the record bytes that one response may hold: the client's limit, but at most a quarter of this shard's
-/// memory for records, so that one fetch does not hold up all others.
-pub(crate) fn bytes_most(state: &ShardState, requested_bytes: u32) -> usize {
-    let mine = (state.memory.budget.record_bytes / 4).min(limits::CONNECTION_RESPONSE_BYTES_MAX).min(FETCH_BYTES_MAX);
-    (requested_bytes as usize).min(mine)
-}
-
-/// Returns the size of the largest batch that the topics allow. The first batch is returned even if it exceeds all
-/// limits, so there must be memory for it.
-pub(crate) fn first_batch_bytes(state: &ShardState, routes: &[Result<Route, ErrorCode>]) -> usize {
-    let largest = routes.iter().flatten().map(|route| route.topic.config.rules().message_bytes_max as usize).max();
-    largest.unwrap_or(0).min(state.memory.budget.record_bytes)
-}
-
-/// Reads as [`read`] does, with memory from the budgets of the connection and of the shard. If the shard's budget is
-/// used up, small responses can still use a reserve, so that consumers at the tail do not wait for clients that take no
-/// responses.
+/// Reserves memory and reads. If the first batch turns out to be too large for that memory, reserves its real size and
+/// reads again.
 async fn read_within_memory<Read: AsRef<ReadRequest>>(
     connection: &Connection,
-    (routes, viewer): Sources<'_>,
+    routes: &[Result<Route, ErrorCode>],
     arrived: Instant,
     requests: &[Read],
-    bytes_max: usize,
-    at_least_one: bool,
-) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
-    let state = &connection.state;
-    let memory = &connection.state.memory.connections;
-    let bytes = bytes_max.max(first_batch_bytes(state, routes));
-    let of_connection = reserve_response(connection, bytes).await?;
+    fetch_limits: &FetchLimits,
+    quota_bytes: usize,
+) -> Result<Collected, ConnectionError> {
+    let requested_bytes = fetch_limits.bytes_max as usize;
+    let allowed_bytes = requested_bytes.min(quota_bytes);
+    let partitions_bytes = requests.iter().map(|request| request.as_ref().bytes_max).fold(0, usize::saturating_add);
 
-    let mut of_shard = memory.try_reserve_records(bytes);
-    if of_shard.is_none()
-        && let Some(small) = memory.try_reserve_small_records()
-    {
-        let outcomes = read(state, (routes, viewer), arrived, requests, bytes_max.min(small.count()), false).await;
-        if !is_left_out(requests, &outcomes, viewer) {
-            return Ok((outcomes, (of_connection, small)));
+    let mut first_batch_bytes = 0;
+    loop {
+        let bytes_max = allowed_bytes.min(partitions_bytes.saturating_add(first_batch_bytes));
+        let mut permit = connection.reserve_records(RecordsDemand { bytes_max, first_batch_bytes }).await?;
+
+        let first_batch = match quota_bytes {
+            0 => FirstBatch::WithinLimit,
+            _ => FirstBatch::covered_by(permit.bytes(), first_batch_bytes),
+        };
+        let limit = ReadLimit { bytes_max: allowed_bytes.min(permit.bytes()), first_batch };
+        let is_clients_choice = limit.bytes_max == requested_bytes && requested_bytes < partitions_bytes;
+        let order = ReadOrder::new(connection, requests, routes, is_clients_choice).await;
+        let outcomes = read(&connection.state, (routes, fetch_limits.viewer), arrived, requests, &order, limit).await;
+
+        match outcomes.iter().find_map(|outcome| outcome.oversized_bytes) {
+            Some(bytes) => first_batch_bytes = bytes,
+            None => {
+                connection.trim_records(&mut permit, outcomes.iter().map(ReadOutcome::bytes).sum());
+                return Ok(Collected { outcomes, permit, order });
+            }
         }
-        of_shard = memory.try_reserve_records(bytes);
     }
-
-    let of_shard = match of_shard {
-        Some(permit) => permit,
-        None => wait_for_records(connection, bytes).await?,
-    };
-
-    Ok((read(state, (routes, viewer), arrived, requests, bytes_max, at_least_one).await, (of_connection, of_shard)))
-}
-
-/// Lets fetches that read from disk wait for each other before they take memory. Consumers at the tail can use that
-/// memory meanwhile.
-pub(crate) async fn disk_turn(connection: &Connection) -> Result<Option<FairPermit>, ConnectionError> {
-    if !connection.reads_disk.get() {
-        return Ok(None);
-    }
-    connection.unless_closed(connection.state.partitions.disk_readers.acquire(1)).await.map(Some)
-}
-
-/// Waits for the memory of a response's records, in the budgets of the connection and of the shard.
-pub(crate) async fn reserve_records(
-    connection: &Connection,
-    bytes: usize,
-) -> Result<(Permit, FairPermit), ConnectionError> {
-    let of_connection = reserve_response(connection, bytes).await?;
-    match connection.state.memory.connections.try_reserve_records(bytes) {
-        Some(of_shard) => Ok((of_connection, of_shard)),
-        None => Ok((of_connection, wait_for_records(connection, bytes).await?)),
-    }
-}
-
-async fn reserve_response(connection: &Connection, bytes: usize) -> Result<Permit, ConnectionError> {
-    connection.unless_closed(connection.response_bytes.acquire(bytes.min(limits::CONNECTION_RESPONSE_BYTES_MAX))).await
-}
-
-/// Waits in the shard's line for memory. Only one request of each connection is in it, however many it has sent.
-async fn wait_for_records(connection: &Connection, bytes: usize) -> Result<FairPermit, ConnectionError> {
-    let in_line = async {
-        let _turn = connection.response_turn.acquire(1).await;
-        let is_new_reader = connection.peer_progress().acked < limits::READER_BYTES_MIN;
-        connection.state.memory.connections.records(bytes, is_new_reader).await
-    };
-    connection.unless_closed(in_line).await
 }
 
 /// Returns whether nothing was read although there are records, because no first batch was small enough.
@@ -228,14 +192,6 @@ fn is_left_out<Read: AsRef<ReadRequest>>(requests: &[Read], outcomes: &[ReadOutc
             && request.as_ref().offset < outcome.end(viewer.isolation)
     };
     outcomes.iter().all(|outcome| outcome.bytes() == 0) && requests.iter().zip(outcomes).any(is_behind)
-}
-
-/// Releases the memory that was not needed. A first batch may be larger than all memory for records. It is sent all the
-/// same.
-pub(crate) fn trim((mut of_connection, mut of_shard): (Permit, FairPermit), used: usize) -> (Permit, FairPermit) {
-    drop(of_connection.split(of_connection.count().saturating_sub(used)));
-    drop(of_shard.split(of_shard.count().saturating_sub(used)));
-    (of_connection, of_shard)
 }
 
 /// Returns whether a response should be sent now, rather than after a wait for more records.
@@ -253,42 +209,40 @@ fn is_enough<Read: AsRef<ReadRequest>>(
 
     // A read can stop early for many reasons, such as a size limit or the end of a segment. New records would not make
     // it any longer, so waiting for them would only slow down a consumer that is already behind.
-    let has_backlog = |(request, outcome): (&Read, &ReadOutcome)| {
-        let read_end = Walk::new(&outcome.records).end_offset().unwrap_or(request.as_ref().offset);
-        !outcome.is_loading && read_end < outcome.end(viewer.isolation)
+    let is_behind = |(request, outcome): (&Read, &ReadOutcome)| {
+        !outcome.is_loading && has_backlog(request.as_ref(), outcome, viewer.isolation)
     };
-    bytes > 0 && requests.iter().zip(outcomes).any(has_backlog)
+    bytes > 0 && requests.iter().zip(outcomes).any(is_behind)
 }
 
-/// Reads from one owner after the other until `bytes_max` is used up, and begins with the owner of the first partition.
-/// With `at_least_one`, the first batch may be larger.
+/// Reads from one owner after the other until the limit is used up.
 async fn read<Read: AsRef<ReadRequest>>(
     state: &Rc<ShardState>,
     (routes, viewer): Sources<'_>,
     arrived: Instant,
     requests: &[Read],
-    bytes_max: usize,
-    at_least_one: bool,
+    order: &ReadOrder,
+    mut limit: ReadLimit,
 ) -> Vec<ReadOutcome> {
     let refused = |route: &Result<Route, ErrorCode>| {
         ReadOutcome::refused(route.as_ref().err().copied().unwrap_or(ErrorCode::Unknown))
     };
     let mut outcomes: Vec<ReadOutcome> = routes.iter().map(refused).collect_paced().await;
 
-    let mut used = 0;
     let leader_wait = LeaderWait::resume(state, arrived);
     let large_read_deadline = state.shard.now() + limits::LARGE_READ_WAIT_MAX;
-    for (shard, indices) in by_shard(routes) {
+    for (shard, indices) in &order.runs {
         let requests: Vec<ReadRequest> = indices.iter().map(|index| *requests[*index].as_ref()).collect_paced().await;
+        if state.shard.now() >= large_read_deadline {
+            limit.first_batch = FirstBatch::WithinLimit;
+        }
 
-        let left = bytes_max.saturating_sub(used);
-        let at_least_one = at_least_one && used == 0 && state.shard.now() < large_read_deadline;
-        let of_shard = read_from(state, leader_wait, viewer, shard, requests, left, at_least_one).await;
+        let of_shard = read_from(state, leader_wait, viewer, *shard, requests, limit).await;
         assert_eq!(of_shard.len(), indices.len());
 
         for (index, outcome) in indices.iter().zip(of_shard) {
             pace_partitions(indices.len()).await;
-            used += outcome.response_bytes();
+            limit = limit.after(&outcome);
             outcomes[*index] = outcome;
         }
     }
@@ -301,18 +255,16 @@ async fn read_from(
     viewer: Viewer,
     shard: ShardIndex,
     requests: Vec<ReadRequest>,
-    bytes_max: usize,
-    at_least_one: bool,
+    limit: ReadLimit,
 ) -> Vec<ReadOutcome> {
     if shard == state.index {
-        return owner_reads::read(state, leader_wait, viewer, &requests, bytes_max, at_least_one).await;
+        return owner_reads::read(state, leader_wait, viewer, &requests, limit).await;
     }
 
     state.metrics.hopped();
     let count = requests.len();
-    let read = async move |owner: Rc<ShardState>| {
-        owner_reads::read(&owner, leader_wait, viewer, &requests, bytes_max, at_least_one).await
-    };
+    let read =
+        async move |owner: Rc<ShardState>| owner_reads::read(&owner, leader_wait, viewer, &requests, limit).await;
     let response = state.link(shard).requests.call(state.topics.version(), read).await;
     response.unwrap_or_else(|_| vec![ReadOutcome::refused(ErrorCode::ShardUnavailable); count])
 }

@@ -7,15 +7,13 @@ use std::ops::{Deref, DerefMut};
 
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::{Operation, QuotaKey};
-use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Outgoing, SharedSlice};
 use ouzel_storage::LogOffsets;
 
 use crate::connection::Connection;
+use crate::connection::records_permit::RecordsPermit;
 use crate::limits;
-use crate::memory::fair_semaphore::FairPermit;
-use crate::partitions::fetch::{FetchLimits, bytes_most, trim};
-use crate::partitions::log::Viewer;
+use crate::partitions::fetch::FetchLimits;
 use crate::partitions::owner_reads;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
 use crate::shard::state::ShardState;
@@ -61,27 +59,32 @@ impl Drop for FetchResultsGuard<'_> {
 }
 
 impl FetchResults {
-    /// Reads partitions in order until `bytes_max` is used up. Returns the bytes of the records; `None` if the disk is
-    /// needed.
+    /// Reads partitions in order until the client's limit is used up, and returns the bytes of the records. Returns
+    /// `None` if the disk is needed, or if the records exceed `allowed_bytes`, because we would then have to choose
+    /// fairly among the partitions.
     fn read(
         &mut self,
         state: &ShardState,
-        viewer: Viewer,
         requests: impl Iterator<Item = ReadRequest>,
-        bytes_max: usize,
+        fetch_limits: &FetchLimits,
+        allowed_bytes: usize,
     ) -> Option<usize> {
         assert!(self.results.is_empty() && self.pieces.is_empty(), "the last fetch has left nothing");
 
         let mut used = 0;
         for request in requests {
-            let left = bytes_max.saturating_sub(used).min(request.bytes_max);
+            let left = (fetch_limits.bytes_max as usize).saturating_sub(used).min(request.bytes_max);
             let first = self.pieces.len();
             let request = ReadRequest { bytes_max: left, ..request };
-            let read = owner_reads::try_read(state, viewer, &request, used == 0, &mut self.pieces)?;
+            let read = owner_reads::try_read(state, fetch_limits.viewer, &request, used == 0, &mut self.pieces)?;
 
             let ReadOutcome { error, high_watermark, last_stable, log_start, .. } = read;
             let records_bytes = self.pieces.iter().skip(first).map(|piece| piece.len()).sum();
             used += records_bytes;
+            if used > allowed_bytes {
+                return None;
+            }
+
             let offsets = LogOffsets { log_start, last_stable, high_watermark };
             self.results.push(LocalResult { at: request.at, error, offsets, records_bytes });
         }
@@ -90,7 +93,7 @@ impl FetchResults {
 }
 
 /// Reads a fetch if all of its records are in this shard's memory, `suits` accepts them, and they are enough for a
-/// response. Returns them with the permits for their memory. `None` means that only
+/// response. Returns them with the permit for their memory. `None` means that only
 /// [`collect`](super::fetch::collect) can tell.
 pub(crate) fn gather<'s>(
     connection: &Connection,
@@ -98,47 +101,46 @@ pub(crate) fn gather<'s>(
     requests: impl Iterator<Item = ReadRequest> + Clone,
     fetch_limits: &FetchLimits,
     suits: impl FnOnce(&[SharedSlice]) -> bool,
-) -> Option<(FetchResultsGuard<'s>, (Permit, FairPermit))> {
+) -> Option<(FetchResultsGuard<'s>, RecordsPermit)> {
     let state = &connection.state;
-    let mut largest = 0;
     for (index, request) in requests.clone().enumerate() {
         if index == limits::INLINE_PARTITION_COUNT_MAX {
             return None;
         }
         connection.gate.check_topic(Operation::Read, request.at.topic_id).ok()?;
         let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.viewer.rack.route(state, request.at));
-        let route = route.filter(|route| route.shard == state.index)?;
-        largest = largest.max(route.topic.config.rules().message_bytes_max as usize);
+        if route?.shard != state.index {
+            return None;
+        }
     }
 
     let quota_bytes = connection.fetch_bytes_max();
     if quota_bytes == 0 {
         return None;
     }
-    let bytes_most = bytes_most(state, fetch_limits.bytes_max).min(quota_bytes);
-    let bytes_max = bytes_most.min(state.memory.connections.record_bytes_fair());
-
-    let memory = bytes_max.max(largest.min(state.memory.budget.record_bytes));
-    let of_connection = connection.response_bytes.try_acquire(memory.min(limits::CONNECTION_RESPONSE_BYTES_MAX))?;
-    let of_shard = state.memory.connections.try_reserve_records(memory)?;
 
     let mut gathered = FetchResultsGuard(scratch.borrow_mut());
-    let used = gathered.read(state, fetch_limits.viewer, requests, bytes_max)?;
+    let used = gathered.read(state, requests, fetch_limits, connection.response_bytes_max().min(quota_bytes))?;
     let has_error = || gathered.results.iter().any(|result| !result.error.is_none());
     let may_wait = used < fetch_limits.bytes_min && !has_error() && state.shard.now() < fetch_limits.deadline;
-    if may_wait || !suits(&gathered.pieces) {
+    if may_wait || connection.should_unshare(used) || !suits(&gathered.pieces) {
         return None;
     }
+
+    let permit = connection.try_reserve_records(used)?;
     if !connection.try_pay(QuotaKey::ConsumerByteRate, used) {
         return None;
     }
 
     connection.reads_disk.set(false);
+    if used > 0 {
+        connection.resume_at.set(None);
+    }
     for result in &gathered.results {
         state.metrics.read(result.at.topic_id, result.records_bytes, || state.shard.now());
         state.partitions.traffic.count_fetched(result.at, result.records_bytes);
     }
-    Some((gathered, trim((of_connection, of_shard), used)))
+    Some((gathered, permit))
 }
 
 /// Returns a function that appends the next bytes of `pieces`, which must end where one of them does.

@@ -16,7 +16,7 @@ use ouzel_protocol::{LeaderEpoch, Offset, PartitionId, ProducerId};
 use ouzel_remote::ChunkError;
 use ouzel_storage::{LogOffsets, OngoingTransaction, ReadPlan, StorageError};
 
-pub(crate) use self::read::{ReadLimit, Viewer};
+pub(crate) use self::read::Viewer;
 pub(crate) use self::waiting_read::Records;
 use crate::partitions::tiered::reader::TierReader;
 use crate::partitions::tiered::upkeep;

@@ -18,10 +18,11 @@ use ouzel_protocol::{ErrorCode, Offset};
 use ouzel_runtime::{Instant, SharedSlice};
 
 use crate::limits;
-use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
+use crate::partitions::log::{PartitionLog, Viewer};
 use crate::requests::batch_walk::Walk;
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::requests::read_limit::{FirstBatch, ReadLimit};
 use crate::shard::leader_wait::LeaderWait;
 use crate::shard::state::ShardState;
 
@@ -45,15 +46,13 @@ impl Awaited {
     }
 }
 
-/// Reads partitions in order until `bytes_max` is used up. With `at_least_one`, the first batch of all may be larger,
-/// so that a batch above every limit can still be read.
+/// Reads partitions in order until the limit of the response is used up.
 pub(crate) async fn read(
     state: &Rc<ShardState>,
     leader_wait: LeaderWait,
     viewer: Viewer,
     requests: &[ReadRequest],
-    mut bytes_max: usize,
-    mut at_least_one: bool,
+    mut left: ReadLimit,
 ) -> Vec<ReadOutcome> {
     let mut outcomes = Vec::with_capacity(requests.len());
     let mut used = 0;
@@ -67,32 +66,33 @@ pub(crate) async fn read(
         let is_postponed = loading_count >= limits::FETCH_LOAD_COUNT_MAX
             && viewer
                 .served(state, request.at)
-                .is_ok_and(|partition| PartitionLog::new(state, partition.partition_id).may_need_load(request.offset));
-        let left = if is_postponed { 0 } else { bytes_max.saturating_sub(used).min(request.bytes_max) };
-        let limit = ReadLimit { bytes_max: left, at_least_one: at_least_one && used == 0 && !is_postponed };
-        let outcome = match read_one(state, leader_wait, viewer, request, limit).await {
-            Ok(outcome) => outcome,
-            Err(error) => ReadOutcome::refused(error),
-        };
+                .is_ok_and(|partition| PartitionLog::new(state, partition.partition_id).needs_load(request.offset));
+        let limit = if is_postponed { ReadLimit::NOTHING } else { left.within(request.bytes_max) };
+
+        let mut outcome =
+            read_one(state, leader_wait, viewer, request, limit).await.unwrap_or_else(ReadOutcome::refused);
+        outcome.is_cut_short |= limit.bytes_max < request.bytes_max;
+        left = left.after(&outcome);
         used += outcome.response_bytes();
         loading_count += usize::from(outcome.is_loading);
 
-        // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
-        at_least_one &= !outcome.is_from_disk || state.shard.now() < large_read_deadline;
-        if outcome.is_from_disk
-            && state.shard.now() > *deadline.get_or_insert(state.shard.now() + limits::READ_TIME_MAX)
-        {
-            bytes_max = 0;
-        }
+        if outcome.is_from_disk {
+            let now = state.shard.now();
+            // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
+            if now >= large_read_deadline {
+                left.first_batch = FirstBatch::WithinLimit;
+            }
 
-        // The response has no room for this partition's batch. Each further partition would cost a read to learn that.
-        if outcome.is_from_disk && outcome.records.is_empty() && left < request.bytes_max.min(used) {
-            bytes_max = 0;
-        }
+            // If the response has no room for this partition's batch, each further one would cost a read to learn that.
+            let is_full = outcome.records.is_empty() && limit.bytes_max < request.bytes_max.min(used);
+            if is_full || now > *deadline.get_or_insert(now + limits::READ_TIME_MAX) {
+                left.bytes_max = 0;
+            }
 
-        if outcome.is_from_disk && outcomes.len() >= prefetched {
-            let later = outcomes.len() + 1;
-            prefetched = later + prefetch(state, &requests[later..], bytes_max.saturating_sub(used));
+            if outcomes.len() >= prefetched {
+                let later = outcomes.len() + 1;
+                prefetched = later + prefetch(state, &requests[later..], left.bytes_max);
+            }
         }
         outcomes.push(outcome);
     }

@@ -194,6 +194,10 @@ pub(crate) struct ReadOutcome {
     pub(crate) is_loading: bool,
     /// The follower at which the consumer should read instead. There are no records then.
     pub(crate) preferred: Option<NodeId>,
+    /// The size of the first batch, if the caller has reserved too little memory for it. There are no records then.
+    pub(crate) oversized_bytes: Option<usize>,
+    /// Whether the partition was offered less than its own limit, so that it may be owed the next turn.
+    pub(crate) is_cut_short: bool,
 }
 
 impl ReadOutcome {
@@ -208,6 +212,8 @@ impl ReadOutcome {
             is_from_disk: false,
             is_loading: false,
             preferred: None,
+            oversized_bytes: None,
+            is_cut_short: false,
         }
     }
 

@@ -1,7 +1,7 @@
-//! Hands out the memory of a shard's connections, which is split into parts for request bodies, records in responses,
-//! other responses and fetch sessions. `memory/connection_budget.rs` computes their sizes. A request takes a permit
-//! before it allocates, and waits in line if there is none. Each part has a reserve that the principal who fills it
-//! cannot use (`memory/fair_semaphore.rs`).
+//! Hands out the memory of a shard's connections, which is split into parts for request bodies, responses and fetch
+//! sessions. `memory/connection_budget.rs` computes their sizes, and `record_memory.rs` covers the records in
+//! responses. A request takes a permit before it allocates, and waits in line if there is none. Each part has a reserve
+//! that the principal who fills it cannot use (`memory/fair_semaphore.rs`).
 //!
 //! Announcing a large frame costs a client nothing, so memory for a body is granted as its bytes actually arrive: at
 //! most [`BODY_GROWTH`] times what has been received, in the steps of
@@ -20,7 +20,7 @@ use std::cell::RefCell;
 use ouzel_runtime::Account;
 use ouzel_runtime::sync::{Notify, RemotePermit};
 
-use crate::limits::{BODY_GROWTH, SMALL_RECORDS_BYTES};
+use crate::limits::BODY_GROWTH;
 use crate::memory::connection_budget::{BodyBudget, ConnectionBudget};
 use crate::memory::fair_semaphore::{AccountCounts, FairPermit, FairSemaphore};
 use crate::memory::node_pools::NodePools;
@@ -65,9 +65,6 @@ pub(crate) struct ConnectionMemory {
     /// One semaphore for each of [`ConnectionBudget::bodies`].
     bodies: [FairSemaphore; 4],
     pools: NodePools,
-    records: FairSemaphore,
-    small_records: FairSemaphore,
-    new_reader_records: FairSemaphore,
     sessions: FairSemaphore,
     /// Bytes of responses without records. They are counted once the responses are made.
     response_bytes: RefCell<AccountCounts>,
@@ -82,10 +79,6 @@ impl ConnectionMemory {
             budget,
             bodies: budget.bodies.map(|body| FairSemaphore::new(body.total_bytes, body.reserve_bytes)),
             pools,
-            // One fetch may need a whole part, so these reserves are as large.
-            records: FairSemaphore::new(budget.record_bytes, budget.record_bytes),
-            small_records: FairSemaphore::new(budget.small_record_bytes, budget.small_record_bytes),
-            new_reader_records: FairSemaphore::new(budget.new_reader_record_bytes, budget.new_reader_record_bytes),
             sessions: FairSemaphore::new(budget.session_bytes, budget.session_bytes / 2),
             response_bytes: RefCell::default(),
             responses_fell: Notify::new(),
@@ -157,36 +150,6 @@ impl ConnectionMemory {
         part
     }
 
-    /// Grants memory for the records of a response, if it is free and no other request waits for it.
-    pub(crate) fn try_reserve_records(&self, bytes: usize) -> Option<FairPermit> {
-        self.records.try_acquire(bytes)
-    }
-
-    /// Grants memory for the records of a small response, from a part that larger ones cannot use.
-    pub(crate) fn try_reserve_small_records(&self) -> Option<FairPermit> {
-        self.small_records.try_acquire(SMALL_RECORDS_BYTES.min(self.budget.small_record_bytes))
-    }
-
-    /// Grants memory for the records of a response, and waits for it in line. Clients that have taken few bytes so far
-    /// wait in a line of their own, because they may never read. Cancel-safe.
-    pub(crate) async fn records(&self, bytes: usize, is_new_reader: bool) -> FairPermit {
-        if is_new_reader {
-            self.take(&self.new_reader_records, bytes.min(self.budget.new_reader_record_bytes)).await
-        } else {
-            self.take(&self.records, bytes).await
-        }
-    }
-
-    /// Borrows the memory for a large batch from the node, and waits for it in line. Cancel-safe.
-    pub(crate) async fn borrow_for_read(&self, bytes: usize) -> RemotePermit {
-        self.pools.reads.acquire(bytes.min(self.budget.read_pool_bytes)).await
-    }
-
-    /// Returns whether a task of any shard waits in [`borrow_for_read`](Self::borrow_for_read).
-    pub(crate) fn is_read_loan_awaited(&self) -> bool {
-        self.pools.reads.is_awaited()
-    }
-
     /// Returns the bytes that are free for the caller's fetch sessions.
     pub(crate) fn session_bytes_free(&self) -> usize {
         self.sessions.available()
@@ -195,12 +158,6 @@ impl ConnectionMemory {
     /// Grants memory for a fetch session. It must not need more than [`session_bytes_free`](Self::session_bytes_free).
     pub(crate) fn session(&self, bytes: usize) -> FairPermit {
         self.sessions.try_acquire(bytes).expect("a session is made within what is free, and nobody waits for that")
-    }
-
-    /// Returns the record bytes that one more response may hold. They fall with the free memory, so that clients that
-    /// do not read cannot take everything before they are detected.
-    pub(crate) fn record_bytes_fair(&self) -> usize {
-        (self.records.available() / 4).max(self.budget.record_bytes / 32)
     }
 
     /// Waits until the caller's responses without records take no more than their budget. Cancel-safe.
@@ -234,22 +191,14 @@ impl ConnectionMemory {
         bytes.of(None) > 2 * share && bytes.of(None) - bytes.largest() > share
     }
 
-    /// Returns the kinds of memory that requests wait for, and that an account holds, or any account. `held_bytes` is
-    /// the chunk memory that only responses still hold.
-    pub(crate) fn shortage(&self, account: Option<Account>, held_bytes: usize) -> Shortage {
+    /// Returns the kinds of memory that requests wait for, and that an account holds, or any account.
+    pub(crate) fn shortage(&self, account: Option<Account>) -> Shortage {
         // A body with a loan holds the whole last part.
         let [.., largest] = &self.bodies;
         let is_loan_awaited = largest.held(account) >= self.budget.grant_bytes_max() && self.pools.bodies.is_awaited();
-        // A response with a loan holds at least as much as the part for new readers.
-        let records = [&self.records, &self.new_reader_records];
-        let may_hold_read = records.iter().any(|part| part.held(account) >= self.budget.new_reader_record_bytes);
-        let is_read_awaited = may_hold_read && self.pools.reads.is_awaited();
         Shortage {
             requests: is_loan_awaited || self.bodies.iter().any(|part| part.is_short(account)),
-            responses: records.iter().any(|part| part.is_short(account))
-                || self.has_too_many_responses(account)
-                || is_read_awaited
-                || held_bytes > self.budget.held_bytes,
+            responses: self.has_too_many_responses(account),
         }
     }
 
@@ -258,11 +207,10 @@ impl ConnectionMemory {
         self.budget.shared_bytes.saturating_sub(self.used_bytes())
     }
 
-    /// Returns the bytes that requests, fetch sessions and responses hold now. The loans of the node count against
-    /// all shards equally.
+    /// Returns the bytes that requests, fetch sessions and responses hold now, without records. The loans of the node
+    /// count against all shards equally.
     pub(crate) fn used_bytes(&self) -> usize {
-        let others = [&self.records, &self.small_records, &self.new_reader_records, &self.sessions];
-        let granted: usize = self.bodies.iter().chain(others).map(|part| part.held(None)).sum();
+        let granted: usize = self.bodies.iter().chain([&self.sessions]).map(|part| part.held(None)).sum();
         granted + self.response_bytes.borrow().of(None) + self.pools.lent_bytes_per_shard()
     }
 
@@ -381,24 +329,10 @@ mod tests {
         assert_eq!((body.count(), idle.used_bytes()), (100 * MIB, 26 * MIB));
         let mut waiting = Box::pin(other.body(2 * MIB, 100 * MIB));
         assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(one.shortage(None, 0).requests && !idle.shortage(None, 0).requests);
+        assert!(one.shortage(None).requests && !idle.shortage(None).requests);
         drop((body, batch));
         assert_eq!(waiting.now_or_never().map(|grant| grant.count()), Some(100 * MIB));
         assert_eq!(one.used_bytes() + other.used_bytes(), 0);
-    }
-
-    #[test]
-    fn a_large_read_waits_for_that_of_another_shard_which_then_has_a_shortage() {
-        let one = memory();
-        let other = ConnectionMemory::new(one.budget, one.pools.clone());
-        let _records = one.try_reserve_records(one.budget.record_bytes).expect("free");
-        let loan = one.borrow_for_read(100 * MIB).now_or_never().expect("the largest batch takes the whole pool");
-        assert_eq!(other.used_bytes(), 32 * MIB);
-        let mut waiting = Box::pin(other.borrow_for_read(5 * MIB));
-        assert!(waiting.as_mut().now_or_never().is_none());
-        assert!(one.shortage(None, 0).responses && !other.shortage(None, 0).responses);
-        drop(loan);
-        assert!(waiting.now_or_never().is_some());
     }
 
     #[test]
@@ -406,7 +340,7 @@ mod tests {
         let memory = memory();
         let [first, second] = ["first", "second"].map(Account::of);
         memory.response_changed(first, 0, 100 * MIB);
-        assert!(memory.shortage(Some(first), 0).responses && !memory.shortage(Some(second), 0).responses);
+        assert!(memory.shortage(Some(first)).responses && !memory.shortage(Some(second)).responses);
         memory.response_changed(second, 0, 5 * MIB);
         let mut waiting = Box::pin(memory.responses_allowed());
         assert!(waiting.as_mut().now_or_never().is_none());

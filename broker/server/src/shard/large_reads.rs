@@ -22,18 +22,26 @@ struct LentBytes {
 }
 
 impl LargeReadPermit {
+    /// The permit of a read that needs no loan.
+    pub(crate) const NONE: Self = Self(None);
+
+    /// Returns the size of the largest batch for which [`Self::take`] borrows nothing.
+    pub(crate) fn free_bytes_max(state: &ShardState) -> usize {
+        state.memory.budget.part_bytes.max(LARGE_READ_BYTES_MIN)
+    }
+
     /// Waits for the memory of a read from offset `from`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn take(state: &ShardState, id: PartitionId, from: Offset) -> Option<Self> {
         let bytes = state.store.first_batch_bytes(id, from).await;
-        if bytes <= state.memory.budget.new_reader_record_bytes.max(LARGE_READ_BYTES_MIN) {
-            return Some(Self(None));
+        if bytes <= Self::free_bytes_max(state) {
+            return Some(Self::NONE);
         }
         Self::of(state, bytes).await
     }
 
     /// Waits for a loan of `bytes`. Returns `None` if the wait takes too long. Cancel-safe.
     pub(crate) async fn of(state: &ShardState, bytes: usize) -> Option<Self> {
-        let loan = state.memory.connections.borrow_for_read(bytes);
+        let loan = state.memory.records.borrow_for_read(bytes);
         timeout_at(&state.shard, state.shard.now() + LARGE_READ_WAIT_MAX, loan).await.ok().map(|loan| Self(Some(loan)))
     }
 

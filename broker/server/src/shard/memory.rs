@@ -18,16 +18,19 @@ use crate::memory::size_limits::SizeLimits;
 use crate::memory::state_memory::StateMemory;
 use crate::replication::pool::ReplicaPools;
 use crate::shard::connection_memory::{ConnectionMemory, Shortage};
+use crate::shard::record_memory::RecordMemory;
 use crate::shard::spare_bodies::SpareBodies;
 use crate::shard::work_memory::WorkMemory;
 
 /// The memory of one shard.
 pub(crate) struct ShardMemory {
-    /// The sizes of the parts of `connections`.
+    /// The sizes of the parts of `connections` and `records`.
     pub(crate) budget: ConnectionBudget,
     pub(crate) size_limits: SizeLimits,
     /// The memory of request bodies, responses and fetch sessions.
     pub(crate) connections: ConnectionMemory,
+    /// The memory of the records in responses.
+    pub(crate) records: RecordMemory,
     pub(crate) spare_bodies: SpareBodies,
     /// The memory that requests take while they are handled.
     pub(crate) work: WorkMemory,
@@ -49,6 +52,7 @@ impl ShardMemory {
             budget: setup.budget,
             size_limits: setup.size_limits,
             connections: ConnectionMemory::new(setup.budget, setup.pools.clone()),
+            records: RecordMemory::new(shard, setup.budget, &setup.pools),
             spare_bodies: SpareBodies::default(),
             work: WorkMemory::new(shard, setup.work_budget, &setup.work_excess),
             replica_pools: ReplicaPools::new(&setup.store),
@@ -71,14 +75,15 @@ impl ShardMemory {
             self.scale_limits(scale);
         }
 
-        let used = self.work.used_bytes() + self.replica_pools.used_bytes() + bucket_bytes;
+        let used =
+            self.records.used_bytes(None) + self.work.used_bytes() + self.replica_pools.used_bytes() + bucket_bytes;
         let left = self.connections.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
         self.store.set_memory_budget(left.saturating_sub(state_bytes + self.codec_bytes()));
     }
 
     /// Returns the bytes that requests, fetch sessions and responses hold now, plus this shard's part of the codecs.
     pub(crate) fn connection_bytes(&self) -> usize {
-        self.connections.used_bytes() + self.work.used_bytes() + self.codec_bytes()
+        self.connections.used_bytes() + self.records.used_bytes(None) + self.work.used_bytes() + self.codec_bytes()
     }
 
     /// Returns the kinds of memory that requests are waiting for.
@@ -89,8 +94,9 @@ impl ShardMemory {
     /// Returns the kinds of memory that requests are waiting for while `account` holds some, or any account if it is
     /// `None`. A shortage of work memory counts as one of responses, because unsent responses hold work memory.
     pub(crate) fn shortage_of(&self, account: Option<Account>) -> Shortage {
-        let shortage = self.connections.shortage(account, self.store.evicted_bytes());
-        Shortage { responses: shortage.responses || self.work.is_short(account), ..shortage }
+        let Shortage { requests, responses } = self.connections.shortage(account);
+        let records = self.records.is_short(account) || self.store.is_cache_pinned();
+        Shortage { requests, responses: responses || records || self.work.is_short(account) }
     }
 
     fn codec_bytes(&self) -> usize {
@@ -99,6 +105,7 @@ impl ShardMemory {
 
     fn scale_limits(&self, scale: MemoryScale) {
         self.work.set_scale(scale);
+        self.records.set_scale(scale);
         self.replica_pools.scale.set(scale);
         self.store.set_memory_scale(scale);
 

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use ouzel_broker_core::{Endpoint, ListenerProtocol};
 use ouzel_runtime::BoundListener as Listening;
-use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::config::advertise::ListenerPlan;
 use crate::config::broker::BrokerConfig;
 use crate::limits::{
-    KEEPALIVE_EVERY_S, KEEPALIVE_PROBES, KEEPALIVE_S, LISTEN_BACKLOG, PORT_RETRY_MS, PORT_WAIT_MS_MAX,
-    UNACKNOWLEDGED_MS_MAX, UNSENT_BYTES_MAX,
+    ADMIN_UNACKNOWLEDGED_TIME_MAX, KEEPALIVE_EVERY_S, KEEPALIVE_PROBES, KEEPALIVE_S, LISTEN_BACKLOG, PORT_RETRY_MS,
+    PORT_WAIT_MS_MAX, UNSENT_BYTES_MAX,
 };
 use crate::net::addresses::{Addresses, BoundListener, ShardListener};
 use crate::requests::wire_protocol::WireProtocol;
@@ -154,7 +154,9 @@ impl Binding {
 
     fn admin(&mut self, planned: ListenerPlan) -> Result<(), StartError> {
         let socket = listen(&planned.name, planned.bind, false)?;
-        let bound = local(&planned.name, socket.local_addr(), planned.bind)?;
+        // Unlike the shards, the admin server does not watch the progress of its responses itself.
+        let timeout_set = SockRef::from(&socket).set_tcp_user_timeout(Some(ADMIN_UNACKNOWLEDGED_TIME_MAX));
+        let bound = local(&planned.name, timeout_set.and_then(|()| socket.local_addr()), planned.bind)?;
         self.admin = Some(socket);
         self.add(planned, bound, Vec::new());
         Ok(())
@@ -230,14 +232,13 @@ fn try_listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> 
     // Accepted sockets inherit this option. The broker gathers responses before it sends them, so the kernel's delay
     // would only add latency.
     socket.set_tcp_nodelay(true)?;
-    // Accepted sockets inherit these options too. They detect a host that disappeared, whether the broker sends to it
-    // or not.
+    // Accepted sockets inherit these options too. They detect a host that has disappeared while its connection was idle.
+    // We set no TCP_USER_TIMEOUT, which would also end the connection of a slow reader whose receive window is closed.
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(KEEPALIVE_S))
         .with_interval(Duration::from_secs(KEEPALIVE_EVERY_S))
         .with_retries(KEEPALIVE_PROBES);
     socket.set_tcp_keepalive(&keepalive)?;
-    socket.set_tcp_user_timeout(Some(Duration::from_millis(UNACKNOWLEDGED_MS_MAX)))?;
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     socket.bind(&address.into())?;
     socket.listen(LISTEN_BACKLOG)?;

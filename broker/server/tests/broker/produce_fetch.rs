@@ -361,7 +361,7 @@ fn a_malformed_batch_is_refused_and_the_other_batches_of_the_request_are_not() {
 }
 
 #[test]
-fn a_reader_that_catches_up_from_disk_gets_small_responses_and_all_records() {
+fn a_reader_that_catches_up_from_disk_gets_all_records_in_responses_within_its_limit() {
     let dir = directory();
     let broker = start(dir.path(), 1);
     let mut client = Client::connect(broker.addresses().native);
@@ -372,18 +372,21 @@ fn a_reader_that_catches_up_from_disk_gets_small_responses_and_all_records() {
     for _ in 0..count {
         client.produced(topic, 0, &[&value]);
     }
-    let fetched = client.fetch(&fetch_one(topic, 0, 0, 0, 1)).partitions.remove(0);
-    let bytes: usize = fetched.records.iter().map(Bytes::len).sum();
-    assert!((60_000..=256 * 1024).contains(&bytes), "{bytes} bytes in one response");
+
     let mut at = 0;
-    let mut responses = 0;
     while at < count {
-        let result = client.fetch(&fetch_one(topic, 0, at, 0, 1)).partitions.remove(0);
-        let (last, _) = values(&result.records, at).pop().expect("records below the high watermark");
-        at = last + 1;
-        responses += 1;
+        // A response takes several small reads while the journal is busy.
+        client.produced(topic, 0, &["live"]);
+        let request = FetchRequest { max_bytes: 1 << 20, ..fetch_one(topic, 0, at, 0, 1) };
+        let result = client.fetch(&request).partitions.remove(0);
+        let bytes: usize = result.records.iter().map(Bytes::len).sum();
+        assert!((60_000..=1 << 20).contains(&bytes), "{bytes} bytes in one response");
+
+        for (offset, _) in values(&result.records, 0) {
+            assert_eq!(offset, at, "no record is skipped or repeated");
+            at += 1;
+        }
     }
-    assert!(responses > 100, "{responses} responses");
     broker.stop().expect("a clean stop");
 }
 

@@ -16,6 +16,8 @@ use crate::limits::ADMIN_READ_BYTES_MAX;
 use crate::partitions::log::{PartitionLog, Records};
 use crate::requests::error_map;
 use crate::requests::partition_requests::PartitionRef;
+use crate::shard::large_reads::LargeReadPermit;
+use crate::shard::record_memory::ReaderSpeed;
 
 /// The position where a read begins.
 #[derive(Clone, Copy, Debug)]
@@ -69,8 +71,10 @@ pub(crate) async fn read(
         ReadStart::Last(count) => Offset(end.0.saturating_sub(count)).max(log_start),
     };
 
-    let largest = bytes_max.max(topic.config.rules().message_bytes_max as usize).min(state.memory.budget.record_bytes);
-    let mut permit = state.memory.connections.try_reserve_records(largest).ok_or(ErrorCode::Overloaded)?;
+    // A larger first batch borrows its memory from the node.
+    let batch_bytes = (topic.config.rules().message_bytes_max as usize).min(LargeReadPermit::free_bytes_max(state));
+    let bytes = bytes_max.max(batch_bytes).min(state.memory.records.first_batch_bytes_max());
+    let mut permit = state.memory.records.try_reserve(ReaderSpeed::Fast, bytes..=bytes).ok_or(ErrorCode::Overloaded)?;
     let Records { records, aborted } = if (log_start..end).contains(&from) {
         log.read_waiting(partition.set, from..end, bytes_max, isolation).await?
     } else if (end..=high_watermark).contains(&from) {

@@ -20,6 +20,9 @@ use crate::shard::state::ShardState;
 
 /// Bytes by which the converted batches of a response may exceed twice their stored size, without a loan from the node.
 const GROWTH_BYTES_MAX: usize = 256 * 1024;
+/// Bytes by which they may exceed their stored size, which is all that the response's permit covers, before the rest is
+/// left for the next response.
+const UNCOVERED_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Returns whether any batch has the native dialect, or is a placeholder.
 pub(super) fn is_needed(pieces: &[impl AsRef<[u8]>]) -> bool {
@@ -39,6 +42,9 @@ pub(super) struct Conversion {
     /// Set by the first conversion.
     deadline: Option<Instant>,
     growth_bytes: usize,
+    uncovered_bytes: usize,
+    /// Whether a batch was left for the next fetch.
+    pub(super) has_left_out: bool,
 }
 
 impl Conversion {
@@ -54,6 +60,7 @@ impl Conversion {
             } else if header.magic == Magic::Kafka2 {
                 out.push(batch);
             } else if !self.convert(state, (&header, &batch), &mut out).await? {
+                self.has_left_out = true;
                 break;
             }
             walk.advance(header.total_bytes());
@@ -70,7 +77,8 @@ impl Conversion {
     ) -> Result<bool, BatchError> {
         let is_first = self.deadline.is_none();
         let now = state.shard.now();
-        if now > *self.deadline.get_or_insert(now + READ_TIME_MAX) || self.growth_bytes > GROWTH_BYTES_MAX {
+        let is_late = now > *self.deadline.get_or_insert(now + READ_TIME_MAX);
+        if is_late || self.growth_bytes > GROWTH_BYTES_MAX || self.uncovered_bytes > UNCOVERED_BYTES_MAX {
             return Ok(false);
         }
 
@@ -78,6 +86,7 @@ impl Conversion {
         let Some(made) = run().await? else { return Ok(true) };
         let bytes = made.len();
         self.growth_bytes += bytes.saturating_sub(2 * batch.len());
+        self.uncovered_bytes += bytes.saturating_sub(batch.len());
         if self.growth_bytes <= GROWTH_BYTES_MAX {
             out.push(made);
             return Ok(true);

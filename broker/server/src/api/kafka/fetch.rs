@@ -14,7 +14,6 @@ use ouzel_protocol::kafka::{
     Array, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopic, FetchTopicResponse, KafkaError, TopicRef,
 };
 use ouzel_protocol::{ErrorCode, IsolationLevel};
-use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, Outgoing};
 use ouzel_storage::LogOffsets;
 use smallvec::SmallVec;
@@ -26,11 +25,12 @@ use super::refused_response::refuse;
 use super::request::{Header, KafkaRequest, ResponsePermit};
 use super::{convert, cost, names};
 use crate::api::kafka::connection::KafkaConnection;
+use crate::connection::records_permit::RecordsPermit;
 use crate::connection::request::ReceivedRequest;
 use crate::limits;
 use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::fetch::{FetchLimits, collect, trim, withhold_denied};
+use crate::partitions::fetch::{Collected, FetchLimits, collect, withhold_denied};
 use crate::partitions::local_fetch::{FetchResults, FetchResultsGuard, LocalResult, gather, next_of};
 use crate::partitions::log::Viewer;
 use crate::requests::error_map;
@@ -264,7 +264,7 @@ async fn handle_outside(
         request.pace().await;
         read_requests(connection, &topic, topics_by).for_each_paced(|read| reads.push(read)).await;
     }
-    let (outcomes, permits) = collect_for_kafka(connection, &reads, fetch_limits).await?;
+    let (outcomes, records_permit) = collect_for_kafka(connection, &reads, fetch_limits).await?;
 
     let mut records = Vec::new();
     let mut partition_results = Vec::with_capacity(outcomes.len());
@@ -272,7 +272,7 @@ async fn handle_outside(
         pace_at(partition_results.len()).await;
         partition_results.push(found(state, read, outcome, (topics_by, fetch_limits.viewer.isolation), &mut records));
     }
-    permit.resources.records = Some(trim(permits, partition_results.iter().map(|result| result.records_bytes).sum()));
+    permit.resources.records = Some(records_permit);
 
     let mut partition_results = partition_results.into_iter();
     let mut responses = PartitionList::with_capacity(reads.len());
@@ -306,12 +306,12 @@ fn gather_outside(
     }
 
     let fetch_limits = fetch_limits(connection, fetch, request.received);
-    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
+    let Some((mut fetched, records_permit)) = gather_for_kafka(connection, reads.iter().copied(), &fetch_limits) else {
         return Ok(Some(request));
     };
 
     let mut permit = ResponsePermit::new(header, request.resources);
-    permit.resources.records = Some(permits);
+    permit.resources.records = Some(records_permit);
 
     let FetchResults { results, pieces } = &mut *fetched;
     let mut partition_results =
@@ -415,26 +415,35 @@ async fn collect_for_kafka(
     connection: &KafkaConnection,
     reads: &[impl AsRef<ReadRequest>],
     fetch_limits: FetchLimits,
-) -> Result<(Vec<ReadOutcome>, (Permit, FairPermit)), ConnectionError> {
+) -> Result<(Vec<ReadOutcome>, RecordsPermit), ConnectionError> {
     let state = &connection.state;
-    let (mut outcomes, permits) = collect(connection, reads, fetch_limits).await?;
+    let Collected { mut outcomes, permit, order } = collect(connection, reads, fetch_limits).await?;
 
     let mut conversion: Option<Conversion> = None;
-    for outcome in outcomes.iter_mut().filter(|outcome| convert::is_needed(&outcome.records)) {
-        let stored = std::mem::take(&mut outcome.records);
-        match Box::pin(conversion.get_or_insert_default().for_kafka(state, stored)).await {
+    for (_, index) in order.iter() {
+        let outcome = &mut outcomes[index];
+        if !convert::is_needed(&outcome.records) {
+            continue;
+        }
+
+        let conversion = conversion.get_or_insert_default();
+        match Box::pin(conversion.for_kafka(state, std::mem::take(&mut outcome.records))).await {
             Ok(records) => outcome.records = records,
             Err(error) => {
                 tracing::error!(shard = state.index.0, %error, "a stored batch cannot be converted");
                 outcome.error = ErrorCode::CorruptMessage;
             }
         }
+        outcome.is_cut_short |= conversion.has_left_out;
     }
 
-    if conversion.is_some() {
+    if let Some(conversion) = conversion {
+        if conversion.has_left_out {
+            order.advance(connection, reads, &outcomes, fetch_limits.viewer.isolation).await;
+        }
         withhold_denied(connection, reads, &mut outcomes)?;
     }
-    Ok((outcomes, permits))
+    Ok((outcomes, permit))
 }
 
 /// Reads as [`gather`] does, unless a batch must be converted.
@@ -442,7 +451,7 @@ fn gather_for_kafka<'c>(
     connection: &'c KafkaConnection,
     reads: impl Iterator<Item = ReadRequest> + Clone,
     fetch_limits: &FetchLimits,
-) -> Option<(FetchResultsGuard<'c>, (Permit, FairPermit))> {
+) -> Option<(FetchResultsGuard<'c>, RecordsPermit)> {
     gather(connection, &connection.scratch.fetch_results, reads, fetch_limits, |pieces| !convert::is_needed(pieces))
 }
 
@@ -468,7 +477,7 @@ async fn handle_within(
         session.find(state.topics.version(), |name| names::topic_id(connection, Operation::Read, name));
     }
 
-    let (outcomes, permits) = collect_for_kafka(connection, session.partitions(), fetch_limits).await?;
+    let (outcomes, records_permit) = collect_for_kafka(connection, session.partitions(), fetch_limits).await?;
     let mut records = Vec::new();
     let mut news = ChangedResults::new();
     for (position, outcome) in outcomes.into_iter().enumerate() {
@@ -481,7 +490,7 @@ async fn handle_within(
         }
     }
 
-    permit.resources.records = Some(trim(permits, news.iter().map(|(_, result)| result.records_bytes).sum()));
+    permit.resources.records = Some(records_permit);
     respond_news(connection, session, &news, permit, next_of(records, Outgoing::push))
 }
 
@@ -501,7 +510,7 @@ fn respond_gathered(
     };
 
     let reads = session.partitions().iter().map(|cached| *cached.as_ref());
-    let Some((mut fetched, permits)) = gather_for_kafka(connection, reads, fetch_limits) else {
+    let Some((mut fetched, records_permit)) = gather_for_kafka(connection, reads, fetch_limits) else {
         return Ok(Some((session, permit)));
     };
 
@@ -513,7 +522,7 @@ fn respond_gathered(
         }
     }
 
-    permit.resources.records = Some(permits);
+    permit.resources.records = Some(records_permit);
     permit.resources.work = work;
     let records = next_of(fetched.pieces.drain(..), Outgoing::share);
     respond_news(connection, session, &news, permit, records)?;

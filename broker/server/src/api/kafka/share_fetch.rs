@@ -22,9 +22,9 @@ use super::refusal::ApiError;
 use super::refused_response::refuse_with;
 use super::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use super::share_session::{OpenSession, SessionTurn};
+use crate::connection::records_permit::unshare;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::fetch::bytes_most;
 use crate::requests::error_map;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
@@ -114,10 +114,10 @@ async fn try_fetch(
     }
 
     permit.resources.work.keep(rows.bytes());
-    if let Some(demand) = demand(state, fetch) {
+    if let Some(demand) = demand(fetch) {
         let deadline = deadline(request, fetch, &rows);
         let fetched = acquire(connection, open, demand, deadline).await.map_err(Failure::Closed)?;
-        permit.resources.records = fetched.permits;
+        permit.resources.records = fetched.permit;
         rows.add_results(connection, fetched.results).await;
     }
     Ok(rows)
@@ -176,9 +176,9 @@ async fn change_partitions(session: &mut ShareSession, rows: &Rows, fetch: &Shar
 }
 
 /// Returns the records that a fetch wants; `None` if it only acknowledges.
-fn demand(state: &ShardState, fetch: &ShareFetchRequest<'_>) -> Option<Demand> {
+fn demand(fetch: &ShareFetchRequest<'_>) -> Option<Demand> {
     let positive = |limit: i32| u32::try_from(limit).ok().filter(|limit| *limit > 0);
-    Some(Demand { record_count: positive(fetch.max_records)?, bytes: bytes_most(state, positive(fetch.max_bytes)?) })
+    Some(Demand { record_count: positive(fetch.max_records)?, bytes: positive(fetch.max_bytes)? as usize })
 }
 
 /// Returns the end of the long poll. A large request holds memory that others may need, so it waits only briefly.
@@ -207,11 +207,15 @@ async fn acquire(
         open.session.resume_at(TopicPartition { topic_id, partition });
     }
 
+    let should_unshare = connection.should_unshare(fetched.read_bytes);
     let mut conversion = Conversion::default();
     let thinning_deadline = state.shard.now() + THINNING_TIME_MAX;
     for (at, result) in &mut fetched.results {
         let Ok(delivery) = result else { continue };
         let left_out = prepare(state, delivery, &mut conversion, thinning_deadline).await;
+        if should_unshare {
+            unshare(&mut delivery.records).await;
+        }
         if !left_out.is_empty() {
             Box::pin(connection.queues.withdraw(&open.worker, *at, left_out)).await;
         }

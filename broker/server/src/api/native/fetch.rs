@@ -14,7 +14,7 @@ use crate::api::native::connection::NativeConnection;
 use crate::connection::request::{ReceivedRequest, Request, RequestResources};
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::fetch::{FetchLimits, collect, trim};
+use crate::partitions::fetch::{Collected, FetchLimits, collect};
 use crate::partitions::local_fetch::{LocalResult, gather};
 use crate::partitions::log::Viewer;
 use crate::requests::paced::Paced;
@@ -38,7 +38,7 @@ pub(crate) fn try_handle(
         (fetch.max_wait_ms, request.received),
         fetch.isolation,
     );
-    let Some((mut gathered, permits)) =
+    let Some((mut gathered, permit)) =
         gather(connection, &connection.scratch.fetch_results, reads, &fetch_limits, |_| true)
     else {
         return Ok(Some(request));
@@ -46,7 +46,7 @@ pub(crate) fn try_handle(
 
     let ReceivedRequest { header, mut resources, .. } = request;
     resources.body = None;
-    resources.records = Some(permits);
+    resources.records = Some(permit);
     resources.work = work;
 
     let gathered = &mut *gathered;
@@ -85,8 +85,8 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     // A long poll must not keep the memory of its request.
     resources.body = None;
 
-    let (outcomes, permits) = collect(connection, &reads, fetch_limits).await?;
-    resources.records = Some(trim(permits, outcomes.iter().map(ReadOutcome::bytes).sum()));
+    let Collected { outcomes, permit, .. } = collect(connection, &reads, fetch_limits).await?;
+    resources.records = Some(permit);
 
     if reads.len() <= limits::INLINE_PARTITION_COUNT_MAX {
         let trailer = trailer(&outcomes, isolation);

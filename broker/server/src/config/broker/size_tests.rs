@@ -66,9 +66,11 @@ fn assert_sane(config: &BrokerConfig) {
     store.assert_sane();
     let budget = config.connection_budget();
     let requests: usize = budget.bodies.iter().map(|body| body.total_bytes).sum();
-    let records = budget.record_bytes + budget.small_record_bytes + budget.new_reader_record_bytes;
+    let records = budget.record_bytes + 2 * budget.reserved_record_bytes + budget.small_record_bytes;
     let connections = requests + records + budget.response_bytes + budget.session_bytes;
-    assert!(budget.shared_bytes - connections >= store.cache_bytes_max / 2);
+    // Unsent responses borrow from the cache, which never shrinks below a quarter of its size.
+    assert!(budget.shared_bytes - (connections - records) >= store.cache_bytes_max / 2);
+    assert!(budget.shared_bytes - connections >= store.cache_bytes_max / 4);
     assert!(budget.shared_bytes < config.shard_bytes());
     assert!(budget.bodies.is_sorted_by_key(|body| body.grant_bytes_max));
     assert!(budget.bodies.iter().all(|body| body.grant_bytes_max <= body.total_bytes));
@@ -79,7 +81,7 @@ fn assert_sane(config: &BrokerConfig) {
         ("largest request", budget.frame_bytes_max, 4352 * KIB),
         ("largest batch", config.size_limits().batch_bytes_max, 2048 * KIB),
         ("request without its batches", budget.outline_bytes_max(), 256 * KIB),
-        ("records in responses", budget.record_bytes, 640 * KIB),
+        ("records in responses", budget.record_bytes, 3584 * KIB),
         ("fetch sessions", budget.session_bytes, 512 * KIB),
         ("receive buffers", receive_bytes, 512 * KIB),
         ("dirty records", store.dirty_bytes_max, 8192 * KIB),

@@ -10,6 +10,7 @@ use ouzel_broker_core::Partition;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, parse_header};
 use ouzel_protocol::{BatchHeader, ErrorCode, IsolationLevel, Offset};
 use ouzel_runtime::SharedSlice;
+use ouzel_storage::config::INDEX_INTERVAL_BYTES;
 use ouzel_storage::{LogOffsets, StorageError};
 
 use super::PartitionLog;
@@ -17,8 +18,10 @@ use crate::limits;
 use crate::partitions::committed::StableRead;
 use crate::partitions::replica_reads::{FailedRead, read_instead};
 use crate::partitions::tiered::fetch::{self as tiered, TieredRecords};
+use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::requests::read_limit::{FirstBatch, ReadLimit};
 use crate::shard::client_rack::ClientRack;
 use crate::shard::large_reads::LargeReadPermit;
 use crate::shard::state::ShardState;
@@ -36,23 +39,6 @@ impl Viewer {
     /// Returns a partition that this shard leads, or serves to this consumer as a follower.
     pub(crate) fn served(self, state: &ShardState, at: PartitionRef) -> Result<Partition, ErrorCode> {
         state.topics.owned(at).or_else(|error| self.rack.followed(state, at).ok_or(error))
-    }
-}
-
-/// The amount that one read may return.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadLimit {
-    pub(crate) bytes_max: usize,
-    /// Whether the first batch is returned even if it is larger than `bytes_max`.
-    pub(crate) at_least_one: bool,
-}
-
-impl ReadLimit {
-    /// The limit of a read that only returns the partition's offsets.
-    pub(crate) const NOTHING: Self = Self { bytes_max: 0, at_least_one: false };
-
-    fn admits_records(self) -> bool {
-        self.bytes_max > 0 || self.at_least_one
     }
 }
 
@@ -89,6 +75,12 @@ impl PartitionLog<'_> {
             }
             skipped_count += 1;
         };
+
+        let found_bytes = found.records().iter().map(Bytes::len).sum();
+        if limit.is_exceeded_by(found_bytes) {
+            outcome.oversized_bytes = Some(found_bytes);
+            return Ok(outcome);
+        }
 
         match found {
             Found::Local { mut records, is_borrowed } if is_committed => {
@@ -135,8 +127,7 @@ impl PartitionLog<'_> {
             return None;
         }
 
-        let limit = ReadLimit { bytes_max: request.bytes_max, at_least_one };
-        if !(outcome.log_start..outcome.end(isolation)).contains(&from) || !limit.admits_records() {
+        if !(outcome.log_start..outcome.end(isolation)).contains(&from) || (request.bytes_max == 0 && !at_least_one) {
             return Some(outcome);
         }
 
@@ -153,6 +144,11 @@ impl PartitionLog<'_> {
     /// Returns whether a read at this offset may have to start a load.
     pub(crate) fn may_need_load(self, offset: Offset) -> bool {
         tiered::is_remote(self.state, self.id, offset)
+    }
+
+    /// Returns whether a read at this offset could only return records after a load.
+    pub(crate) fn needs_load(self, offset: Offset) -> bool {
+        self.may_need_load(offset) && !tiered::is_loaded(self.state, self.id, offset)
     }
 
     /// Waits until a read that returned `is_loading` for this client and offset is worth repeating. Cancel-safe.
@@ -236,10 +232,13 @@ impl LogRead<'_> {
             return Ok(local);
         }
 
-        let ReadLimit { bytes_max, at_least_one } = self.limit;
-        match tiered::read(state, self.viewer.client, id, self.from..end, bytes_max, at_least_one) {
+        match tiered::read(state, self.viewer.client, id, self.from..end, self.limit) {
             Ok(Some(records)) => return Ok(Found::Tiered(records)),
-            Ok(None) => outcome.is_loading = true,
+            Ok(None) => {
+                outcome.is_loading = true;
+                // The connection's other partitions have taken all of its loads, so this one is owed the next turn.
+                outcome.is_cut_short = !tiered::has_load(state, id, self.from);
+            }
             Err(error) => outcome.error = error,
         }
         Ok(Found::Nothing)
@@ -247,7 +246,8 @@ impl LogRead<'_> {
 
     async fn locally(&self, outcome: &mut ReadOutcome) -> Result<Found, ErrorCode> {
         let PartitionLog { state, id } = self.log;
-        let ReadLimit { bytes_max, at_least_one } = self.limit;
+        let bytes_max = self.limit.bytes_max;
+        let at_least_one = self.limit.at_least_one();
         let from = self.from;
         let store = &state.store;
         // The plan keeps alive the memory and the files that it names. Appends and drops meanwhile do not change it.
@@ -257,12 +257,10 @@ impl LogRead<'_> {
         };
 
         outcome.is_from_disk |= plan.needs_disk();
-        let read = if plan.needs_disk() && at_least_one {
+        let read = if plan.needs_disk() {
             drop(plan);
-            let Some(loan) = LargeReadPermit::take(state, id, from).await else { return Ok(Found::Nothing) };
-            store.fetch(id, from, bytes_max, true).await.map(|records| loan.attach(records))
-        } else if plan.needs_disk() {
-            store.fetch(id, from, bytes_max, false).await
+            let Some(loan) = self.cover_first_batch(outcome).await else { return Ok(Found::Nothing) };
+            self.read_from_disk().await.map(|records| loan.attach(records))
         } else {
             store.read(plan).await
         };
@@ -274,6 +272,51 @@ impl LogRead<'_> {
         let set = self.viewer.served(state, self.at)?.set;
         let borrowed = read_instead(state, FailedRead { id, set, from, bytes_max, at_least_one }, error).await;
         Ok(borrowed.map_or_else(Found::Failed, |records| Found::Local { records, is_borrowed: true }))
+    }
+
+    /// Makes sure that there is memory for the first batch before a read from disk allocates it. Returns `None` if
+    /// there is not, in which case the outcome has the size of the batch, or the wait for a loan has timed out.
+    async fn cover_first_batch(&self, outcome: &mut ReadOutcome) -> Option<LargeReadPermit> {
+        let PartitionLog { state, id } = self.log;
+        match self.limit.first_batch {
+            FirstBatch::WithinLimit => {}
+            FirstBatch::Any => return LargeReadPermit::take(state, id, self.from).await,
+            FirstBatch::UpTo(covered_bytes) => {
+                // The index only gives an upper bound, which includes small batches before the wanted one.
+                let bytes = state.store.first_batch_bytes(id, self.from).await;
+                if bytes > covered_bytes + INDEX_INTERVAL_BYTES as usize {
+                    outcome.oversized_bytes = Some(bytes);
+                    return None;
+                }
+            }
+        }
+        Some(LargeReadPermit::NONE)
+    }
+
+    /// Reads from disk until the limit is nearly reached. One read of the store ends with its segment, and is small
+    /// while producers need the disk, but for a distant consumer each short response would cost a whole round trip.
+    async fn read_from_disk(&self) -> Result<Vec<Bytes>, StorageError> {
+        let PartitionLog { state, id } = self.log;
+        let bytes_max = self.limit.bytes_max;
+        let deadline = state.shard.now() + limits::REFILL_TIME_MAX;
+        let mut records = state.store.fetch(id, self.from, bytes_max, self.limit.at_least_one()).await?;
+
+        let mut walked_count = 0;
+        loop {
+            let room_bytes = bytes_max.saturating_sub(records.iter().map(Bytes::len).sum());
+            if room_bytes < (bytes_max / 4).max(limits::SMALL_RECORDS_BYTES) || state.shard.now() > deadline {
+                return Ok(records);
+            }
+
+            let Some(next) = Walk::new(&records[walked_count..]).end_offset() else { return Ok(records) };
+            if state.store.first_batch_bytes(id, next).await > room_bytes {
+                return Ok(records);
+            }
+
+            // An error is left to the fetch that starts at that offset.
+            walked_count = records.len();
+            records.extend(state.store.fetch(id, next, room_bytes, false).await.unwrap_or_default());
+        }
     }
 }
 

@@ -19,6 +19,7 @@ use super::reader::TierReader;
 use crate::partitions::committed::truncate;
 use crate::requests::batch_walk::Walk;
 use crate::requests::error_map;
+use crate::requests::read_limit::ReadLimit;
 use crate::shard::bucket::reads::{Load, LoadFailure, RemoteReads};
 use crate::shard::state::ShardState;
 
@@ -43,6 +44,16 @@ pub(crate) fn is_remote(state: &ShardState, id: PartitionId, offset: Offset) -> 
 /// Returns whether the tier is responsible for an offset that the local log has failed to read.
 pub(crate) fn has(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
     state.topics.tier(id).is_some_and(|tier| tier.contains(offset)) || is_remote(state, id, offset)
+}
+
+/// Returns whether the block with an offset is in memory.
+pub(crate) fn is_loaded(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
+    reader_at(state, id, offset).is_some_and(|reader| reader.cached(offset).is_some())
+}
+
+/// Returns whether a fetch has begun a load at an offset.
+pub(crate) fn has_load(state: &ShardState, id: PartitionId, offset: Offset) -> bool {
+    state.bucket.as_ref().is_some_and(|bucket| bucket.reads.loads.borrow().contains_key(&(id, offset)))
 }
 
 /// Ends local batches before their [`first_placeholder`]. Returns whether they began with it.
@@ -80,15 +91,16 @@ pub(crate) fn read(
     client: SocketAddr,
     id: PartitionId,
     offsets: Range<Offset>,
-    bytes_max: usize,
-    at_least_one: bool,
+    limit: ReadLimit,
 ) -> Result<Option<TieredRecords>, ErrorCode> {
     let from = offsets.start;
     let Some((reader, block)) = loaded_block(state, Some(client), id, from)? else { return Ok(None) };
-    let (records, end) = TieredRecords::of(&block, offsets, bytes_max, at_least_one);
+    let (records, end) = TieredRecords::of(&block, offsets, limit.bytes_max, limit.at_least_one());
 
-    // A fetch skips placeholder batches, and needs them again if the block after them is not loaded yet.
-    if end == block.entry().offsets.end && block.find(from, |_| true).is_some() {
+    // The fetch reads the block again if it needs more memory for the first batch. It also skips placeholder batches,
+    // and needs them again if the block after them is not loaded yet.
+    let is_read_again = limit.is_exceeded_by(records.records.iter().map(Bytes::len).sum());
+    if end == block.entry().offsets.end && !is_read_again && block.find(from, |_| true).is_some() {
         reader.spend(&block);
         read_ahead::after(state, &reader, block.entry());
     }

@@ -74,7 +74,7 @@ impl<'a> TierReader<'a> {
             let _loan = if is_large(entry) {
                 None
             } else {
-                Some(self.state.memory.connections.borrow_for_read(entry.bytes as usize).await)
+                Some(self.state.memory.records.borrow_for_read(entry.bytes as usize).await)
             };
             self.load(&chunk, entry).await.map_err(|error| self.failed_check(entry.offsets.start, error))?;
             pace().await;
@@ -193,7 +193,7 @@ impl<'a> TierReader<'a> {
         let entry = entry.clone();
         let bytes = self.chunks.get(chunk, entry.range());
         let block = if is_large(&entry) {
-            let loan = self.state.memory.connections.borrow_for_read(entry.bytes as usize).await;
+            let loan = self.state.memory.records.borrow_for_read(entry.bytes as usize).await;
             self.state.memory_changed();
             let bytes = lent(bytes.await?, loan);
             self.state.shard.offload(async move { Block::new(entry, bytes) }).await

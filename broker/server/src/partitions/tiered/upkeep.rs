@@ -31,7 +31,7 @@ async fn trim(state: &ShardState, reads: &RemoteReads) {
         state.shard.sleep(TRIM_PAUSE).await;
         let now = state.shard.now();
         reads.footers.trim(|_| false);
-        reads.blocks.trim(|block| is_large(block.entry()) && state.memory.connections.is_read_loan_awaited());
+        reads.blocks.trim(|block| is_large(block.entry()) && state.memory.records.is_read_loan_awaited());
         reads.windows.borrow_mut().retain(|_, window| now < window.begun_at + FETCH_PAUSE_MAX);
         reads
             .loads

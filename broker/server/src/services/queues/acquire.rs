@@ -19,10 +19,11 @@ use super::waiting::{Wait, isolation_level};
 use super::worker::Worker;
 use super::{Queues, excerpting};
 use crate::limits::READ_TIME_MAX;
-use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
+use crate::partitions::log::{PartitionLog, Viewer};
 use crate::peers::call::{Queue, ShardCall};
 use crate::requests::paced::pace_at;
 use crate::requests::partition_requests::{PartitionRef, ReadOutcome, ReadRequest};
+use crate::requests::read_limit::{FirstBatch, ReadLimit};
 use crate::services::coordinators::now;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::leader_wait::LeaderWait;
@@ -56,6 +57,7 @@ pub(crate) struct Delivery {
 #[derive(Clone, Copy)]
 pub(super) struct Pass {
     demand: Demand,
+    first_batch: FirstBatch,
     begun: Instant,
     company: Company,
     /// A partition whose next record needs the worker to be alone. It ends the pass (rule S15).
@@ -65,6 +67,8 @@ pub(super) struct Pass {
     /// The memory of the deliveries so far.
     pub(super) used_bytes: usize,
     pub(super) is_from_disk: bool,
+    /// The size of a first batch for which the fetch has reserved too little memory. It ends the pass.
+    pub(super) oversized_bytes: Option<usize>,
 }
 
 /// The result of a pass in one partition.
@@ -87,9 +91,18 @@ impl ShardCall for AcquireRecords {
 }
 
 impl Pass {
-    pub(super) fn begin(state: &ShardState, demand: Demand, company: Company) -> Self {
-        let begun = state.shard.now();
-        Self { demand, begun, company, suspect: None, is_held_back: false, used_bytes: 0, is_from_disk: false }
+    pub(super) fn begin(state: &ShardState, demand: Demand, first_batch: FirstBatch, company: Company) -> Self {
+        Self {
+            demand,
+            first_batch,
+            begun: state.shard.now(),
+            company,
+            suspect: None,
+            is_held_back: false,
+            used_bytes: 0,
+            is_from_disk: false,
+            oversized_bytes: None,
+        }
     }
 
     /// Returns whether the response should be sent now. Once a pass has records, their locks are already counting down,
@@ -97,6 +110,7 @@ impl Pass {
     pub(super) fn is_complete(&self, state: &ShardState) -> bool {
         let is_full = self.demand.record_count == 0 || self.used_bytes >= self.demand.bytes;
         self.suspect.is_some()
+            || self.oversized_bytes.is_some()
             || (self.used_bytes > 0 && (is_full || state.shard.now() > self.begun + FILLING_TIME_MAX))
     }
 }
@@ -203,7 +217,8 @@ impl Acquisition<'_> {
         let room_bytes = self.pass.demand.bytes.saturating_sub(self.pass.used_bytes);
         let bytes_max = bytes.min(room_bytes);
         let request = ReadRequest { at: share.at, offset: from, bytes_max, leader_epoch: None };
-        let limit = ReadLimit { bytes_max, at_least_one: self.pass.used_bytes == 0 };
+        let first_batch = if self.pass.used_bytes == 0 { self.pass.first_batch } else { FirstBatch::WithinLimit };
+        let limit = ReadLimit { bytes_max, first_batch };
 
         let read_log = PartitionLog::new(state, share.partition.partition_id).read(state, viewer, &request, limit);
         let count = self.expected_count();
@@ -213,6 +228,7 @@ impl Acquisition<'_> {
             read_log.await?
         };
         self.pass.is_from_disk |= read.is_from_disk;
+        self.pass.oversized_bytes = read.oversized_bytes;
         Ok(read)
     }
 

@@ -20,12 +20,13 @@ use self::letter::{COPIED_BYTES, Letter, Origin};
 use super::Queues;
 use super::share_partitions::LedShare;
 use crate::limits::QUOTA_CHECK_PAUSE;
-use crate::partitions::log::{PartitionLog, ReadLimit, Viewer};
+use crate::partitions::log::{PartitionLog, Viewer};
 use crate::partitions::produce::{append_durably, batch_bytes_max};
 use crate::peers::call::CallResult;
 use crate::peers::calls::AppendDeadLetters;
 use crate::requests::batch_walk::Walk;
 use crate::requests::partition_requests::ReadRequest;
+use crate::requests::read_limit::{FirstBatch, ReadLimit};
 use crate::security::bucket::BucketUser;
 use crate::shard::client_rack::ClientRack;
 use crate::shard::rpc::Target;
@@ -182,7 +183,7 @@ async fn with_records(
     let client = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let viewer = Viewer { client, rack: ClientRack::default(), isolation: IsolationLevel::ReadUncommitted };
     let request = ReadRequest { at: share.at, offset: first.offset, bytes_max: COPIED_BYTES, leader_epoch: None };
-    let limit = ReadLimit { bytes_max: COPIED_BYTES, at_least_one: true };
+    let limit = ReadLimit { bytes_max: COPIED_BYTES, first_batch: FirstBatch::Any };
     let log = PartitionLog::new(state, share.partition.partition_id);
     let read = log.read(state, viewer, &request, limit).await.map_err(WriteError::Read)?;
     match read.error {

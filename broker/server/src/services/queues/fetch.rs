@@ -8,7 +8,6 @@ use ouzel_broker_core::access::Resource;
 use ouzel_groups::queue::Company;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::{ErrorCode, ShardIndex};
-use ouzel_runtime::sync::Permit;
 use ouzel_runtime::{Instant, remote_oneshot, timeout_at};
 
 use super::Queues;
@@ -17,13 +16,13 @@ use super::isolation::IsolationTurn;
 use super::waiting::{ParkFetch, Wait};
 use super::worker::Worker;
 use crate::connection::Connection;
+use crate::connection::records_permit::{RecordsDemand, RecordsPermit};
 use crate::connection::throttle::FetchTurn;
-use crate::memory::fair_semaphore::FairPermit;
 use crate::net::connection_error::ConnectionError;
-use crate::partitions::fetch::{disk_turn, first_batch_bytes, reserve_records, trim};
 use crate::partitions::owners::{by_shard, routes};
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::PartitionRef;
+use crate::requests::read_limit::FirstBatch;
 
 /// The result of a fetch.
 #[derive(Default)]
@@ -31,13 +30,17 @@ pub(crate) struct Fetched {
     /// The partitions that have records or an error.
     pub(crate) results: Vec<(PartitionRef, Result<Delivery, ErrorCode>)>,
     /// The memory of the records.
-    pub(crate) permits: Option<(Permit, FairPermit)>,
+    pub(crate) permit: Option<RecordsPermit>,
+    /// The bytes that were read for the deliveries.
+    pub(crate) read_bytes: usize,
     /// The client's turn at its fetch quota. Keep it until the records have been charged.
     pub(crate) turn: Option<FetchTurn>,
     /// A partition with a record for this worker, as soon as it has finished its other jobs (rule S15).
     pub(crate) suspect: Option<PartitionRef>,
     /// Whether another session of this worker has claimed it.
     is_held_back: bool,
+    /// The size of the first batch, if the pass has stopped because it had too little memory for it.
+    oversized_bytes: Option<usize>,
 }
 
 /// The events for which a fetch waits, by owner.
@@ -58,6 +61,7 @@ impl Queues {
         let state = &self.state;
         let mut company = Company::Unknown;
         let mut has_waited = false;
+        let mut first_batch_bytes = 0;
         loop {
             let turn = connection.fetch_turn(deadline).await?;
             let quota_bytes = connection.fetch_bytes_max();
@@ -69,9 +73,14 @@ impl Queues {
                 return Ok(Fetched::default());
             }
 
-            let bytes = demand.bytes.min(state.memory.connections.record_bytes_fair()).min(quota_bytes);
-            let demand = Demand { bytes, ..demand };
-            let (fetched, waits) = self.acquire(connection, worker, partitions, demand, company).await?;
+            let demand = Demand { bytes: demand.bytes.min(quota_bytes), ..demand };
+            let (fetched, waits) =
+                self.acquire(connection, worker, partitions, demand, first_batch_bytes, company).await?;
+            first_batch_bytes = fetched.oversized_bytes.unwrap_or(0);
+            if first_batch_bytes > 0 {
+                continue;
+            }
+
             let Fetched { suspect, is_held_back, .. } = fetched;
             let is_due = match suspect {
                 // While this fetch waited, the worker may have run its last job from another node, and be about to
@@ -83,8 +92,8 @@ impl Queues {
                 return Ok(Fetched { turn, ..fetched });
             }
             // A pass that stops at a suspect has no records, but other partitions may have errors.
-            let Fetched { results: errors, permits, .. } = fetched;
-            drop((permits, turn));
+            let Fetched { results: errors, permit, .. } = fetched;
+            drop((permit, turn));
 
             company = Company::Unknown;
             let waits = if let Some(at) = suspect {
@@ -115,12 +124,14 @@ impl Queues {
         worker: &Worker,
         partitions: &[PartitionRef],
         demand: Demand,
+        first_batch_bytes: usize,
         company: Company,
     ) -> Result<(Fetched, Waits), ConnectionError> {
         let state = &self.state;
         let mut routes = routes(state, partitions.iter().copied()).await;
-        let _disk_turn = disk_turn(connection).await?;
-        let permits = reserve_records(connection, demand.bytes.max(first_batch_bytes(state, &routes))).await?;
+        let mut permit =
+            connection.reserve_records(RecordsDemand { bytes_max: demand.bytes, first_batch_bytes }).await?;
+        let demand = Demand { bytes: demand.bytes.min(permit.bytes()), ..demand };
 
         let mut results = Vec::new();
         let checked = routes.iter_mut().zip(partitions).for_each_paced(|(route, at)| {
@@ -131,7 +142,7 @@ impl Queues {
         });
         checked.await;
 
-        let mut pass = Pass::begin(state, demand, company);
+        let mut pass = Pass::begin(state, demand, FirstBatch::covered_by(permit.bytes(), first_batch_bytes), company);
         let mut waits = Waits::new();
         for (shard, indices) in by_shard(&routes) {
             if pass.is_complete(state) {
@@ -159,8 +170,10 @@ impl Queues {
         }
 
         connection.reads_disk.set(pass.is_from_disk);
-        let permits = Some(trim(permits, pass.used_bytes));
-        Ok((Fetched { results, permits, turn: None, suspect: pass.suspect, is_held_back: pass.is_held_back }, waits))
+        connection.trim_records(&mut permit, pass.used_bytes);
+        let Pass { used_bytes: read_bytes, suspect, is_held_back, oversized_bytes, .. } = pass;
+        let permit = Some(permit);
+        Ok((Fetched { results, permit, read_bytes, turn: None, suspect, is_held_back, oversized_bytes }, waits))
     }
 
     /// Waits at all owners for the first event, or until the connection closes or the broker stops. Cancel-safe.

@@ -41,6 +41,8 @@ pub struct ShardSnapshot {
     pub stalls: Stalls,
     pub requests_in_flight: u64,
     pub connection_bytes: u64,
+    /// The sum of the times that fetches have waited for memory.
+    pub fetch_memory_wait_ms: u64,
     pub compared_bytes: u64,
     pub set_aside_bytes: u64,
     pub differing_partitions: usize,
@@ -96,6 +98,7 @@ impl Reporter {
             compared_bytes: self.comparisons.read_bytes(),
             differing_partitions: self.comparisons.differing_count(),
             connection_bytes: state.memory.connection_bytes() as u64,
+            fetch_memory_wait_ms: state.memory.records.waits.total().as_millis() as u64,
             transactions: self.transactions.stats(),
             bucket: state.bucket.as_ref().map(|bucket| BucketSnapshot {
                 status: bucket.status(),

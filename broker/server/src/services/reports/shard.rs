@@ -55,6 +55,7 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
     reporter.backups.report(&mut report);
     reporter.tiers.report(&mut report);
     report.warnings.extend(queue_warnings);
+    report.warnings.extend(waits::of_fetches(&state));
     report
 }
 

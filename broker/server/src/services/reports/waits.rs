@@ -1,4 +1,4 @@
-//! Warns about replicas that cannot catch up, and points the operator to the guide for stuck operations.
+//! Warns about waits that do not end by themselves: replicas that cannot catch up, and fetches that find no memory.
 
 use ouzel_protocol::native::Finding;
 
@@ -16,4 +16,15 @@ pub(super) fn of_replicas(state: &ShardState) -> Vec<Finding> {
         })
     });
     of_replicas.take(WARNING_COUNT_MAX).collect()
+}
+
+pub(super) fn of_fetches(state: &ShardState) -> Option<Finding> {
+    state.memory.records.waits.is_sustained().then(|| Finding {
+        what: format!(
+            "fetches on shard {} of node {} are waiting for memory, because slow consumers have not read their \
+             responses yet",
+            state.index, state.node
+        ),
+        advice: "raise memory.bytes.max, or see docs/guides/monitoring.md#slow-consumers".to_owned(),
+    })
 }

@@ -1,0 +1,1 @@
+"""Checks that consumers read at their own pace, without starving or slowing each other."""
