@@ -520,8 +520,15 @@ impl Store {
         let before = cache.budget();
         cache.set_budget(bytes);
 
-        if cache.budget() < before && cache.is_far_over_budget() {
-            // An append would free the memory, but none may follow.
+        if cache.budget() >= before {
+            return;
+        }
+
+        // The caller may be about to allocate, and the allocator can only reuse what has been freed by then.
+        self.0.evict();
+        cache.ledger().trim();
+        if cache.is_far_over_budget() {
+            // An append would free the rest, but none may follow.
             cache.work.notify_all();
         }
     }

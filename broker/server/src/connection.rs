@@ -25,7 +25,7 @@ mod transfer;
 pub(crate) mod watch;
 pub(crate) mod work_queue;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -34,8 +34,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::{Either, select};
+use ouzel_protocol::ErrorCode;
 use ouzel_protocol::native::{FrameHeader, error_frame};
-use ouzel_protocol::{ErrorCode, ShardIndex};
 use ouzel_runtime::sync::{Event, Permit, Semaphore};
 use ouzel_runtime::{Instant, PeerProgress, TaskHandle, counting, interruptible, pace};
 
@@ -52,7 +52,7 @@ use crate::net::addresses::{BoundListener, unmapped};
 use crate::net::connection_error::ConnectionError;
 use crate::net::transport::Transport;
 use crate::requests::paced::pace_bytes;
-use crate::requests::partition_requests::PartitionRef;
+use crate::requests::partition_requests::ResumePoint;
 use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::connection_memory::BodyGrant;
 use crate::shard::meter::Meter;
@@ -90,9 +90,9 @@ pub(crate) struct Connection {
     pub(crate) is_handling: Cell<bool>,
     /// Whether the last fetch read from disk.
     pub(crate) reads_disk: Cell<bool>,
-    /// The partition at which the next fetch starts, with its shard, if one of our limits has cut the last response
-    /// short (`partitions/read_order.rs`).
-    pub(crate) resume_at: Cell<Option<(ShardIndex, PartitionRef)>>,
+    /// Where the next fetches start, if one of our limits has cut responses short (`partitions/read_order.rs`). A
+    /// client may fetch several sets of partitions on one connection, so there is one for each set, the newest last.
+    pub(crate) resume_points: RefCell<Vec<ResumePoint>>,
     /// The client's authentication, permissions and quotas.
     pub(crate) gate: Rc<Gate>,
     pub(crate) transactional_ids: TransactionalIds,
@@ -132,7 +132,7 @@ impl Connection {
             response_turn: Semaphore::new(1),
             is_handling: Cell::new(false),
             reads_disk: Cell::new(false),
-            resume_at: Cell::new(None),
+            resume_points: RefCell::default(),
             gate,
             transactional_ids: TransactionalIds::default(),
             transport: transport.clone(),
@@ -390,7 +390,8 @@ impl Connection {
             ) {
                 tracing::info!(shard, peer = %self.peer, reason = %error, "connection closed");
             } else {
-                tracing::warn!(shard, peer = %self.peer, reason = %error, "connection closed");
+                let client_id = self.client.get().cloned().unwrap_or_else(|| self.gate.authorizer().client_id.clone());
+                tracing::warn!(shard, peer = %self.peer, ?client_id, reason = %error, "connection closed");
             }
         }
         if matches!(error, ConnectionError::Slow(_)) {

@@ -135,19 +135,19 @@ pub(crate) const QUOTA_CHECK_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const QUOTA_CLOSE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Longest wait of a produce request for its quota. With their default settings, all clients have given it up by then.
 pub(crate) const QUOTA_WAIT_MAX: Duration = Duration::from_secs(300);
-/// Default for the time after which a client is closed if it has stopped in the middle of a frame or of a response.
+/// Default for the time after which a client is closed if it has stopped in the middle of a frame.
 pub(crate) const PEER_WAIT_MS_MAX: u64 = 30_000;
 /// Default for the time after which a connection without a request is closed: that of Kafka's
 /// `connections.max.idle.ms`.
 pub(crate) const IDLE_MS_MAX: u64 = 600_000;
 /// Time in which a client must show progress while others wait for the memory that it holds.
 pub(crate) const SHORTAGE_MS_MAX: u64 = 1_000;
-/// Time in which a client must send a frame while others wait for its memory. Kafka's clients give up after as long.
-pub(crate) const SHORTAGE_FRAME_TIME_MAX: Duration = Duration::from_secs(30);
-/// Rate at which a frame may take longer than that: 64 KiB a second.
+/// Time that a frame or a response may take while others wait for its memory. Kafka's clients give up after as long.
+pub(crate) const SHORTAGE_SLOW_TIME_MAX: Duration = Duration::from_secs(30);
+/// Rate at which it may take longer than that: 64 KiB a second.
 pub(crate) const SHORTAGE_BYTES_PER_MS_MIN: u64 = 64;
-/// Time in which a client must take its responses while others wait for their memory. That is a MiB at the same rate.
-pub(crate) const SHORTAGE_RESPONSE_TIME_MAX: Duration = Duration::from_secs(16);
+/// Time that a response may take instead, at any size, if its memory was meant for a fast reader.
+pub(crate) const SHORTAGE_QUICK_TIME_MAX: Duration = Duration::from_secs(16);
 /// Time that closed connections get to release their memory, before more are closed for the same shortage.
 pub(crate) const CLOSING_PAUSE: Duration = Duration::from_millis(10);
 /// Longest pause between two checks of all connections, in milliseconds.

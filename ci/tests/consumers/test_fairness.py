@@ -57,6 +57,18 @@ def test_every_partition_gets_its_share_from_the_bucket(testbed):
         expect_even_shares(kind(testbed, broker, "t", PARTITIONS), 80)
 
 
+def test_two_sets_of_partitions_on_one_connection_take_turns_separately(testbed):
+    broker = start(testbed, 1)
+    for topic in "ab":
+        fill(broker, topic, PARTITION_COUNT, 80, 100_000)
+    readers = [ShufflingReader(testbed, broker, topic, PARTITIONS) for topic in "ab"]
+    readers[1].connection = readers[0].connection
+    while sum(readers[0].offsets.values()) < PARTITION_COUNT * 80 // 2:
+        for reader in readers:
+            reader.fetch()
+    assert all(min(reader.offsets.values()) >= 80 // 4 for reader in readers), [reader.offsets for reader in readers]
+
+
 def test_a_partition_with_batches_above_its_limit_gets_its_turn(testbed):
     broker = start(testbed, 1)
     fill(broker, "t", PARTITION_COUNT, 80, 100_000)

@@ -90,6 +90,27 @@ def test_readers_with_unread_responses_hold_up_nobody_and_stay_connected(testbed
     assert broker.metric(WAITS) == 0
 
 
+def test_a_consumer_that_is_caught_up_does_not_wait_for_a_crowd_of_slow_ones(testbed):
+    broker = testbed.ouzel(settings={"memory.bytes.max": "64MiB"})
+    fill(broker, "slow", 1, 10, FULL_BATCH_BYTES)
+    fill(broker, "live", 1, 0, 0)
+    live = Reader(testbed, broker, "live")
+    live.send()
+
+    # They fill the pool and the reserve for new readers, and most of them have to wait in line.
+    readings = [SlowReading(Reader(testbed, broker, "slow").with_small_buffer(), 100_000) for _ in range(60)]
+    assert until(True, lambda: broker.metric(WAITS) > 0)
+    with wire.Client(broker.bootstrap) as client:
+        client.send(wire.produce_request("live", batch_of(100_000)))
+    assert live.receive()[0] > 100_000
+    assert sum(reading.reader.offsets[0] > 0 for reading in readings) < 30, "it has not waited for its place in their line"
+
+    for reading in readings:
+        reading.reader.bytes_per_s, reading.is_finishing = None, True
+    for reading in readings:
+        reading.finish()
+
+
 def test_a_worker_reserves_the_size_of_its_batch_and_not_the_limit_of_its_topic(testbed, broker):
     fill(broker, "slow", 50, 1, FULL_BATCH_BYTES)
     slow = [Reader(testbed, broker, "slow", [partition]).with_small_buffer() for partition in range(50)]
@@ -123,12 +144,12 @@ def test_clients_that_earn_large_responses_and_then_stall_are_closed_before_a_sl
     for hoarder in hoarders:
         hoarder.send()
     assert until(True, lambda: "reading responses too slowly" in log_of(broker), within_s=20)
+    assert broker.metric("ouzel_slow_connections_closed_total") > 0
     began = time.monotonic()
     fast.read_until(6)
     assert time.monotonic() - began < 10, "the broker must not wait for the timeout of the stalled clients"
 
     assert slow.finish() is None
-    assert broker.memory_bytes("VmHWM") < 256 * MIB
 
 
 @pytest.mark.slow
@@ -138,10 +159,12 @@ def test_steady_readers_and_writers_stay_connected_however_slow_they_are(testbed
     once_fast.read_until(40)
     readers = [Reader(testbed, broker, "t"), Reader(testbed, broker, "t").with_small_buffer(), NativeReader(testbed, broker, "t"), once_fast]
     readings = [SlowReading(reader, 15_000) for reader in readers]
+    # This is what kafka-go reads from each connection if its application is slow and has many partitions.
+    readings.append(SlowReading(Reader(testbed, broker, "t"), 2_000))
 
     # This takes more than twice the time for which a client may stop.
     upload_slowly(broker, 13_000)
-    assert [reading.finish() for reading in readings] == [None] * len(readers)
+    assert [reading.finish() for reading in readings] == [None] * len(readings)
 
 
 @pytest.mark.slow
@@ -153,9 +176,34 @@ def test_slow_producers_that_will_finish_in_time_take_turns_for_memory_and_stay_
 
 
 @pytest.mark.slow
+@pytest.mark.timed
+def test_slow_readers_of_large_batches_finish_their_responses_although_others_are_waiting(testbed, broker):
+    fill(broker, "t", 1, 4, 9 * MIB, LARGE_BATCHES)
+    readings = [SlowReading(Reader(testbed, broker, "t").with_small_buffer(), 450_000) for _ in range(9)]
+    assert until(True, lambda: sum(reading.reader.offsets[0] > 0 for reading in readings) >= 6, within_s=40)
+    assert broker.metric(WAITS) > 0
+    for reading in readings:
+        reading.reader.bytes_per_s, reading.is_finishing = None, True
+
+
+@pytest.mark.slow
+def test_slow_readers_next_to_a_full_cache_stay_within_the_memory_budget(testbed, broker):
+    fill(broker, "t", 1, 300, FULL_BATCH_BYTES)
+    readers = [Reader(testbed, broker, "t").with_small_buffer() for _ in range(64)]
+    for index, reader in enumerate(readers):
+        reader.offsets[0] = 2 * index
+    readings = [SlowReading(reader, 1_000_000) for reader in readers]
+    fill(broker, "more", 1, 200, FULL_BATCH_BYTES)
+    assert until(True, lambda: all(reader.offsets[0] > 2 * index + 4 for index, reader in enumerate(readers)))
+
+    assert [reading.finish() for reading in readings] == [None] * len(readings)
+    assert broker.memory_bytes("VmHWM") < 256 * MIB
+
+
+@pytest.mark.slow
 def test_the_metrics_the_log_and_the_status_show_fetches_that_keep_waiting_for_memory(testbed):
     def is_reported():
-        warnings = json.loads(broker.run("cluster", "status", "--json"))["warnings"]
+        warnings = json.loads(broker.run("cluster", "status", "--json"))["health"]["warnings"]
         return any("are waiting for memory" in warning["what"] for warning in warnings)
 
     broker = testbed.ouzel(settings={"memory.bytes.max": "32MiB"})

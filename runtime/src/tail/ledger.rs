@@ -49,9 +49,9 @@ impl ChunkLedger {
         self.budget.store(bytes, Ordering::Relaxed);
     }
 
-    /// Frees the memory that is kept beyond the budget. Call it on the thread that makes the chunks.
+    /// Returns the memory that is kept beyond the budget to the kernel. Call it on the thread that makes the chunks.
     pub fn trim(&self) {
-        reuse::adopt(0, self);
+        reuse::release_excess(self);
     }
 
     /// Returns the budget in bytes.

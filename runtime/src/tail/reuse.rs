@@ -54,6 +54,19 @@ pub(super) fn adopt(bytes: usize, ledger: &ChunkLedger) {
     ledger.made(bytes);
 }
 
+/// Returns the kept memory that exceeds the budget to the kernel, because the budget has fallen. Its next user may need
+/// blocks of another size, for which the allocator would take fresh pages while it still holds these.
+pub(super) fn release_excess(ledger: &ChunkLedger) {
+    REUSED.with_borrow_mut(|reused| {
+        while ledger.excess(0) > 0
+            && let Some((block, keeper)) = reused.classes.iter_mut().rev().find_map(Vec::pop)
+        {
+            keeper.kept_no_more(block.len());
+            block.discard();
+        }
+    });
+}
+
 /// Takes back the memory of a chunk after its last holder was dropped. Keeps it for reuse or frees it.
 pub(super) fn give_back(block: Block, home: &Arc<ChunkLedger>) {
     home.gone(block.len());
@@ -102,7 +115,8 @@ impl BlockCache {
             home.kept(bytes);
             self.classes[class].push((block, Arc::clone(home)));
         } else {
-            self.free(block, class);
+            // The budget has fallen, so this is the same case as in `release_excess`.
+            block.discard();
         }
     }
 

@@ -27,6 +27,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::EARLY_ACKS, |shard| shard.requests.early_acks.to_string()),
     (&table::CONNECTION_MEMORY, |shard| shard.connection_bytes.to_string()),
     (&table::FETCH_MEMORY_WAIT, |shard| (shard.fetch_memory_wait_ms as f64 / 1e3).to_string()),
+    (&table::SLOW_CONNECTIONS_CLOSED, |shard| shard.requests.slow_connections_closed.to_string()),
     (&table::PAYLOAD_BYTES, |shard| shard.stats.payload_bytes.to_string()),
     (&table::JOURNAL_BYTES, |shard| shard.stats.journal_bytes.to_string()),
     (&table::JOURNAL_COMMITS, |shard| shard.stats.journal_commits.to_string()),

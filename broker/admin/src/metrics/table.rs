@@ -155,6 +155,8 @@ metrics! {
     FETCH_MEMORY_WAIT = Counter "ouzel_fetch_memory_wait_seconds_total" ["shard"]
         "Time that fetches have waited for memory, which slow consumers hold until they have read their responses. \
          Its rate is the average number of waiting fetches.";
+    SLOW_CONNECTIONS_CLOSED = Counter "ouzel_slow_connections_closed_total" ["shard"]
+        "Connections that were closed because they were too slow while other requests waited for their memory.";
 
     REQUESTS = Counter "ouzel_requests_total" ["protocol", "api"] "Requests received.";
     REQUEST_TIME = SecondsHistogram "ouzel_request_seconds" ["protocol", "api"]

@@ -120,7 +120,8 @@ pub struct ClientLimits {
     pub hello_ms: u64,
     /// Time after which a connection without a request is closed, in milliseconds.
     pub idle_ms: u64,
-    /// Time after which a client is closed if it has stopped in the middle of a frame or a response, in milliseconds.
+    /// Time after which a client is closed if it has stopped in the middle of a frame, in milliseconds. A client that
+    /// has stopped reading a response gets 20 times as long, up to `idle_ms`.
     pub wait_ms: u64,
     /// Time in which a client must show progress while others wait for the memory that it holds, in milliseconds.
     pub shortage_ms: u64,

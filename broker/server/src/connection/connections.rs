@@ -16,7 +16,7 @@ use ouzel_runtime::{Instant, Socket, pace};
 use crate::connection::Connection;
 use crate::connection::admission::{self, Admission};
 use crate::connection::handler_permits::HandlerPermits;
-use crate::connection::transfer::Laggard;
+use crate::connection::transfer::{Direction, Laggard};
 use crate::connection::watch::Check;
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
@@ -201,7 +201,7 @@ fn log_fetch_waits(state: &ShardState, are_waiting: bool) {
         tracing::warn!(
             shard,
             held_bytes = state.memory.records.used_bytes(None),
-            "fetches are waiting for memory, which is held by responses that consumers have not read yet; raise \
+            "fetches are waiting for memory, because slow consumers have not read their responses yet; raise \
              memory.bytes.max if this persists"
         );
     } else {
@@ -279,11 +279,23 @@ async fn close_laggards(state: &ShardState, mut laggards: Vec<(Laggard, Rc<Conne
             // The shortage may be over by now, or the client may have caught up.
             let shortage = state.memory.shortage_of(Some(connection.gate.account()));
             if let Ok(Some(laggard)) = check(&connection, state.shard.now(), shortage) {
-                connection.fail(&ConnectionError::Slow(laggard.reason));
+                close_laggard(&connection, laggard.direction);
                 freed_bytes += laggard.held_bytes;
             }
             pace().await;
         }
         state.shard.sleep(limits::CLOSING_PAUSE).await;
     }
+}
+
+fn close_laggard(connection: &Connection, direction: Direction) {
+    let reason = match direction {
+        Direction::Request => "the client is sending a request too slowly while other connections wait for memory",
+        Direction::Response => {
+            connection.state.memory.records.waits.note_closed_reader();
+            "the client is reading responses too slowly while other connections wait for memory"
+        }
+    };
+    connection.state.metrics.slow_connection_closed();
+    connection.fail(&ConnectionError::Slow(reason));
 }

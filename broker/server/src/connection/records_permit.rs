@@ -62,12 +62,12 @@ impl Connection {
 
         let speed = self.responses.window.speed();
         if let Some(of_shard) = memory.try_reserve(speed, bytes_min..=bytes_max) {
-            return Ok(RecordsPermit { of_connection, of_shard, disk_turn });
+            return Ok(self.granted(RecordsPermit { of_connection, of_shard, disk_turn }));
         }
         if demand.first_batch_bytes == 0
             && let Some(of_shard) = memory.try_reserve_small()
         {
-            return Ok(RecordsPermit { of_connection, of_shard, disk_turn });
+            return Ok(self.granted(RecordsPermit { of_connection, of_shard, disk_turn }));
         }
 
         // Slow readers can wait here for seconds, so they must not keep the others from the disk.
@@ -78,7 +78,7 @@ impl Connection {
             memory.reserve(speed, bytes_min).await
         };
         let of_shard = self.unless_closed(Box::pin(in_line)).await?;
-        Ok(RecordsPermit { of_connection, of_shard, disk_turn: None })
+        Ok(self.granted(RecordsPermit { of_connection, of_shard, disk_turn: None }))
     }
 
     /// Reserves the memory for records that have been read from the cache, if that takes no waiting and they are no
@@ -88,13 +88,15 @@ impl Connection {
         let of_connection = self.response_bytes.try_acquire(self.own_bytes(bytes))?;
         let of_shard =
             memory.try_reserve(self.responses.window.speed(), bytes.min(memory.grant_bytes_min())..=bytes)?;
-        if of_shard.count() < bytes {
-            return None;
-        }
+        (of_shard.count() == bytes).then(|| self.granted(RecordsPermit { of_connection, of_shard, disk_turn: None }))
+    }
 
-        let mut permit = RecordsPermit { of_connection, of_shard, disk_turn: None };
-        self.trim_records(&mut permit, bytes);
-        Some(permit)
+    /// Records that a fetch has run out of records and is about to wait for new ones.
+    pub(crate) fn note_caught_up(&self) {
+        // A native client may be behind in other partitions on the same connection.
+        if !self.watch.is_sending() {
+            self.responses.window.on_caught_up();
+        }
     }
 
     /// Releases the memory that a read has not used. A first batch that is larger than its permit is sent all the same.
@@ -103,15 +105,23 @@ impl Connection {
         drop(disk_turn.take());
         drop(of_connection.split(of_connection.count().saturating_sub(self.own_bytes(used_bytes))));
         drop(of_shard.split(of_shard.count().saturating_sub(used_bytes)));
-        if used_bytes > SMALL_RECORDS_BYTES {
-            self.state.memory_changed();
-        }
     }
 
     /// Returns whether the records of a response should be [copied](unshare) out of the cache. A batch that exceeds its
     /// permit is left alone, because the memory that was borrowed for it is tied to its buffer.
     pub(crate) fn should_unshare(&self, used_bytes: usize) -> bool {
         self.responses.window.may_linger(used_bytes) && used_bytes <= self.state.memory.records.first_batch_bytes_max()
+    }
+
+    /// Makes room for a permit in the cache, and tells the watch on which terms the client has got it.
+    fn granted(&self, permit: RecordsPermit) -> RecordsPermit {
+        let memory = &self.state.memory.records;
+        let is_fast = self.responses.window.speed() == ReaderSpeed::Fast;
+        self.watch.expect_quick_read(is_fast || !memory.is_from_pool(&permit.of_shard));
+        if permit.bytes() > SMALL_RECORDS_BYTES && memory.unusual_bytes() > 0 {
+            self.state.memory_changed();
+        }
+        permit
     }
 
     /// Returns what a response takes of the connection's budget. A slow reader gets one large response at a time,

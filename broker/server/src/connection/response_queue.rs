@@ -120,7 +120,7 @@ impl ResponseQueue {
             metrics.sent(protocol, bytes);
 
             let now = shard.now();
-            self.window.on_sent(bytes, now.saturating_duration_since(begun));
+            self.window.on_sent(bytes, begun..now);
             self.sent.update(|meter| meter.plus(bytes as u64, now));
             resources.iter().for_each(|resources| resources.responded(now));
 

@@ -5,7 +5,10 @@
 //! drain quickly. A distant consumer soon gets all that it asks for, while a slow one gets about a second's worth.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::time::Duration;
+
+use ouzel_runtime::Instant;
 
 use crate::limits::{SMALL_RECORDS_BYTES, UNSENT_BYTES_MAX};
 use crate::shard::record_memory::ReaderSpeed;
@@ -18,6 +21,8 @@ const BYTES_MIN: usize = UNSENT_BYTES_MAX as usize;
 const DRAIN_TIME: Duration = Duration::from_secs(1);
 /// The smallest message that shows a client to be fast. The socket buffers take a smaller one even if nobody reads.
 const TELLING_BYTES_MIN: usize = 2 * BYTES_MIN;
+/// Smaller messages show the same if this many bytes of them are sent within [`DRAIN_TIME`].
+const TELLING_PERIOD_BYTES_MIN: usize = 2 * TELLING_BYTES_MIN;
 /// A client is slow if a message takes at least [`SLOW_TIME_MIN`], and drains at less than this rate.
 const FAST_BYTES_PER_SECOND_MIN: f64 = 4.0 * 1024.0 * 1024.0;
 /// A shorter send may just have been delayed by a busy shard.
@@ -28,11 +33,17 @@ const SLOW_TIME_MIN: Duration = Duration::from_millis(250);
 pub(crate) struct ResponseWindow {
     bytes: Cell<usize>,
     speed: Cell<ReaderSpeed>,
+    /// The start of the current period, and the bytes that have been sent in it.
+    period: Cell<(Instant, usize)>,
 }
 
 impl Default for ResponseWindow {
     fn default() -> Self {
-        Self { bytes: Cell::new(INITIAL_BYTES), speed: Cell::new(ReaderSpeed::Unknown) }
+        Self {
+            bytes: Cell::new(INITIAL_BYTES),
+            speed: Cell::new(ReaderSpeed::Unknown),
+            period: Cell::new((Instant::from_nanos(0), 0)),
+        }
     }
 }
 
@@ -55,12 +66,20 @@ impl ResponseWindow {
         }
     }
 
-    /// Adjusts the window after the socket has accepted a message of `bytes`, which took `elapsed`.
-    pub(super) fn on_sent(&self, bytes: usize, elapsed: Duration) {
-        if elapsed < SLOW_TIME_MIN && bytes < BYTES_MIN / 2 {
-            return;
-        }
+    /// Counts a client as fast because it has read everything there is. A consumer at the tail gets too little to prove
+    /// its speed in any other way, and it is the one that would suffer most from waiting for slow readers.
+    pub(super) fn on_caught_up(&self) {
+        self.speed.set(ReaderSpeed::Fast);
+    }
 
+    /// Adjusts the window after the socket has accepted a message of `bytes`, which took the time `sending`.
+    pub(super) fn on_sent(&self, bytes: usize, sending: Range<Instant>) {
+        let (period_start, earlier_bytes) = self.period.get();
+        let is_same_period = sending.end < period_start + DRAIN_TIME;
+        let period = if is_same_period { (period_start, earlier_bytes + bytes) } else { (sending.end, bytes) };
+        self.period.set(period);
+
+        let elapsed = sending.end.saturating_duration_since(sending.start);
         let bytes_per_second = bytes as f64 / elapsed.as_secs_f64();
         let drainable_bytes = (bytes_per_second * DRAIN_TIME.as_secs_f64()) as usize;
         if elapsed > DRAIN_TIME {
@@ -71,7 +90,8 @@ impl ResponseWindow {
 
         if elapsed >= SLOW_TIME_MIN && bytes_per_second < FAST_BYTES_PER_SECOND_MIN {
             self.speed.set(ReaderSpeed::Slow);
-        } else if bytes >= TELLING_BYTES_MIN {
+            self.period.set((sending.end, 0));
+        } else if bytes >= TELLING_BYTES_MIN || period.1 >= TELLING_PERIOD_BYTES_MIN {
             self.speed.set(ReaderSpeed::Fast);
         }
     }
@@ -83,11 +103,15 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
+    fn at(ms: u64) -> Instant {
+        Instant::from_nanos(0) + Duration::from_millis(ms)
+    }
+
     /// Sends full windows to a client that reads at a steady rate and asks for up to 50 MiB.
     fn send(window: &ResponseWindow, count: usize, bytes_per_second: usize) {
         for _ in 0..count {
             let bytes = window.bytes().min(50 * MIB);
-            window.on_sent(bytes, Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64));
+            window.on_sent(bytes, at(0)..at(0) + Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64));
         }
     }
 
@@ -118,11 +142,13 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_fit_into_the_socket_buffers_do_not_make_a_client_fast() {
-        let window = ResponseWindow::default();
-        for bytes in [100, 100_000, 400_000] {
-            window.on_sent(bytes, Duration::ZERO);
+    fn messages_that_fit_into_the_socket_buffers_make_a_client_fast_only_if_it_takes_many() {
+        for (bytes, pause_ms, speed) in [(400_000, 2000, ReaderSpeed::Unknown), (60_000, 20, ReaderSpeed::Fast)] {
+            let window = ResponseWindow::default();
+            for sent_at in (0..100).map(|index| at(index * pause_ms)) {
+                window.on_sent(bytes, sent_at..sent_at);
+            }
+            assert_eq!((window.bytes(), window.speed()), (INITIAL_BYTES, speed));
         }
-        assert_eq!((window.bytes(), window.speed()), (INITIAL_BYTES, ReaderSpeed::Unknown));
     }
 }

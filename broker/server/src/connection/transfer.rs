@@ -27,8 +27,14 @@ pub(super) struct Allowance {
     pub(super) pause: Duration,
     /// The time for the whole transfer.
     pub(super) total: Duration,
-    /// The reason for the log if the client is closed.
-    pub(super) reason: &'static str,
+    pub(super) direction: Direction,
+}
+
+/// What a client is transferring.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Direction {
+    Request,
+    Response,
 }
 
 /// A client that is too slow for a shortage. The greater of two laggards is closed first.
@@ -37,7 +43,7 @@ pub(crate) struct Laggard {
     /// The memory that the client holds, multiplied by the time that it will still need at its rate.
     byte_seconds: u64,
     pub(super) held_bytes: u64,
-    pub(super) reason: &'static str,
+    pub(super) direction: Direction,
 }
 
 impl Transfer {
@@ -75,7 +81,7 @@ impl Transfer {
         }
 
         let byte_seconds = (held_bytes as f64 * seconds_left) as u64;
-        Some(Laggard { byte_seconds, held_bytes, reason: allowance.reason })
+        Some(Laggard { byte_seconds, held_bytes, direction: allowance.direction })
     }
 }
 
@@ -88,7 +94,8 @@ mod tests {
     /// Rates a client that has moved at a steady rate for `moving_s`, and has then paused until `now_s`.
     fn rate(held_bytes: u64, bytes_per_second: u64, moving_s: u64, now_s: u64) -> Option<Laggard> {
         let at = |seconds| Instant::from_nanos(0) + Duration::from_secs(seconds);
-        let allowance = Allowance { pause: Duration::from_secs(2), total: Duration::from_secs(16), reason: "slow" };
+        let allowance =
+            Allowance { pause: Duration::from_secs(2), total: Duration::from_secs(16), direction: Direction::Response };
         let transfer = Transfer::new(at(0), 7).observe(at(moving_s), 7 + bytes_per_second * moving_s);
         transfer.laggard(at(now_s), held_bytes, allowance)
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use ouzel_runtime::{Instant, PeerProgress};
 
 use crate::config::setup::ClientLimits;
-use crate::connection::transfer::{Allowance, Laggard, Transfer};
+use crate::connection::transfer::{Allowance, Direction, Laggard, Transfer};
 use crate::limits;
 use crate::net::connection_error::ConnectionError;
 use crate::shard::connection_memory::Shortage;
@@ -22,10 +22,10 @@ use crate::shard::connection_memory::Shortage;
 /// for a frame because acknowledgements come in bursts, and longer still once we have seen it read slowly but steadily.
 const READER_GRACE_FACTOR: u32 = 2;
 const STEADY_READER_GRACE_FACTOR: u32 = 4;
-/// A reader may pause for another [`ClientLimits::wait_ms`] for each such amount that it has acknowledged. The receive
-/// buffer of a client that was fast for a while can grow to many megabytes, and we see no progress until it has worked
-/// through a good part of that, which took over a minute at 15 KB/s.
-const ACKED_BYTES_PER_WAIT: u64 = 256 * 1024;
+/// How long a reader may pause while nobody waits for its memory, in multiples of [`ClientLimits::wait_ms`]. By default
+/// that comes to the idle timeout, as in Kafka. We see no progress until a client has worked through a good part of its
+/// receive buffer, which takes minutes for a kafka-go application with many partitions.
+const READER_WAIT_FACTOR: u64 = 20;
 
 /// The bytes that a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,8 @@ pub(crate) struct Watch {
     drain: Cell<Option<Transfer>>,
     /// Whether checks have ever seen the client make progress with a response.
     is_steady_reader: Cell<bool>,
+    /// Whether the client has got the memory of its last response on the assumption that it reads quickly.
+    is_quick_read_expected: Cell<bool>,
     /// The time until which the client may have locks on jobs.
     locked_until: Cell<Option<Instant>>,
 }
@@ -83,6 +85,7 @@ impl Watch {
             sending: Cell::new(None),
             drain: Cell::new(None),
             is_steady_reader: Cell::new(false),
+            is_quick_read_expected: Cell::new(true),
             locked_until: Cell::new(None),
         }
     }
@@ -119,6 +122,16 @@ impl Watch {
         self.drain.set(None);
     }
 
+    pub(super) fn is_sending(&self) -> bool {
+        self.sending.get().is_some()
+    }
+
+    /// Records whether the next response is large because the client was fast, or uses reserved memory. Otherwise it is
+    /// as small as it can be, so closing a slow client would only make it start the same response again.
+    pub(super) fn expect_quick_read(&self, is_expected: bool) {
+        self.is_quick_read_expected.set(is_expected);
+    }
+
     /// Records that the client holds locks on jobs. Closing the connection would release them, so it does not count as
     /// idle while they last.
     pub(crate) fn has_locks(&self, until: Instant) {
@@ -136,7 +149,7 @@ impl Watch {
         progress: impl FnOnce() -> PeerProgress,
     ) -> Result<Option<Laggard>, ConnectionError> {
         let receiving = self.receiving.get();
-        let is_sending = self.sending.get().is_some();
+        let is_sending = self.is_sending();
         // A client with requests in flight holds memory even if its unread responses are only in the socket's buffer.
         let may_be_behind = is_sending || (check.shortage.responses && check.is_asking);
         let needs_progress = may_be_behind || matches!(receiving, ReceiveState::Frame(_));
@@ -171,7 +184,7 @@ impl Watch {
         self.drain.set(Some(drain));
         self.is_steady_reader.update(|is_steady| is_steady || drain.has_moved());
 
-        let pause_ms_max = limits.wait_ms.saturating_mul(1 + progress.acked / ACKED_BYTES_PER_WAIT).min(limits.idle_ms);
+        let pause_ms_max = limits.wait_ms.saturating_mul(READER_WAIT_FACTOR).min(limits.idle_ms);
         if drain.stalled_for(now) > Duration::from_millis(pause_ms_max) {
             return Err(ConnectionError::Slow("the client is not reading its responses"));
         }
@@ -179,14 +192,12 @@ impl Watch {
             return Ok(None);
         }
 
-        let held_bytes = self.sending.get().unwrap_or(progress.unsent as usize) + check.queued_bytes;
+        let held_bytes = (self.sending.get().unwrap_or(progress.unsent as usize) + check.queued_bytes) as u64;
         let factor = if self.is_steady_reader.get() { STEADY_READER_GRACE_FACTOR } else { READER_GRACE_FACTOR };
-        let allowance = Allowance {
-            pause: Duration::from_millis(limits.shortage_ms) * factor,
-            total: limits::SHORTAGE_RESPONSE_TIME_MAX,
-            reason: "the client is reading responses too slowly while other connections wait for memory",
-        };
-        Ok(drain.laggard(now, held_bytes as u64, allowance))
+        let pause = Duration::from_millis(limits.shortage_ms) * factor;
+        let total =
+            if self.is_quick_read_expected.get() { limits::SHORTAGE_QUICK_TIME_MAX } else { slow_time_max(held_bytes) };
+        Ok(drain.laggard(now, held_bytes, Allowance { pause, total, direction: Direction::Response }))
     }
 }
 
@@ -204,15 +215,15 @@ impl Frame {
 
         // A frame that is still in line holds little memory, so it may take its time. It must not have stalled though,
         // or each of a thousand stalled frames would first get the memory and then hold up the line for a second.
-        let total = if self.is_waiting_for_memory {
-            Duration::MAX
-        } else {
-            Duration::from_millis(self.bytes / limits::SHORTAGE_BYTES_PER_MS_MIN).max(limits::SHORTAGE_FRAME_TIME_MAX)
-        };
+        let total = if self.is_waiting_for_memory { Duration::MAX } else { slow_time_max(self.bytes) };
         let pause = Duration::from_millis(limits.shortage_ms);
-        let reason = "the client is sending a request too slowly while other connections wait for memory";
-        Ok(self.transfer.laggard(now, self.bytes, Allowance { pause, total, reason }))
+        Ok(self.transfer.laggard(now, self.bytes, Allowance { pause, total, direction: Direction::Request }))
     }
+}
+
+/// Returns the time that a slow client may take over a transfer during a shortage.
+fn slow_time_max(bytes: u64) -> Duration {
+    Duration::from_millis(bytes / limits::SHORTAGE_BYTES_PER_MS_MIN).max(limits::SHORTAGE_SLOW_TIME_MAX)
 }
 
 #[cfg(test)]
@@ -280,7 +291,7 @@ mod tests {
 
     #[test]
     fn idle_connections_and_stalled_transfers_are_closed_after_their_time() {
-        for (watch, last_ms) in [(idle(), 1000), (in_frame(MIB), 100), (sending(), 100)] {
+        for (watch, last_ms) in [(idle(), 1000), (in_frame(MIB), 100), (sending(), 1000)] {
             assert_eq!(check(&watch, last_ms, ENOUGH, 0), Outcome::Kept, "{watch:?}");
             assert_eq!(check(&watch, last_ms + 1, ENOUGH, 0), Outcome::Closed, "{watch:?}");
         }
@@ -297,16 +308,6 @@ mod tests {
             for step in 1..1000 {
                 assert_eq!(check(&watch, step * 90, ENOUGH, step), Outcome::Kept, "{watch:?}");
             }
-        }
-    }
-
-    #[test]
-    fn a_reader_that_may_have_much_left_in_its_buffer_may_pause_for_up_to_the_idle_timeout() {
-        for (acked, last_ms) in [(MIB as u64, 500), (1 << 30, 1000)] {
-            let watch = sending();
-            assert_eq!(check(&watch, 0, ENOUGH, acked), Outcome::Kept);
-            assert_eq!(check(&watch, last_ms, ENOUGH, acked), Outcome::Kept);
-            assert_eq!(check(&watch, last_ms + 1, ENOUGH, acked), Outcome::Closed);
         }
     }
 
@@ -371,6 +372,19 @@ mod tests {
         assert_eq!(check_with(&asking, 1, SHORT, true, unread), Outcome::Kept);
         assert_eq!(check_with(&asking, 21, SHORT, true, unread), Outcome::Lagging);
         assert_eq!(check_with(&asking, 22, SHORT, true, PeerProgress::default()), Outcome::Kept, "it has caught up");
+    }
+
+    #[test]
+    fn a_steady_reader_may_take_longer_over_a_response_that_could_not_have_been_smaller() {
+        for (is_quick_read_expected, bytes_per_ms, expected) in
+            [(true, 500, Outcome::Lagging), (false, 500, Outcome::Kept), (false, 50, Outcome::Lagging)]
+        {
+            let watch = Watch::new();
+            watch.expect_quick_read(is_quick_read_expected);
+            watch.sending(Some(10 * MIB));
+            assert_eq!(check(&watch, 0, SHORT, 0), Outcome::Kept);
+            assert_eq!(check(&watch, 50, SHORT, 50 * bytes_per_ms), expected, "{watch:?}");
+        }
     }
 
     #[test]

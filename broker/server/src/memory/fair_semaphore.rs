@@ -120,6 +120,11 @@ impl FairSemaphore {
         holders.any(|(holder, _)| state.available_concurrently(*holder) < count)
     }
 
+    /// Returns whether these permits are from this semaphore.
+    pub(crate) fn has_granted(&self, permit: &FairPermit) -> bool {
+        Rc::ptr_eq(&self.0, &permit.state)
+    }
+
     /// Returns the permits of an account, or of all accounts.
     pub(crate) fn held(&self, account: Option<Account>) -> usize {
         self.0.borrow().held.of(account)

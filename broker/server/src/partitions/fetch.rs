@@ -94,7 +94,7 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let is_futile = marks == seen && !outcomes.iter().any(|outcome| outcome.is_loading);
         if is_over || is_futile || quota_bytes == 0 || is_enough(requests, &outcomes, viewer, bytes_min) {
             if connection.should_unshare(read_bytes) {
-                for outcome in &mut outcomes {
+                for outcome in outcomes.iter_mut().filter(|outcome| !outcome.is_from_bucket) {
                     unshare(&mut outcome.records).await;
                 }
             }
@@ -121,6 +121,9 @@ pub(crate) async fn collect<Read: AsRef<ReadRequest>>(
         let missing_bytes = wanted_bytes.saturating_sub(read_bytes);
 
         drop((outcomes, permit, order, turn));
+        if marks.iter().all(|mark| matches!(mark, Awaited::Records { .. })) {
+            connection.note_caught_up();
+        }
         park(connection, (&routes, viewer), requests, &marks, missing_bytes, deadline).await;
         seen = marks;
     }

@@ -133,9 +133,6 @@ pub(crate) fn gather<'s>(
     }
 
     connection.reads_disk.set(false);
-    if used > 0 {
-        connection.resume_at.set(None);
-    }
     for result in &gathered.results {
         state.metrics.read(result.at.topic_id, result.records_bytes, || state.shard.now());
         state.partitions.traffic.count_fetched(result.at, result.records_bytes);

@@ -178,6 +178,14 @@ impl AsRef<ReadRequest> for ReadRequest {
     }
 }
 
+/// The partition whose turn it is in a connection's next fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ResumePoint {
+    pub(crate) at: PartitionRef,
+    /// The bytes that it has already had in this turn.
+    pub(crate) served_bytes: usize,
+}
+
 /// The records that were read from one partition, or the error.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadOutcome {
@@ -190,6 +198,8 @@ pub(crate) struct ReadOutcome {
     pub(crate) aborted: Vec<AbortedRange>,
     /// Whether the records were read from disk.
     pub(crate) is_from_disk: bool,
+    /// Whether the records are from the bucket. They then keep no more memory alive than their own size.
+    pub(crate) is_from_bucket: bool,
     /// Whether the records are on their way from the bucket. There are none then.
     pub(crate) is_loading: bool,
     /// The follower at which the consumer should read instead. There are no records then.
@@ -210,6 +220,7 @@ impl ReadOutcome {
             records: Vec::new(),
             aborted: Vec::new(),
             is_from_disk: false,
+            is_from_bucket: false,
             is_loading: false,
             preferred: None,
             oversized_bytes: None,

@@ -1,5 +1,6 @@
 //! The limit of a read. As in Kafka, the first batch of a response is returned even if it exceeds the client's limits,
-//! because a consumer could otherwise never get past it. That batch still needs memory, which the caller has to reserve.
+//! because a consumer could otherwise never get past it. That batch still needs memory, which the caller has to
+//! reserve.
 
 use crate::requests::partition_requests::ReadOutcome;
 

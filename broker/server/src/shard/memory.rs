@@ -75,9 +75,14 @@ impl ShardMemory {
             self.scale_limits(scale);
         }
 
-        let used =
-            self.records.used_bytes(None) + self.work.used_bytes() + self.replica_pools.used_bytes() + bucket_bytes;
-        let left = self.connections.left_for_chunks().saturating_sub(used).min(scale.of(self.cache_bytes_max));
+        // Beyond a usual amount, the cache makes room for responses even if nothing else needs any. It gives up twice
+        // as much, because the allocator holds on to the buffers of their reads for a while.
+        let record_bytes = self.records.used_bytes(None);
+        let unusual_bytes = 2 * self.records.recent_unusual_bytes();
+        let cache_bytes_max = scale.of(self.cache_bytes_max).saturating_sub(unusual_bytes);
+
+        let used = record_bytes + self.work.used_bytes() + self.replica_pools.used_bytes() + bucket_bytes;
+        let left = self.connections.left_for_chunks().saturating_sub(used).min(cache_bytes_max);
         self.store.set_memory_budget(left.saturating_sub(state_bytes + self.codec_bytes()));
     }
 

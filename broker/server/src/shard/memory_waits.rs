@@ -9,6 +9,8 @@ use ouzel_runtime::{Instant, Shard};
 const SUSTAINED_FROM: Duration = Duration::from_secs(5);
 /// The highest pressure, which is also how long it takes to fall back to zero.
 const PRESSURE_MAX: Duration = Duration::from_secs(15);
+/// The pressure that a closed reader adds. Closing it ends the waits, but an operator still needs to know.
+const CLOSED_READER_PRESSURE: Duration = Duration::from_secs(1);
 
 /// The waits of one shard's fetches.
 pub(crate) struct MemoryWaits {
@@ -48,12 +50,20 @@ impl MemoryWaits {
         WaitGuard(self)
     }
 
+    /// Records that a slow reader was closed because others were waiting for its memory.
+    pub(crate) fn note_closed_reader(&self) {
+        let mut counts = self.current();
+        counts.add_pressure(CLOSED_READER_PRESSURE);
+        self.counts.set(counts);
+    }
+
     /// Returns the sum of all waits since the start, including those that have not ended yet.
     pub(crate) fn total(&self) -> Duration {
         self.current().total
     }
 
-    /// Returns whether fetches have been waiting for most of the last several seconds.
+    /// Returns whether fetches have been waiting for most of the last several seconds, or several readers were closed
+    /// for them.
     pub(crate) fn is_sustained(&self) -> bool {
         self.current().is_sustained
     }
@@ -68,13 +78,19 @@ impl MemoryWaits {
 
         // The warning only ends once the pressure is gone, so that it does not flap.
         if counts.waiting_count > 0 {
-            counts.pressure = (counts.pressure + elapsed).min(PRESSURE_MAX);
-            counts.is_sustained |= counts.pressure >= SUSTAINED_FROM;
+            counts.add_pressure(elapsed);
         } else {
             counts.pressure = counts.pressure.saturating_sub(elapsed);
             counts.is_sustained &= !counts.pressure.is_zero();
         }
         counts
+    }
+}
+
+impl Counts {
+    fn add_pressure(&mut self, more: Duration) {
+        self.pressure = (self.pressure + more).min(PRESSURE_MAX);
+        self.is_sustained |= self.pressure >= SUSTAINED_FROM;
     }
 }
 
@@ -113,6 +129,9 @@ mod tests {
             assert!(waits.is_sustained());
             pass(2).await;
             assert_eq!((waits.total().as_secs(), waits.is_sustained()), (130, false));
+
+            (0..5).for_each(|_| waits.note_closed_reader());
+            assert!(waits.is_sustained());
         });
         assert!(matches!(outcome, SimOutcome::Done(())));
     }

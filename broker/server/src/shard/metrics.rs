@@ -52,6 +52,7 @@ pub(crate) struct Metrics {
     hops: Cell<u64>,
     early_acks: Cell<u64>,
     connections_refused: Cell<u64>,
+    slow_connections_closed: Cell<u64>,
     /// Batches that were not acknowledged, by error code.
     refused: RefCell<BTreeMap<u16, u64>>,
     /// The traffic of each topic. When a topic is deleted, its entry is removed.
@@ -97,6 +98,7 @@ impl Default for Metrics {
             hops: Cell::new(0),
             early_acks: Cell::new(0),
             connections_refused: Cell::new(0),
+            slow_connections_closed: Cell::new(0),
             refused: RefCell::default(),
             topics: RefCell::default(),
             others: std::array::from_fn(|_| MonotonicSum::default()),
@@ -236,6 +238,10 @@ impl Metrics {
         add(&self.connections_refused, 1);
     }
 
+    pub(crate) fn slow_connection_closed(&self) {
+        add(&self.slow_connections_closed, 1);
+    }
+
     pub(crate) fn refused_connection_count(&self) -> u64 {
         self.connections_refused.get()
     }
@@ -267,6 +273,7 @@ impl Metrics {
             hops: self.hops.get(),
             early_acks: self.early_acks.get(),
             connections_refused: self.connections_refused.get(),
+            slow_connections_closed: self.slow_connections_closed.get(),
             refused: self.refused.borrow().iter().map(|(error, count)| (*error, *count)).collect(),
         }
     }
@@ -287,6 +294,8 @@ pub struct MetricsSnapshot {
     pub early_acks: u64,
     /// Connections that were closed because of a limit on their number.
     pub connections_refused: u64,
+    /// Connections that were closed because they were too slow while others waited for their memory.
+    pub slow_connections_closed: u64,
     /// Batches that were not acknowledged, by error code.
     pub refused: Vec<(u16, u64)>,
 }

@@ -5,12 +5,14 @@
 //! time, so there are three reserves that they cannot use up: one for readers that have shown that they are fast, one
 //! for those whose speed we do not know yet, and one for small responses, such as those of consumers at the tail.
 
+use std::cell::Cell;
 use std::ops::RangeInclusive;
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::future::select;
 use ouzel_runtime::sync::{Notify, RemotePermit, RemoteSemaphore};
-use ouzel_runtime::{Account, Shard};
+use ouzel_runtime::{Account, Instant, Shard};
 use ouzel_storage::MemoryScale;
 
 use crate::limits::SMALL_RECORDS_BYTES;
@@ -18,6 +20,9 @@ use crate::memory::connection_budget::ConnectionBudget;
 use crate::memory::fair_semaphore::{FairPermit, FairSemaphore};
 use crate::memory::node_pools::NodePools;
 use crate::shard::memory_waits::MemoryWaits;
+
+/// How long the cache leaves room for a peak of responses.
+const PEAK_TIME: Duration = Duration::from_secs(5);
 
 /// How quickly a connection has drained its responses so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +35,7 @@ pub(crate) enum ReaderSpeed {
 
 /// The memory for records in the responses of one shard.
 pub(crate) struct RecordMemory {
+    shard: Shard,
     budget: ConnectionBudget,
     pool: FairSemaphore,
     fast_reserve: FairSemaphore,
@@ -37,6 +43,8 @@ pub(crate) struct RecordMemory {
     small_reserve: FairSemaphore,
     /// The node's memory for batches that are too large for a reserve.
     loans: RemoteSemaphore,
+    /// The time and the size of the last peak of [`Self::unusual_bytes`].
+    unusual_peak: Cell<(Instant, usize)>,
     pub(crate) waits: MemoryWaits,
     /// Signals that a fetch has found no memory.
     pub(crate) short: Notify,
@@ -47,12 +55,14 @@ impl RecordMemory {
         // Whatever one principal holds, the others have room for any single fetch.
         let reserve = |bytes| FairSemaphore::new(bytes, bytes);
         Self {
+            shard: shard.clone(),
             budget,
             pool: FairSemaphore::new(budget.record_bytes, budget.reserved_record_bytes),
             fast_reserve: reserve(budget.reserved_record_bytes),
             unknown_reserve: reserve(budget.reserved_record_bytes),
             small_reserve: reserve(budget.small_record_bytes),
             loans: pools.reads.clone(),
+            unusual_peak: Cell::new((shard.now(), 0)),
             waits: MemoryWaits::new(shard),
             short: Notify::new(),
         }
@@ -113,7 +123,9 @@ impl RecordMemory {
         self.short.notify_one();
         let _waiting = self.waits.begin();
         let from_pool = pin!(self.pool.acquire(bytes));
-        match self.reserve_of(speed) {
+        // New readers of large batches may all be slow, and in the reserve's line each would block every new consumer.
+        let is_too_large = speed == ReaderSpeed::Unknown && bytes > self.budget.reserved_record_bytes / 4;
+        match self.reserve_of(speed).filter(|_| !is_too_large) {
             Some(reserve) => select(from_pool, pin!(reserve.acquire(bytes))).await.factor_first().0,
             None => from_pool.await,
         }
@@ -147,6 +159,30 @@ impl RecordMemory {
     pub(crate) fn used_bytes(&self, account: Option<Account>) -> usize {
         let parts = [&self.pool, &self.fast_reserve, &self.unknown_reserve, &self.small_reserve];
         parts.iter().map(|part| part.held(account)).sum()
+    }
+
+    /// Returns the bytes that responses hold beyond what the cache leaves for them anyway.
+    pub(crate) fn unusual_bytes(&self) -> usize {
+        self.used_bytes(None).saturating_sub(2 * self.budget.part_bytes)
+    }
+
+    /// Returns the peak of [`Self::unusual_bytes`] in the last few seconds. A cache that grew back between two
+    /// responses would take fresh pages, while the allocator still holds those of the last response.
+    pub(crate) fn recent_unusual_bytes(&self) -> usize {
+        let now = self.shard.now();
+        let (peak_at, peak_bytes) = self.unusual_peak.get();
+        let bytes = self.unusual_bytes();
+        if bytes < peak_bytes && now < peak_at + PEAK_TIME {
+            return peak_bytes;
+        }
+
+        self.unusual_peak.set((now, bytes));
+        bytes
+    }
+
+    /// Returns whether a permit is from the pool rather than from a reserve.
+    pub(crate) fn is_from_pool(&self, permit: &FairPermit) -> bool {
+        self.pool.has_granted(permit)
     }
 
     fn reserve_of(&self, speed: ReaderSpeed) -> Option<&FairSemaphore> {
@@ -225,6 +261,17 @@ mod tests {
                 assert!(!memory.is_short(None));
             });
         }
+    }
+
+    #[test]
+    fn new_readers_of_large_batches_do_not_block_other_new_readers() {
+        with_two_shards(|memory, _| {
+            let _pool = fill(&memory, ReaderSpeed::Slow);
+            let _first = memory.try_reserve(ReaderSpeed::Unknown, 10 * MIB..=10 * MIB).expect("the reserve is free");
+            let mut second = Box::pin(memory.reserve(ReaderSpeed::Unknown, 10 * MIB));
+            assert!(second.as_mut().now_or_never().is_none());
+            assert!(memory.reserve(ReaderSpeed::Unknown, MIB).now_or_never().is_some());
+        });
     }
 
     #[test]

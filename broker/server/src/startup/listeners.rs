@@ -232,8 +232,9 @@ fn try_listen(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> 
     // Accepted sockets inherit this option. The broker gathers responses before it sends them, so the kernel's delay
     // would only add latency.
     socket.set_tcp_nodelay(true)?;
-    // Accepted sockets inherit these options too. They detect a host that has disappeared while its connection was idle.
-    // We set no TCP_USER_TIMEOUT, which would also end the connection of a slow reader whose receive window is closed.
+    // Accepted sockets inherit these options too. They detect a host that has disappeared while its connection was
+    // idle. We set no TCP_USER_TIMEOUT, which would also end the connection of a slow reader whose receive window is
+    // closed.
     let keepalive = TcpKeepalive::new()
         .with_time(Duration::from_secs(KEEPALIVE_S))
         .with_interval(Duration::from_secs(KEEPALIVE_EVERY_S))

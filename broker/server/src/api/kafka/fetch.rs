@@ -420,7 +420,7 @@ async fn collect_for_kafka(
     let Collected { mut outcomes, permit, order } = collect(connection, reads, fetch_limits).await?;
 
     let mut conversion: Option<Conversion> = None;
-    for (_, index) in order.iter() {
+    for index in order.indices() {
         let outcome = &mut outcomes[index];
         if !convert::is_needed(&outcome.records) {
             continue;

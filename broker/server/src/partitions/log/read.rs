@@ -92,6 +92,7 @@ impl PartitionLog<'_> {
             Found::Local { records, .. } => outcome.records = records,
             Found::Tiered(TieredRecords { records, aborted }) => {
                 outcome.records = records;
+                outcome.is_from_bucket = true;
                 if is_committed {
                     outcome.aborted = aborted;
                 }

@@ -95,6 +95,7 @@ impl Queues {
             let Fetched { results: errors, permit, .. } = fetched;
             drop((permit, turn));
 
+            connection.note_caught_up();
             company = Company::Unknown;
             let waits = if let Some(at) = suspect {
                 partitions.rotate_left(partitions.iter().position(|other| *other == at).unwrap_or(0));
