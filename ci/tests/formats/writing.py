@@ -3,11 +3,13 @@
 There are two rounds of writes with a clean restart in between. The first round therefore ends up in segments and
 checkpoints, while the second is only in the journals when the nodes are killed.
 """
+import json
 import struct
 from pathlib import Path
 
 from harness import connections, kafka, queues, schemas, wire
 from harness.connections import acl
+from harness.results import until
 from harness.tiered_topic import EARLIEST_LOCAL
 from harness.transactions import records
 from harness.transactions.client import OF_GROUP, eventually, only
@@ -48,6 +50,7 @@ def write(installation):
     tier(client)
     client.delete_records("trimmed", 1)
 
+    wait_for_followers(installation)
     assert installation.broker.stop()
     check_segments(installation)
     installation.broker.start()
@@ -123,6 +126,15 @@ def outgrow_journal(client):
         for partition in range(count):
             error, _ = client.produce(topic, records.build(["filler".ljust(FILLER_BYTES, ".")]), partition)
             assert not error
+
+
+def wait_for_followers(installation):
+    """Waits until every replica has applied the filler, because a stop only writes applied batches into segments."""
+    def end_offsets(node):
+        return tuple(json.loads(node.get(f"/api/v1/topics/{topic}/partitions/{partition}/records?limit=1")[1])["end_offset"]
+                     for topic, count in PARTITION_COUNTS.items() for partition in range(count))
+
+    assert until(1, lambda: len({end_offsets(node) for node in installation.nodes})) == 1
 
 
 def check_segments(installation):
