@@ -68,11 +68,13 @@ impl RecordMemory {
         }
     }
 
-    /// Scales the memory that several responses of one principal can hold together.
+    /// Scales the memory that several responses of one principal can hold together. That memory is borrowed from the
+    /// cache, which is being scaled down too and has little left to lend, so the scale applies twice.
     pub(crate) fn set_scale(&self, scale: MemoryScale) {
-        self.pool.set_concurrent_max(scale.of(self.budget.record_bytes));
+        let scaled = |bytes| scale.of(scale.of(bytes));
+        self.pool.set_concurrent_max(scaled(self.budget.record_bytes));
         for reserve in [&self.fast_reserve, &self.unknown_reserve] {
-            reserve.set_concurrent_max(scale.of(self.budget.reserved_record_bytes));
+            reserve.set_concurrent_max(scaled(self.budget.reserved_record_bytes));
         }
     }
 
