@@ -197,16 +197,31 @@ impl Cluster {
         self.retried(|| self.ask_for_topic(name)).await
     }
 
+    /// Returns a topic for an import, always from a broker. The import itself finds out whether the topic takes one.
+    pub(crate) async fn restoring_topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
+        self.topics.lock().insert(name.to_owned());
+        match self.ask_for_state(name).await? {
+            TopicState::Known(topic) | TopicState::Restoring(topic) => Ok(topic),
+            TopicState::Refused(code) => Err(self.refused_topic(name, code)),
+        }
+    }
+
     async fn ask_for_topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
+        match self.ask_for_state(name).await? {
+            TopicState::Known(topic) => Ok(topic),
+            TopicState::Restoring(_) => Err(self.refused_topic(name, ErrorCode::TopicRestoring)),
+            TopicState::Refused(code) => Err(self.refused_topic(name, code)),
+        }
+    }
+
+    async fn ask_for_state(&self, name: &str) -> Result<TopicState, ClientError> {
         let mut seen = self.image().generation;
         // Repeats the refresh, because one that was already in progress may not have included this topic.
         loop {
             let image = self.refresh(seen).await?;
             seen = image.generation;
-            match image.topic(name) {
-                Some(TopicState::Known(topic)) => return Ok(Arc::clone(topic)),
-                Some(TopicState::Refused(code)) => return Err(self.refused_topic(name, *code)),
-                None => {}
+            if let Some(state) = image.topic(name) {
+                return Ok(state.clone());
             }
         }
     }

@@ -45,6 +45,7 @@ mod reassignments;
 mod record;
 mod record_admin;
 mod replicas;
+mod restore_admin;
 #[cfg(feature = "tls")]
 mod security;
 mod sender;

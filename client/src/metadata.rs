@@ -38,6 +38,8 @@ struct NodeAddresses {
 #[derive(Debug, Clone)]
 pub(crate) enum TopicState {
     Known(Arc<Topic>),
+    /// The topic is being restored, so only imports may use its partitions.
+    Restoring(Arc<Topic>),
     Refused(ErrorCode),
 }
 
@@ -47,7 +49,9 @@ impl TopicState {
     pub(crate) fn lasting_error(&self, name: &str, meant: Option<TopicId>) -> Option<ClientError> {
         let gone = || ClientError::UnknownTopic { topic: name.to_owned() };
         match self {
-            TopicState::Known(topic) => meant.is_some_and(|meant| meant != topic.id).then(gone),
+            TopicState::Known(topic) | TopicState::Restoring(topic) => {
+                meant.is_some_and(|meant| meant != topic.id).then(gone)
+            }
             TopicState::Refused(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => Some(gone()),
             TopicState::Refused(code @ ErrorCode::TopicAuthorizationFailed) => {
                 Some(ClientError::Topic { topic: name.to_owned(), code: *code, message: String::new() })
@@ -144,7 +148,7 @@ impl MetadataImage {
     pub(crate) fn names(&self) -> HashMap<TopicId, Arc<str>> {
         let known = self.topics.values().filter_map(|topic| match topic {
             TopicState::Known(topic) => Some((topic.id, Arc::clone(&topic.name))),
-            TopicState::Refused(_) => None,
+            TopicState::Restoring(_) | TopicState::Refused(_) => None,
         });
         known.collect()
     }
@@ -178,6 +182,8 @@ impl MetadataImage {
                     routed.keep_newer(known);
                 }
                 TopicState::Known(Arc::new(routed))
+            } else if topic.error == ErrorCode::TopicRestoring {
+                TopicState::Restoring(Arc::new(route(&name, &topic, &nodes)))
             } else {
                 TopicState::Refused(topic.error)
             };

@@ -1,7 +1,6 @@
 //! The request that deletes the oldest records of partitions.
 
 use ouzel_protocol::kafka::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic};
-use ouzel_protocol::native::{Api, ImportRequest};
 use ouzel_protocol::{Offset, PartitionIndex};
 
 use crate::admin::Admin;
@@ -22,28 +21,6 @@ impl Admin {
         partitions: &[(PartitionIndex, Offset)],
     ) -> Result<Vec<Offset>, ClientError> {
         self.cluster().retried(|| self.ask_to_delete_records(topic, partitions)).await
-    }
-
-    /// Appends batches at their own offsets to a topic that is being restored. A repeated request appends nothing, so
-    /// it is retried while its error may pass.
-    ///
-    /// # Errors
-    /// If the client may not alter the cluster, the topic is not being restored, a batch is invalid or does not
-    /// continue the log, or no leader responded within the operation timeout.
-    #[doc(hidden)]
-    pub async fn import(&self, topic: &str, request: &ImportRequest) -> Result<(), ClientError> {
-        self.cluster().retried(|| self.ask_to_import(topic, request)).await
-    }
-
-    async fn ask_to_import(&self, name: &str, request: &ImportRequest) -> Result<(), ClientError> {
-        let cluster = self.cluster();
-        let topic = cluster.fresh_topic(name).await?;
-        for owner in by_owner(&topic, &[(request.partition, ())])?.keys() {
-            let connection = cluster.connection_towards(owner.as_ref()).await?;
-            let call = connection.call_with(Api::Import, cluster.config.request_timeout, |out| request.encode(out));
-            cluster.unless_down(&connection, call).await?;
-        }
-        Ok(())
     }
 
     async fn ask_to_delete_records(

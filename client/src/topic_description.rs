@@ -1,6 +1,6 @@
 //! The description of a topic as programs see it. It does not change with the layout of the response.
 
-use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier};
+use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier, RestoreStatus};
 use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardIndex, TopicId};
 
 /// The settings and the partitions of a topic.
@@ -15,6 +15,9 @@ pub struct TopicDescription {
     pub configs: Vec<(String, String, bool)>,
     /// The partitions, by index.
     pub partitions: Vec<PartitionDescription>,
+    /// The restore that has created the topic, if one has.
+    #[doc(hidden)]
+    pub restore: Option<RestoreStatus>,
 }
 
 /// The state of one partition at its leader.
@@ -52,14 +55,20 @@ pub struct PartitionDescription {
 }
 
 impl TopicDescription {
+    /// Returns whether the topic is being restored from a backup. Until that has finished, requests for its records fail
+    /// with the retriable error `TopicRestoring`.
+    pub fn is_restoring(&self) -> bool {
+        self.restore.as_ref().is_some_and(|restore| !restore.is_finished)
+    }
+
     pub(crate) fn of(response: DescribeTopicResponse) -> TopicDescription {
-        let DescribeTopicResponse { name, topic_id, configs, partitions, tiers, .. } = response;
+        let DescribeTopicResponse { name, topic_id, configs, partitions, restore, tiers, .. } = response;
         let mut tiers = tiers.0.iter().peekable();
         let partitions = partitions.into_iter().map(|partition| {
             let tier = tiers.next_if(|tier| tier.index == partition.index);
             PartitionDescription::of(partition, tier)
         });
-        TopicDescription { name, topic_id, configs, partitions: partitions.collect() }
+        TopicDescription { name, topic_id, configs, partitions: partitions.collect(), restore }
     }
 }
 

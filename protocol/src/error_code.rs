@@ -154,7 +154,7 @@ codes! {
     BucketNotConfigured = 1011, true, "the records are in tiered storage, but the broker has no remote.storage.url";
     ChunkMissing = 1012, true, "the chunk that holds the records is missing from the bucket";
     ChunkDamaged = 1013, true, "the chunk that holds the records in the bucket is damaged or has an unknown format";
-    TopicRestoring = 1014, false, "the topic is being restored from a backup, and takes no records until that finishes";
+    TopicRestoring = 1014, true, "the topic is being restored from a backup, and is unavailable until that finishes";
     Unknown = 65535, false, "an unknown error code";
 }
 

@@ -134,6 +134,14 @@ pub struct PageIndex {
     pub start_offset: Offset,
 }
 
+impl PageIndex {
+    /// Returns whether a page number is in use.
+    #[must_use]
+    pub fn has(&self, number: u16) -> bool {
+        self.numbers.get(usize::from(number / 64)).is_some_and(|word| word >> (number % 64) & 1 == 1)
+    }
+}
+
 impl ShareState {
     /// Returns the state of a group that begins to read at `offset`.
     #[must_use]

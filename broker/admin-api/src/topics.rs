@@ -56,6 +56,8 @@ pub struct TopicSummary {
 pub struct Topic {
     pub topic: String,
     pub topic_id: String,
+    /// Whether the topic is being restored from a backup, so that clients cannot use it yet.
+    pub restoring: bool,
     pub configs: BTreeMap<String, String>,
     /// A note for each setting that does not take effect as written.
     pub warnings: BTreeMap<String, String>,

@@ -94,7 +94,15 @@ pub(super) async fn describe(
     let (configs, warnings) =
         if client.sees_settings(&name) { (configs(&view.image, topic), warnings(topic)) } else { Default::default() };
     let topic_id = topic.topic_id.to_string();
-    Ok(Json(api::Topic { topic: name, topic_id, configs, warnings, partitions: partitions.collect(), missing }))
+    Ok(Json(api::Topic {
+        topic: name,
+        topic_id,
+        restoring: topic.is_restoring(),
+        configs,
+        warnings,
+        partitions: partitions.collect(),
+        missing,
+    }))
 }
 
 /// Returns each setting with its value and source, and with the default that holds unless the topic overrides it.

@@ -26,6 +26,8 @@ pub enum MetadataError {
          limit, durability and tiering cannot be changed"
     )]
     InternalTopic { name: String },
+    #[error("cannot restore the topic: {detail}")]
+    InvalidRestore { detail: &'static str },
     #[error("invalid partition count {got} for this topic: expected {min} to {max}")]
     InvalidPartitions { got: u32, min: u32, max: u32 },
     #[error(

@@ -76,6 +76,7 @@ pub use metadata::{Command, MetadataImage, NodeState, Partition, Placement, Reco
 pub use metadata::{
     DifferingSetting, LogEnd, Member, NodesDue, Registration, ReplicaSet, decode_entry, encode_entry, follows_loss,
 };
+pub use metadata::{FinalOffset, Restore, RestoreStart};
 pub use pending_chunks::PendingChunks;
 pub use state_kind::{StateKind, heap_bytes};
 pub use topic_config::{CompactionRules, ConfigEntry, ConfigKind, ConfigOrigin, ConfigWarning};

@@ -50,6 +50,14 @@ pub const ENTRY_RECORD_COUNT_MAX: usize = 1_024;
 pub const MOVE_COUNT_MAX: usize = 4_096;
 /// Largest number of changes of tiers in one command or record.
 pub const TIER_CHANGE_COUNT_MAX: usize = 1_024;
+/// Largest number of gaps that a restored topic remembers. Each partition needs one.
+pub const GAP_COUNT_MAX: usize = TOPIC_PARTITION_COUNT_MAX as usize;
+/// Largest number of deleted topics whose final offsets the metadata keeps.
+pub const DELETED_TOPIC_COUNT_MAX: usize = 2_048;
+/// Largest number of partitions in those topics.
+pub const DELETED_PARTITION_COUNT_MAX: usize = 32_768;
+/// Largest number of final offsets in one command or record.
+pub const FINAL_OFFSET_COUNT_MAX: usize = 4_096;
 /// Replica sets for each shard of the cluster at which no further manual assignment gets a set of its own.
 pub const SHARD_SET_COUNT_MAX: usize = 64;
 /// Largest number of settings in one command or record.

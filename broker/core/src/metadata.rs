@@ -17,6 +17,7 @@ mod command;
 mod configured_groups;
 mod counts;
 mod declared;
+mod deleted_topics;
 mod disposition;
 mod entry;
 mod factor;
@@ -33,6 +34,7 @@ mod pin;
 mod placement;
 mod propose;
 mod record;
+mod restore;
 mod sets;
 mod setting_lists;
 mod settings;
@@ -54,6 +56,7 @@ use rpds::RedBlackTreeMapSync;
 
 use self::batch_limits::MemberLimits;
 use self::counts::Counts;
+use self::deleted_topics::DeletedTopic;
 use self::index::Index;
 use self::moves::Moves;
 use self::node_traits::NodeRegistry;
@@ -68,6 +71,7 @@ pub use batch_limits::{BatchLimits, LargestBatch};
 pub use cluster::{Member, Registration, ReplicaSet};
 pub use command::Command;
 pub use declared::DeclaredReplicas;
+pub use deleted_topics::FinalOffset;
 pub use disposition::ReplicaDisposition;
 pub use entry::{decode_entry, encode_entry};
 pub use factor::{NodesDue, replica_count};
@@ -76,6 +80,7 @@ pub use node_traits::{Decommission, NodeTraits};
 pub use owner_id::OwnerId;
 pub use pin::Pin;
 pub use record::{Placement, Record, ShardMove};
+pub use restore::{Restore, RestoreStart};
 pub(crate) use sets::{Groups, rotation};
 pub use settings::DifferingSetting;
 pub use succession::{LogEnd, follows_loss};
@@ -102,6 +107,8 @@ pub struct MetadataImage {
     nodes: BTreeMap<NodeId, NodeState>,
     topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
     names: RedBlackTreeMapSync<Arc<str>, TopicId>,
+    /// The most recently deleted topics, the oldest first.
+    deleted: Arc<Vec<Arc<DeletedTopic>>>,
     groups: RedBlackTreeMapSync<Arc<str>, ConfiguredGroup>,
     index: Index,
     moves: Moves,
@@ -146,6 +153,8 @@ pub struct Topic {
     pub holder: Holder,
     pub config: TopicConfig,
     pub partitions: Vec<Partition>,
+    /// `None` unless a restore from a backup has created the topic.
+    pub restore: Option<Arc<Restore>>,
 }
 
 /// One partition of a topic. A replicated one has no leader here, and shard 0: its replica set elects the leader, and

@@ -72,8 +72,6 @@ pub struct TopicRules {
     pub retention_ms: Option<u64>,
     /// Whether a repair gives up records of which no replica has sound bytes (`ouzel.accept.loss`).
     pub accepts_loss: bool,
-    /// Whether the topic is being restored, so that only imports may append to it (`ouzel.restore.source`).
-    pub is_restoring: bool,
     /// Whether share groups may append dead letters (`errors.deadletterqueue.group.enable`).
     pub takes_dead_letters: bool,
     /// Whether old records are deleted (`cleanup.policy` has `delete`).
@@ -176,7 +174,6 @@ static DEFAULT_RULES: LazyLock<TopicRules> = LazyLock::new(|| {
         retention_bytes: None,
         retention_ms: None,
         accepts_loss: false,
-        is_restoring: false,
         takes_dead_letters: false,
         is_deleting: false,
         compaction: None,
@@ -230,9 +227,6 @@ pub struct ConfigEntry {
 }
 
 impl TopicConfig {
-    /// The setting that `ouzel backup restore --topic NAME` keeps on a topic until it is complete.
-    pub const RESTORE_SOURCE: &str = "ouzel.restore.source";
-
     /// Returns all settings, ordered by name.
     pub fn settings() -> &'static [TopicSetting] {
         SETTINGS

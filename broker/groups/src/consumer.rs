@@ -143,6 +143,12 @@ impl ConsumerGroup {
         self.members.len()
     }
 
+    /// Returns whether a member has not given up the partitions of a deleted topic yet.
+    pub(crate) fn holds_deleted_topic(&self, topics: &dyn Topics) -> bool {
+        let sets = self.members.values().flat_map(|member| [&member.current.assigned, &member.current.revoking]);
+        sets.flat_map(PartitionSet::topics).any(|(topic_id, _)| topics.name(topic_id).is_none())
+    }
+
     /// Returns whether the group has no member.
     pub(crate) fn is_vacant(&self) -> bool {
         self.members.is_empty()

@@ -14,6 +14,7 @@ mod ledgers;
 mod listing;
 mod loading;
 mod pending;
+mod restoring;
 mod share;
 mod snapshot;
 mod sweep;

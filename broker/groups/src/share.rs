@@ -114,7 +114,10 @@ impl ShareGroup {
     /// topic later are included even if no member has started them yet, because their records are already waiting
     /// (rule S6).
     pub fn partitions(&self, topics: &dyn Topics) -> impl Iterator<Item = (TopicPartition, StoredProgress)> {
-        self.positions(topics).map(|at| (at, self.table.progress(at).unwrap_or_default()))
+        self.positions(topics).map(|at| {
+            let gaps = topics.gaps(at.topic_id, at.partition).to_vec();
+            (at, StoredProgress { gaps, ..self.table.progress(at).unwrap_or_default() })
+        })
     }
 
     /// Returns the partitions that [`Self::partitions`] lists.

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use ouzel_protocol::{MetadataVersion, TopicId};
+use ouzel_protocol::native::OffsetGap;
+use ouzel_protocol::{MetadataVersion, PartitionIndex, TopicId};
 
 use ouzel_broker_core::{GroupRules, GroupSettings, MetadataImage};
 
@@ -20,14 +21,24 @@ pub trait Topics: fmt::Debug {
     /// Returns the version of the metadata. A group checks its topics again when the version changes.
     fn version(&self) -> MetadataVersion;
 
-    /// Returns the topic with this name.
+    /// Returns the topic with this name, unless it is being restored. No member may get its partitions until then.
     fn find(&self, name: &str) -> Option<TopicView>;
 
     /// Returns the name of the topic with this id.
     fn name(&self, topic_id: TopicId) -> Option<&str>;
 
-    /// Calls `each` with the name of every topic that a pattern may match: all except internal topics.
+    /// Calls `each` with the name of every topic that a pattern may match: all except internal and hidden ones.
     fn each(&self, each: &mut dyn FnMut(&str));
+
+    /// Returns the name and the number of partitions of a topic, if it is being restored.
+    fn restoring(&self, _topic_id: TopicId) -> Option<(&str, u32)> {
+        None
+    }
+
+    /// Returns the offsets of a partition that restores have skipped.
+    fn gaps(&self, _topic_id: TopicId, _partition: PartitionIndex) -> &[OffsetGap] {
+        &[]
+    }
 
     /// Returns the rules that follow from the settings of a group.
     fn group_rules(&self, _group_id: &str) -> &GroupRules {
@@ -41,7 +52,7 @@ impl Topics for MetadataImage {
     }
 
     fn find(&self, name: &str) -> Option<TopicView> {
-        let topic = self.topic_named(name)?;
+        let topic = self.topic_named(name).filter(|topic| !topic.is_restoring())?;
         Some(TopicView { topic_id: topic.topic_id, partition_count: topic.partitions.len() as u32 })
     }
 
@@ -50,7 +61,16 @@ impl Topics for MetadataImage {
     }
 
     fn each(&self, each: &mut dyn FnMut(&str)) {
-        self.topics().filter(|topic| !topic.is_internal()).for_each(|topic| each(&topic.name));
+        self.topics().filter(|topic| !topic.is_internal() && !topic.is_restoring()).for_each(|topic| each(&topic.name));
+    }
+
+    fn restoring(&self, topic_id: TopicId) -> Option<(&str, u32)> {
+        let topic = self.topic(topic_id).filter(|topic| topic.is_restoring())?;
+        Some((&topic.name, topic.partitions.len() as u32))
+    }
+
+    fn gaps(&self, topic_id: TopicId, partition: PartitionIndex) -> &[OffsetGap] {
+        self.topic(topic_id).map_or(&[], |topic| topic.gaps(partition))
     }
 
     fn group_rules(&self, group_id: &str) -> &GroupRules {

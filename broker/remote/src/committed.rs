@@ -5,6 +5,7 @@
 //! duplicates. So aborted and unfinished transactions are left out, and committed ones become ordinary batches.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use futures_util::TryStreamExt;
 use ouzel_protocol::batch::{BATCH_HEADER_BYTES, without_producer};
@@ -49,8 +50,8 @@ struct CommittedRead<'a, Sink> {
     run: Vec<u8>,
 }
 
-/// Passes the committed batches of a partition that end after `from` to a sink. The last batch ends where the partition
-/// does in the backup, so new records will not reuse any offset.
+/// Passes the committed batches of a partition that end after `offsets.start` to a sink. If they do not reach
+/// `offsets.end`, a marker follows that does, so that new records will not reuse any offset.
 ///
 /// # Errors
 /// The bucket or the sink fails.
@@ -58,18 +59,18 @@ pub async fn read_committed<Sink: BatchSink>(
     bucket: &dyn Bucket,
     backup: &Backup,
     id: PartitionId,
-    from: Offset,
+    offsets: Range<Offset>,
     sink: &mut Sink,
 ) -> Result<(), Sink::Error> {
     let partition = &backup.partitions[&id];
-    let mut read = CommittedRead { bucket, backup, id, partition, sink, end: from, run: Vec::new() };
+    let mut read = CommittedRead { bucket, backup, id, partition, sink, end: offsets.start, run: Vec::new() };
     read.read_chunks().await?;
     read.read_pieces().await?;
 
     // Some clients cannot get past a gap at the end of a log, but all of them skip a marker.
-    if read.end < partition.end {
+    if read.end < offsets.end {
         let (mut header, batch) = Marker::FILLER.to_batch(LeaderEpoch(0), backup.header.label.time_ms);
-        header.base_offset = Offset(partition.end.0 - 1);
+        header.base_offset = Offset(offsets.end.0 - 1);
         read.run.extend(header.to_bytes().iter().chain(&batch[BATCH_HEADER_BYTES..]));
         read.flush().await?;
     }

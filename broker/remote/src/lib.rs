@@ -13,7 +13,7 @@
 //! | `owner` | Decides whether a node may write to the bucket. |
 //! | `probe` | Tries each kind of request on a bucket. |
 //! | `catalog`, `unpacking`, `verification` | Choose a backup, read its packs, and check all its objects. |
-//! | `committed` | Reads the committed records of one partition, to restore a single topic. |
+//! | `committed`, `group_positions` | Read the committed records and the groups of one topic, to restore it. |
 //! | `lineage`, `takeover` | Read and copy the chunks that a recovered cluster has inherited. |
 //! | `coverage` | Finds the tiers that lack a chunk. |
 //! | `deletion` | Proves that objects are unused, and deletes them. |
@@ -28,6 +28,7 @@ mod chunk;
 mod committed;
 mod coverage;
 mod deletion;
+mod group_positions;
 mod lineage;
 mod listing;
 mod memory_bucket;
@@ -62,6 +63,7 @@ pub use committed::{BatchSink, doubtful_transaction, read_committed};
 pub use coverage::{GapFinder, find_gaps};
 pub use deletion::proof::TierTable;
 pub use deletion::{BackupNeeds, BackupRetention, Mark, SweepCounts, SweepError, Sweeper};
+pub use group_positions::{GroupPositions, read_group_positions};
 pub use lineage::Lineage;
 pub use listing::{Listing, clusters};
 pub use memory_bucket::MemoryBucket;

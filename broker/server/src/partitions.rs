@@ -7,6 +7,7 @@ mod compacting;
 pub(crate) mod dispatched_batch;
 pub(crate) mod epoch_ends;
 pub(crate) mod fetch;
+pub(crate) mod final_offsets;
 pub(crate) mod import;
 mod inspection;
 pub(crate) mod leader;

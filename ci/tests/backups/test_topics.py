@@ -1,14 +1,11 @@
 """`ouzel backup restore --topic`, which restores one topic into a running cluster."""
 import contextlib
-import json
 
 import pytest
 
 from harness.transactions.client import Client
 from harness.transactions.producer import Producer
 from tests.backups.sites import TOPIC, add_prices, drill, missing
-
-SOURCE = "ouzel.restore.source"
 
 
 def records_of(site, topic):
@@ -95,17 +92,17 @@ def test_a_topic_that_became_compacted_after_a_deletion_can_be_restored(producti
     assert production.numbers("copy") == offsets_of(production, "copy") == list(range(4, 9))
 
 
-def test_an_unfinished_topic_rejects_producers_until_the_restore_is_repeated(production):
+def test_an_unfinished_topic_is_shown_as_such_until_the_restore_is_repeated(production):
     packs = add_prices(production)
     with missing(packs[1]):
         assert packs[1].name in production.restore_topic("prices", "--as", "copy", status=1)
-    assert SOURCE in production.broker.run("topic", "describe", "copy")
-    with pytest.raises(RuntimeError, match="is being restored from a backup"):
-        production.broker.run("produce", "copy", "--format", "json", lines=json.dumps({"key": "k", "value": "v"}))
+    assert "is being restored" in production.broker.run("topic", "describe", "copy")
+    assert "restoring" in production.broker.run("topic", "list")
+    assert production.warns("topics being restored: copy")
 
     production.restore_topic("prices", "--as", "copy", "--config", "retention.ms=-1")
     assert production.client.config("copy", "retention.ms") == "-1"
-    assert SOURCE not in production.broker.run("topic", "describe", "copy")
+    assert not production.warns("being restored")
     production.produce([13], "copy")
     assert production.numbers("copy") == offsets_of(production, "copy") == list(range(14))
 
@@ -134,8 +131,8 @@ def test_a_restore_does_not_silently_continue_one_that_may_have_skipped_records(
     packs = add_prices(production)
     with missing(packs[1]):
         production.restore_topic("prices", "--as", "copy", status=1)
-    # This is what a run with --accept-loss leaves if it is killed.
-    production.client.configure("copy", SOURCE, production.client.config("copy", SOURCE) + "/accept-loss")
+    # This run has been allowed to skip records by the time that it fails.
+    production.restore_topic("prices", "--as", "copy", "--accept-loss", "--config", "no.such.setting=1", status=1)
 
     assert "may have skipped records" in production.restore_topic("prices", "--as", "copy", status=1)
     assert "may have skipped records" in production.restore_topic("prices", "--as", "copy", "--accept-loss")

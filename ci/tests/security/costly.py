@@ -409,4 +409,7 @@ NATIVE = {
     "Health": lambda _: [("pipelined", b"\1", 100)],
     "Purge": lambda _: [("pipelined", native_text("User:nobody") + b"\0", 100)],
     "Import": native_import,
+    "BeginRestore": lambda _: [("pipelined", native_text("") + bytes(15), 100)],
+    "RestoreGroup": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + native_text("nobody") + bytes(8), 100)],
+    "FinishRestore": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + bytes(4), 100)],
 }

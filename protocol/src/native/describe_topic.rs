@@ -4,6 +4,7 @@
 use super::field::Field;
 use super::limits::CONFIGS_MAX;
 use super::reader::Reader;
+use super::restore::RestoreStatus;
 use super::table::structures;
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardIndex, TopicId};
@@ -28,6 +29,8 @@ structures! {
         configs: Vec<(String, String, bool)>;
         /// Partitions of the topic, by index.
         partitions: Vec<DescribedPartition>;
+        /// `None` unless a restore has created the topic.
+        restore: Option<RestoreStatus>;
         /// Empty unless the connection has [`FEATURE_TIERS`](super::FEATURE_TIERS).
         tiers: DescribedTiers;
     }
@@ -138,12 +141,13 @@ mod tests {
                 uncompacted_bytes: 11,
                 state: "on".into(),
             }],
+            restore: None,
             tiers: DescribedTiers::default(),
         };
         let golden = "0000 0000 0100 74 01000000000000000000000000000000
             01000000 0100 6b 0100 76 01
             01000000 02000000 0300 01 04000000 05000000 0600000000000000 0700000000000000 0800000000000000
-            09000000 01 0a00000000000000 00 0b00000000000000 0200 6f6e";
+            09000000 01 0a00000000000000 00 0b00000000000000 0200 6f6e 00";
         check_golden(&response, golden, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
 
         let tiers = DescribedTiers(vec![DescribedTier { index: PartitionIndex(2), end: Offset(7), bytes: 12 }]);
@@ -187,6 +191,7 @@ mod tests {
                         state: "online".into(),
                     })
                     .collect(),
+                restore: None,
                 tiers: DescribedTiers::default(),
             };
             check_round_trip(&describe, DescribeTopicResponse::encode, DescribeTopicResponse::decode);

@@ -49,6 +49,12 @@ pub enum Api {
     Purge = 23,
     /// Appends batches at their own offsets, to restore a topic.
     Import = 24,
+    /// Creates a topic that stays hidden while it is being restored.
+    BeginRestore = 25,
+    /// Sets a group's positions in such a topic.
+    RestoreGroup = 26,
+    /// Makes such a topic visible.
+    FinishRestore = 27,
 }
 
 impl Api {

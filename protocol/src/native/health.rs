@@ -52,6 +52,8 @@ structures! {
     TopicHealth, list TOPICS_MAX {
         name: String;
         topic_id: TopicId;
+        /// Whether the topic is being restored, and is therefore hidden from clients.
+        is_restoring: bool;
         /// The copies of each partition.
         replicas: u16;
         partitions: u32;
@@ -83,11 +85,12 @@ impl TopicHealth {
         if self.replicas == 1 { self.partitions } else { 0 }
     }
 
-    /// Returns the worst state of a partition: `leaderless`, `damaged`, `differing`, `under-replicated`, `one replica`
-    /// or `in sync`.
+    /// Returns the worst state of a partition: `leaderless`, `restoring`, `damaged`, `differing`, `under-replicated`,
+    /// `one replica` or `in sync`.
     pub fn state(&self) -> &'static str {
         let states = [
             (self.leaderless, "leaderless"),
+            (self.is_restoring.into(), "restoring"),
             (self.damaged, "damaged"),
             (self.differing, "differing"),
             (self.under_replicated, "under-replicated"),
@@ -114,6 +117,7 @@ mod tests {
             topics: vec![TopicHealth {
                 name: "t".into(),
                 topic_id: TopicId(4),
+                is_restoring: true,
                 replicas: 5,
                 partitions: 6,
                 leaderless: 7,
@@ -124,7 +128,7 @@ mod tests {
         };
         let golden = "0100 76 01000000 0100 77 0100 61 00000000
             01000000 01000000 0200 7570 01 0200000000000000 0300000000000000
-            01000000 0100 74 04000000000000000000000000000000 0500 06000000 07000000 08000000 09000000 0a000000";
+            01000000 0100 74 04000000000000000000000000000000 01 0500 06000000 07000000 08000000 09000000 0a000000";
         check_golden(&health, golden, Health::encode, Health::decode);
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::field::Field;
 use super::reader::Reader;
+use super::table::structures;
 use crate::batch::{BatchError, BatchHeader, CRC_COVERS_FROM, Magic, check_batch};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use crate::kafka::DecodeError;
@@ -11,22 +12,33 @@ use crate::limits::BATCH_RECORDS_MAX;
 use crate::records::{DecodeLimits, native};
 use crate::transaction::Marker;
 
-/// Batches for one partition of a topic that is being restored. The broker skips those that it has already, so the
-/// request can be repeated. The response has no body.
+/// Batches for one partition of a topic that is being restored. They are only appended if the log ends exactly where
+/// the request says, so of several requests for the same offset, at most one succeeds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportRequest {
-    /// The topic, which must have `ouzel.restore.source`.
+    /// The topic, which must be in the middle of a restore.
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The end of the batches before these. The request fails if the log is shorter, so that a lost request cannot pass
-    /// for a gap.
+    /// The offset at which the log must end.
     pub previous_end: Offset,
     /// The offset to which the log start is raised once the batches are durable. Unlike DeleteRecords, this cannot hit
     /// a later topic with the same name.
     pub log_start: Offset,
     /// The rest of the body: whole batches with rising offsets. Gaps between them stay empty.
     pub batches: Bytes,
+}
+
+structures! {
+    /// The outcome of an import.
+    #[derive(Copy)]
+    ImportResponse = "import response" {
+        /// Whether this request has appended all of its batches. If not, the log did not end where the next one
+        /// expected it to, for example because an earlier attempt has appended the batches and its response was lost.
+        is_appended: bool;
+        /// The durable end of the log, according to a confirmed leader. It may lie within a gap.
+        log_end: Offset;
+    }
 }
 
 impl ImportRequest {

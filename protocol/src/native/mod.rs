@@ -27,6 +27,7 @@ mod metadata;
 mod produce;
 mod purge;
 pub(crate) mod reader;
+mod restore;
 pub(crate) mod table;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -51,10 +52,14 @@ pub use hello::{
     FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest,
     HelloResponse,
 };
-pub use import::{ImportRequest, check_imported};
+pub use import::{ImportRequest, ImportResponse, check_imported};
 pub use metadata::{MetadataRequest, MetadataResponse, NodeInfo, PartitionInfo, TopicInfo};
 pub use produce::{
     ProducePartition, ProducePartitionView, ProduceRequest, ProduceResponse, ProduceResult, ProduceView, StageTimings,
 };
 pub use purge::{HeldEntries, PurgeRequest, PurgeResponse};
 pub use reader::Reader;
+pub use restore::{
+    BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, OffsetGap, ReplacedTopic, RestoreGroupRequest,
+    RestoreGroupResponse, RestorePlan, RestoreStatus, RestoredOffset,
+};

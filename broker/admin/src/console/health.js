@@ -40,5 +40,5 @@ export function missingPart(missing) {
 
 /** Returns the state of a node or of a topic as a badge. */
 export function healthBadge(state) {
-  return badge(state, { up: "good", online: "good", "in sync": "good", behind: "busy", "under-replicated": "busy", "one replica": "" }[state] ?? "bad");
+  return badge(state, { up: "good", online: "good", "in sync": "good", behind: "busy", restoring: "busy", "under-replicated": "busy", "one replica": "" }[state] ?? "bad");
 }

@@ -12,6 +12,7 @@ import { measure, table } from "./table.js";
 import { bucketColumns, isInternal, partitionsAre, topicHash, topicPage } from "./topics.js";
 
 /** The partition states that need attention, worst first. */
+const RESTORING = "the topic is being restored from a backup, and clients cannot use it until that has finished";
 const TROUBLED_STATES = ["offline", "unknown", "under-replicated"];
 /** The columns of a topic with an open transaction. Its age is known only where this node has a copy. */
 const STABLE_COLUMNS = [
@@ -80,7 +81,7 @@ function retentionFacts({ "cleanup.policy": policy, "retention.ms": ms, "retenti
   return [["Cleanup policy", policy || "none"], ["Retention", limits.join(" or ") || "unlimited"]];
 }
 
-function described({ topic: name, topic_id, partitions, configs, warnings }) {
+function described({ topic: name, topic_id, restoring, partitions, configs, warnings }) {
   const isPartial = partitions.some(({ end_offset }) => end_offset === null);
   const at = (partition) => `${topicHash(name)}?partition=${partition}`;
   const isHeldBack = partitions.some(({ last_stable_offset, end_offset }) => (last_stable_offset ?? end_offset) < end_offset);
@@ -91,7 +92,7 @@ function described({ topic: name, topic_id, partitions, configs, warnings }) {
   const troubles = TROUBLED_STATES.map(troubled).filter(Boolean);
   return [
     troubles.length > 0 && notice("bad", troubles.join(" "), isPartial ? "The totals are incomplete." : "A replica is down or lagging."),
-    warningNotices(Object.values(warnings)),
+    warningNotices([...(restoring ? [RESTORING] : []), ...Object.values(warnings)]),
     topicSummary({ partitions, configs }, ["Topic ID", el("code", {}, topic_id)]),
     table("Partitions", [
       { name: "Partition", kind: "number", of: ({ partition }) => (mayHere("read") ? link(at(partition), String(partition)) : String(partition)) },

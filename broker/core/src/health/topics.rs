@@ -55,6 +55,11 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
             findings.problem(format!("{word} partitions: {names}"), advice);
         }
     }
+    if let Some(names) = named(topics.iter().filter(|topic| topic.is_restoring).map(|topic| &topic.name)) {
+        let advice = "clients cannot use them until `ouzel backup restore --topic` has finished; if it was \
+                      interrupted, run it again, or delete the topic to give up";
+        findings.warning(format!("topics being restored: {names}"), advice);
+    }
     // One replica may be a choice, and a single node has no other.
     let single = topics.iter().filter(|topic| topic.with_one_replica() > 0 && survey.image.members().len() > 1);
     if let Some(names) = named(single.map(|topic| &topic.name)) {
@@ -135,6 +140,7 @@ impl<'a> Facts<'a> {
         TopicHealth {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
+            is_restoring: topic.is_restoring(),
             replicas: topic.partitions.iter().map(replicas).min().unwrap_or(topic.replication_factor),
             partitions: topic.partitions.len() as u32,
             leaderless: count(&|partition| !self.has_leader(partition)),

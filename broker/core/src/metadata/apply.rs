@@ -12,7 +12,7 @@ use ouzel_protocol::{
 
 use super::cluster::{Member, ReplicaSet};
 use super::record::{Placement, Record, ShardMove};
-use super::{MetadataImage, NodeState, Partition, Topic, internal};
+use super::{MetadataImage, NodeState, Partition, Restore, Topic, internal};
 use crate::error::MetadataError;
 use crate::limits;
 use crate::topic_config::TopicConfig;
@@ -39,6 +39,9 @@ impl MetadataImage {
             Record::PredecessorsForgotten => !self.predecessors.is_empty(),
             Record::BucketOwnerSet { owner } => self.bucket_owner != Some(*owner),
             Record::GroupConfigured { group } => self.group_settings(&group.id).values().ne(group.settings.values()),
+            Record::RestoreChanged { topic_id, restore } => {
+                self.topic(*topic_id).is_none_or(|topic| topic.restore.as_ref() != Some(restore))
+            }
             Record::TiersChanged { tiers } => !tiers.is_empty(),
             Record::AccessAltered { change } => self.access.is_changed_by(change),
             _ => true,
@@ -56,22 +59,16 @@ impl MetadataImage {
                 self.apply_start(*node, *incarnation, *shards, moves)?;
                 self.distrust_moves(*node, next_version);
             }
-            Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder } => {
-                let partitions = self.new_partitions(partitions, *leader_epoch)?;
-                let name = name.clone();
-                let config = config.clone().following(&self.topic_defaults);
-                let is_named = *replication_factor > 0;
-                let copies = partitions.first().map_or(0, |first| self.replicas(first).len() as u16);
-                self.apply_create(Topic {
-                    topic_id: *topic_id,
-                    replication_factor: if is_named { *replication_factor } else { copies },
-                    has_default_factor: !is_named || internal::is_internal(&name),
-                    holder: self.shares.interned(holder),
-                    name,
-                    config,
-                    partitions,
-                })?;
+            Record::TopicCreated { name, restore: Some(start), .. } => {
+                // The swap must be all or nothing.
+                let mut next = self.clone();
+                next.make_way(name, start).map_err(|refusal| self.does_not_fit(refusal.to_string()))?;
+                next.apply_create(record)?;
+                *self = next;
             }
+            Record::TopicCreated { restore: None, .. } => self.apply_create(record)?,
+            Record::RestoreChanged { topic_id, restore } => self.apply_restore(*topic_id, restore)?,
+            Record::FinalOffsetsReported { offsets } => self.apply_final_offsets(offsets),
             Record::TopicDeleted { topic_id } => self.apply_delete(*topic_id)?,
             Record::TopicAltered { topic_id, config, leader_epoch, added } => {
                 let added = self.new_partitions(added, *leader_epoch)?;
@@ -144,7 +141,7 @@ impl MetadataImage {
         MetadataError::DoesNotFit { version: self.version.0, detail }
     }
 
-    fn unknown(&self, topic_id: TopicId) -> MetadataError {
+    pub(super) fn unknown(&self, topic_id: TopicId) -> MetadataError {
         self.does_not_fit(format!("topic {topic_id} does not exist"))
     }
 
@@ -237,33 +234,73 @@ impl MetadataImage {
         Ok(())
     }
 
-    fn apply_create(&mut self, topic: Topic) -> Result<(), MetadataError> {
-        let is_new = !self.topics.contains_key(&topic.topic_id) && !self.names.contains_key(&*topic.name);
-        if !is_new || topic.partitions.is_empty() {
-            return Err(self.does_not_fit(format!("topic {} cannot be created", topic.name)));
-        }
+    fn apply_create(&mut self, record: &Record) -> Result<(), MetadataError> {
+        let Record::TopicCreated {
+            topic_id,
+            name,
+            replication_factor,
+            config,
+            leader_epoch,
+            partitions,
+            holder,
+            restore,
+        } = record
+        else {
+            unreachable!("the caller has matched the record");
+        };
+        let partitions = self.new_partitions(partitions, *leader_epoch)?;
+        let is_new = !self.topics.contains_key(topic_id) && !self.names.contains_key(name.as_str());
+        let Some(first) = partitions.first().filter(|_| is_new) else {
+            return Err(self.does_not_fit(format!("topic {name} cannot be created")));
+        };
+
+        let is_named = *replication_factor > 0;
+        let topic = Topic {
+            topic_id: *topic_id,
+            name: name.clone(),
+            replication_factor: if is_named { *replication_factor } else { self.replicas(first).len() as u16 },
+            has_default_factor: !is_named || internal::is_internal(name),
+            holder: self.shares.interned(holder),
+            config: config.clone().following(&self.topic_defaults),
+            partitions,
+            restore: restore.as_ref().map(|start| Arc::new(Restore::begun(&start.plan))),
+        };
         self.add_partitions(&topic.partitions);
-        self.shares.add(&topic.holder, topic.share());
-        self.index.add(topic.topic_id, topic.partition_ids());
-        self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
-        self.topics.insert_mut(topic.topic_id, Arc::new(topic));
+        self.insert_topic(topic);
         Ok(())
     }
 
     fn apply_delete(&mut self, topic_id: TopicId) -> Result<(), MetadataError> {
         let Some(topic) = self.topics.get(&topic_id).cloned() else { return Err(self.unknown(topic_id)) };
-        self.topics.remove_mut(&topic_id);
-        self.names.remove_mut(&*topic.name);
-        self.shares.remove(&topic.holder, topic.share());
+        self.remove_topic(&topic);
         for partition in &topic.partitions {
-            let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
-            self.first_leader_epoch = self.first_leader_epoch.max(above);
             self.moves.remove(partition.partition_id);
             self.tiers.remove_mut(&partition.partition_id);
         }
-        self.index.remove(topic.partition_ids());
         self.count_out(&topic.partitions);
         Ok(())
+    }
+
+    /// Adds a topic under its name and id. The caller counts its partitions.
+    pub(super) fn insert_topic(&mut self, topic: Topic) {
+        self.shares.add(&topic.holder, topic.share());
+        self.index.add(topic.topic_id, topic.partition_ids());
+        self.names.insert_mut(Arc::from(&*topic.name), topic.topic_id);
+        self.topics.insert_mut(topic.topic_id, Arc::new(topic));
+    }
+
+    /// Undoes [`Self::insert_topic`], and keeps what a later topic with the same name has to know.
+    pub(super) fn remove_topic(&mut self, topic: &Topic) {
+        self.topics.remove_mut(&topic.topic_id);
+        self.names.remove_mut(&*topic.name);
+        self.index.remove(topic.partition_ids());
+        self.shares.remove(&topic.holder, topic.share());
+
+        for partition in &topic.partitions {
+            let above = LeaderEpoch(partition.leader_epoch.0 + 1).min(limits::FIRST_LEADER_EPOCH_MAX);
+            self.first_leader_epoch = self.first_leader_epoch.max(above);
+        }
+        self.remember_deleted(topic);
     }
 
     fn apply_alter(

@@ -2,6 +2,7 @@
 //! Their rules are in `propose.rs`.
 
 use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::OffsetGap;
 use ouzel_protocol::{
     ClusterId, FeatureLevel, Incarnation, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId,
     choices,
@@ -10,7 +11,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::owner_id::OwnerId;
-use super::{Cause, Decommission, MetadataImage, ReplicaAssignment, TierChange, internal};
+use super::{Cause, Decommission, FinalOffset, MetadataImage, ReplicaAssignment, RestoreStart, TierChange, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
 use crate::limits::{ENTRY_RECORD_COUNT_MAX, MOVE_COUNT_MAX, NODE_COUNT_MAX, TOPIC_PARTITION_COUNT_MAX};
@@ -30,6 +31,21 @@ pub enum Command {
         configs: Vec<(String, String)>,
         holder: Holder,
     },
+    /// Creates a topic as [`Command::CreateTopic`] does, but hides it from clients until its restore is finished. If
+    /// the topic is being restored from the same source already, that restore continues.
+    BeginRestore {
+        name: String,
+        topic_id: TopicId,
+        partitions: u32,
+        replication_factor: u16,
+        configs: Vec<(String, String)>,
+        holder: Holder,
+        start: RestoreStart,
+    },
+    /// Makes a restored topic visible.
+    FinishRestore { topic_id: TopicId, gaps: Vec<OffsetGap> },
+    /// Reports where the partitions of deleted topics have ended. The caller has checked rule K18.
+    ReportFinalOffsets { offsets: Vec<FinalOffset> },
     /// Deletes a topic and its partitions.
     DeleteTopic { name: String },
     /// Deletes the topic with this id and its partitions. The name of the topic does not matter.
@@ -113,6 +129,7 @@ impl Command {
         match &mut self {
             Self::CreateTopic { name, .. } | Self::CreateAssigned { name, .. } if internal::is_internal(name) => {}
             Self::CreateTopic { holder, .. }
+            | Self::BeginRestore { holder, .. }
             | Self::CreateAssigned { holder, .. }
             | Self::AlterGroupSettings { holder, .. } => holder.clone_from(client),
             _ => {}
@@ -125,6 +142,7 @@ impl Command {
         matches!(
             self,
             Self::CreateTopic { .. }
+                | Self::BeginRestore { .. }
                 | Self::AlterTopic { partitions: Some(_), .. }
                 | Self::CreateAssigned { .. }
                 | Self::AddAssigned { .. }
@@ -136,10 +154,13 @@ impl Command {
         let count = match self {
             Self::CreateTopic { partitions: 0, .. } => image.setting(ClusterKey::Partitions) as usize,
             Self::CreateTopic { partitions, .. }
+            | Self::BeginRestore { partitions, .. }
             | Self::AlterTopic { partitions: Some(partitions), .. }
             | Self::AddAssigned { partitions, .. } => *partitions as usize,
             Self::CreateAssigned { replicas, .. } => replicas.len(),
             Self::ChangeTiers { changes } => changes.len(),
+            Self::FinishRestore { gaps, .. } => gaps.len(),
+            Self::ReportFinalOffsets { offsets } => offsets.len(),
             Self::AlterTopic { name, .. } | Self::DeleteTopic { name } | Self::SetFactor { name, .. } => {
                 image.topic_named(name).map_or(0, |topic| topic.partitions.len())
             }
@@ -187,7 +208,10 @@ impl Command {
                 && replicas.iter().all(|nodes| nodes.len() <= NODE_COUNT_MAX)
         };
         match self {
-            Self::CreateTopic { name, configs, .. } => fits(name) && pairs_fit(configs),
+            Self::CreateTopic { name, configs, .. } | Self::BeginRestore { name, configs, .. } => {
+                fits(name) && pairs_fit(configs)
+            }
+            Self::FinishRestore { gaps, .. } => gaps.len() <= crate::limits::GAP_COUNT_MAX,
             Self::CreateAssigned { name, replicas, configs, .. } => {
                 fits(name) && lists_fit(replicas) && pairs_fit(configs)
             }
@@ -237,6 +261,9 @@ choices! {
         32: ForgetPredecessors;
         33: SetBucketOwner { before, owner };
         34: AlterGroupSettings { group, changes, holder };
+        35: BeginRestore { name, topic_id, partitions, replication_factor, configs, holder, start };
+        36: FinishRestore { topic_id, gaps };
+        37: ReportFinalOffsets { offsets };
     }
 }
 

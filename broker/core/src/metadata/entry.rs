@@ -99,6 +99,7 @@ mod tests {
         let smallest = [
             Record::NodeStarted { node: NodeId(0), incarnation: Incarnation(1), shards: 1, moves: Vec::new() },
             Record::TopicCreated {
+                restore: None,
                 topic_id,
                 name: "t".to_owned(),
                 replication_factor: 1,

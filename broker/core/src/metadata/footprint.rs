@@ -5,7 +5,7 @@ use ouzel_protocol::NodeId;
 use ouzel_protocol::holders::Holdings;
 
 use super::shares::Share;
-use super::{MetadataImage, Partition, Record, Tier, Topic, internal};
+use super::{MetadataImage, Partition, Record, Restore, Tier, Topic, internal};
 use crate::error::MetadataError;
 use crate::group_settings::ConfiguredGroup;
 use crate::state_kind::heap_bytes;
@@ -80,7 +80,7 @@ impl Topic {
             topic_count: 1,
             partition_count: self.partitions.len(),
             group_count: 0,
-            own_bytes: topic_bytes(&self.name, &self.config),
+            own_bytes: topic_bytes(&self.name, &self.config) + self.restore.as_deref().map_or(0, Restore::bytes),
             long_list_bytes: self.config.long_list_bytes(),
         }
     }

@@ -46,7 +46,10 @@ impl MetadataImage {
     /// Returns a record that must be applied before that of `command`: the replica sets that its partitions lack.
     pub fn prerequisite(&self, command: &Command, down: &BTreeSet<NodeId>) -> Option<Record> {
         let factor = match command {
-            Command::CreateTopic { name, replication_factor, .. } => self.replication_factor(name, *replication_factor),
+            Command::CreateTopic { name, replication_factor, .. }
+            | Command::BeginRestore { name, replication_factor, .. } => {
+                self.replication_factor(name, *replication_factor)
+            }
             Command::AlterTopic { name, partitions: Some(_), .. } => {
                 self.replication_factor(name, self.topic_named(name)?.replication_factor)
             }
@@ -87,6 +90,14 @@ impl MetadataImage {
                 let counts = (partitions, replication_factor);
                 self.propose_create(name, topic_id, holder, counts, &configs, Choice { named: None, down })
             }
+            Command::BeginRestore { name, topic_id, partitions, replication_factor, configs, holder, start } => {
+                let counts = (partitions, replication_factor);
+                self.propose_restore(&name, start, |image| {
+                    image.propose_create(name.clone(), topic_id, holder, counts, &configs, Choice { named: None, down })
+                })
+            }
+            Command::FinishRestore { topic_id, gaps } => self.propose_restored(topic_id, gaps),
+            Command::ReportFinalOffsets { offsets } => Ok(Record::FinalOffsetsReported { offsets }),
             Command::CreateAssigned { name, topic_id, replicas, configs, holder } => {
                 let counts = (replicas.len() as u32, replicas.first().map_or(1, Vec::len) as u16);
                 self.propose_create(name, topic_id, holder, counts, &configs, Choice { named: Some(&replicas), down })
@@ -246,7 +257,16 @@ impl MetadataImage {
         let partitions = self.place_partitions(None, &holder, factor, count, choice)?;
         let replication_factor = if self.is_default_factor(&name, requested) { 0 } else { factor };
         let leader_epoch = self.first_leader_epoch;
-        Ok(Record::TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder })
+        Ok(Record::TopicCreated {
+            topic_id,
+            name,
+            replication_factor,
+            config,
+            leader_epoch,
+            partitions,
+            holder,
+            restore: None,
+        })
     }
 
     fn propose_alter(

@@ -16,7 +16,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::{Member, ReplicaSet};
 use super::owner_id::OwnerId;
-use super::{MoveRecord, NodeTraits, Pin, Tier, level};
+use super::{FinalOffset, MoveRecord, NodeTraits, Pin, Restore, RestoreStart, Tier, level};
 use crate::access::AccessChange;
 use crate::cluster_settings::{ClusterSettings, NodeOverrides};
 use crate::error::{MetadataError, malformed};
@@ -53,7 +53,13 @@ pub enum Record {
         leader_epoch: LeaderEpoch,
         partitions: Vec<Placement>,
         holder: Holder,
+        /// Set if the topic is hidden until it has been restored, in which case it may replace another.
+        restore: Option<RestoreStart>,
     },
+    /// A restore has finished, or has been allowed to skip records.
+    RestoreChanged { topic_id: TopicId, restore: Arc<Restore> },
+    /// Leaders have reported where the partitions of deleted topics have ended.
+    FinalOffsetsReported { offsets: Vec<FinalOffset> },
     /// A topic and its partitions were deleted.
     TopicDeleted { topic_id: TopicId },
     /// The settings of a topic were changed, or partitions were added to it.
@@ -125,7 +131,7 @@ pub struct ShardMove {
 choices! {
     impl Record {
         1: NodeStarted { node, incarnation, shards, moves };
-        2: TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder };
+        2: TopicCreated { topic_id, name, replication_factor, config, leader_epoch, partitions, holder, restore };
         3: TopicDeleted { topic_id };
         4: TopicAltered { topic_id, config, leader_epoch, added };
         5: ProducerIdBlock { first, count };
@@ -145,6 +151,8 @@ choices! {
         22: PredecessorsForgotten;
         23: BucketOwnerSet { owner };
         24: GroupConfigured { group };
+        25: RestoreChanged { topic_id, restore };
+        26: FinalOffsetsReported { offsets };
     }
 }
 
@@ -164,6 +172,7 @@ impl Record {
             Self::TopicCreated { topic_id, .. }
             | Self::TopicDeleted { topic_id }
             | Self::FactorSet { topic_id, .. }
+            | Self::RestoreChanged { topic_id, .. }
             | Self::TopicAltered { topic_id, .. } => Some(*topic_id),
             Self::NodeStarted { .. }
             | Self::ProducerIdBlock { .. }
@@ -177,12 +186,19 @@ impl Record {
             | Self::NodeRemoved { .. }
             | Self::Moved(_)
             | Self::TiersChanged { .. }
+            | Self::FinalOffsetsReported { .. }
             | Self::PredecessorsForgotten
             | Self::BucketOwnerSet { .. }
             | Self::GroupConfigured { .. }
             | Self::AccessAltered { .. }
             | Self::ClusterConfigured { .. } => None,
         }
+    }
+
+    /// Returns the old and the new id of the topic that the record replaces, if there is one.
+    pub fn replaced_ids(&self) -> Option<[TopicId; 2]> {
+        let Self::TopicCreated { restore: Some(start), .. } = self else { return None };
+        Some([start.plan.replaces.as_ref()?.topic_id, start.kept_id])
     }
 
     /// Returns whether the record changes settings of the cluster, which concern every topic.
@@ -272,11 +288,12 @@ mod tests {
                         Placement { leader: None, set: Some(SetId(7)), pin: Pin::Exact, ..placement },
                     ],
                     holder: Holder::named("h"),
+                    restore: None,
                 },
                 "0200 02 22110000000000000000000000000000 0200 6162 0100 \
                  01000000 0d00 7365676d656e742e6279746573 0700 31303438353736 \
                  06000000 02000000 0500000000000000 0100 01 03000000 00 00 0500000000000000 0100 00 01 07000000 01 \
-                 0100 68",
+                 0100 68 00",
             ),
             (Record::TopicDeleted { topic_id: TopicId(0x1122) }, "0200 03 22110000000000000000000000000000"),
             (
@@ -351,6 +368,7 @@ mod tests {
                 leader_epoch: LeaderEpoch(0),
                 partitions: vec![placement; PLACEMENT_COUNT_MAX],
                 holder: Holder::UNKNOWN,
+                restore: None,
             };
             // The other settings and the holder need some room too.
             assert!(record.encode().len() + 8 * 1024 <= Record::TOPIC_BYTES_MAX);
@@ -364,7 +382,7 @@ mod tests {
         for (bytes, expected) in [
             (format!("01 ffffffff {start} 0100 00000000"), "node 4294967295 with 1 shards"),
             (format!("01 03000000 {start} 0101 00000000"), "with 257 shards"),
-            (format!("02 {topic_id} 0100 2f 0100 00000000 00000000 00000000 0000"), "illegal topic name"),
+            (format!("02 {topic_id} 0100 2f 0100 00000000 00000000 00000000 0000 00"), "illegal topic name"),
             (format!("04 {topic_id} 01000000 0100 78 0100 31 00000000 00000000"), "a known setting"),
             (format!("04 {topic_id} 00000000 00000000 11270000"), "added: expected at most 10000"),
             (format!("06 {}", "00".repeat(16)), "the cluster id is empty"),

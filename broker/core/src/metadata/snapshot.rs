@@ -15,6 +15,7 @@ use ouzel_protocol::{
     ClusterId, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId, structures,
 };
 
+use super::deleted_topics::DeletedTopic;
 use super::record::{PLACEMENT_COUNT_MAX, check_name};
 use super::{
     BatchLimits, Member, MetadataImage, Move, NodeState, NodeTraits, OwnerId, Partition, ReplicaSet, Tier, Topic, level,
@@ -58,6 +59,8 @@ structures! {
         tiers: Vec<(PartitionId, Tier)>;
         groups: Vec<ConfiguredGroup>;
         node_overrides: NodeOverrides;
+        /// The oldest comes first.
+        deleted: Vec<Arc<DeletedTopic>>;
     }
 
     /// A node that has started at least once.
@@ -70,7 +73,7 @@ structures! {
 structures! {
     impl NodeState { incarnation, shards }
     impl Topic, list STORED_TOPIC_COUNT_MAX {
-        topic_id, name, replication_factor, has_default_factor, holder, config, partitions
+        topic_id, name, replication_factor, has_default_factor, holder, config, partitions, restore
     }
     impl Partition, list PLACEMENT_COUNT_MAX {
         partition_id, shard, leader, set, pin, leader_epoch, ownership_epoch
@@ -163,6 +166,7 @@ impl Snapshot {
             tiers: image.tiers().map(|(id, tier)| (id, *tier)).collect(),
             groups: image.groups.values().cloned().collect(),
             node_overrides: image.settings.overrides.clone(),
+            deleted: image.deleted.to_vec(),
         }
     }
 
@@ -188,6 +192,7 @@ impl Snapshot {
             access: self.access,
             bucket_owner: self.bucket_owner,
             predecessors: self.predecessors.into(),
+            deleted: Arc::new(self.deleted),
             ..MetadataImage::default()
         };
         image.change_settings(|sources| {
@@ -378,13 +383,13 @@ mod tests {
         02000000 \
         09000000000000000000000000000000 0100 62 0100 00 0100 42 \
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
-        01000000 0000000000000000 0000 01 00000000 00 00 01000000 00000000 \
+        01000000 0000000000000000 0000 01 00000000 00 00 01000000 00000000 00 \
         22110000000000000000000000000000 0100 61 0100 00 0100 41 \
         01000000 1000 6f757a656c2e6475726162696c697479 0700 7772697474656e \
         02000000 0100000000000000 0000 01 00000000 00 00 01000000 01000000 \
-                 0200000000000000 0000 01 00000000 00 00 01000000 00000000 \
+                 0200000000000000 0000 01 00000000 00 00 01000000 00000000 00 \
         00000000 00000000 00000000 00 00000000 00000000 00000000 \
-        00000000 00000000 00000000";
+        00000000 00000000 00000000 00000000";
 
     #[test]
     fn a_snapshot_has_the_golden_bytes_and_reads_back() {

@@ -242,10 +242,6 @@ pub(super) static SETTINGS: &[TopicSetting] = &[
         .about("Maximum time from acknowledgement to fsync with ouzel.durability=written, in milliseconds.")
         .does(|rules, value| rules.flush_interval_ms = value.number as u32)
         .warns(warnings::written_with_replicas),
-    TopicSetting::new(super::TopicConfig::RESTORE_SOURCE, "", Domain::List)
-        .about("The backup from which the topic is being restored. Producers are rejected while this is set.")
-        .does(|rules, value| rules.is_restoring = !value.text.is_empty())
-        .unlisted(),
     TopicSetting::of_kafka("preallocate", "false")
         .about("Whether Kafka preallocates whole segment files.")
         .of_broker("log.preallocate"),

@@ -50,7 +50,7 @@ impl GroupCoordinator {
         }
         let key = self.groups.get_key_value(group_id).expect("a commit that may be finds its group").0.clone();
         let holder = if may_pass { self.room.caller.clone() } else { self.holder(group_id) };
-        let count_max = self.offset_count_max(&holder, &request);
+        let count_max = self.offset_count_max(&holder, request.topics.iter().map(|topic| topic.partitions.len()).sum());
         let expires_at = request.retention_ms.map(|ms| WallMs(now.wall.0.saturating_add_unsigned(ms)));
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -122,8 +122,7 @@ impl GroupCoordinator {
     }
 
     /// Returns the number of offsets up to which a request may fill the coordinator.
-    fn offset_count_max(&self, holder: &Holder, request: &OffsetCommitRequest<'_>) -> usize {
-        let requested_count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    pub(super) fn offset_count_max(&self, holder: &Holder, requested_count: usize) -> usize {
         if self.offset_count + requested_count <= OFFSET_COUNT_MAX {
             return OFFSET_COUNT_MAX;
         }
@@ -131,7 +130,7 @@ impl GroupCoordinator {
         self.offset_count + share.room(MemoryRequester::Resident, self.offset_count, OFFSET_COUNT_MAX)
     }
 
-    fn check_count(
+    pub(super) fn check_count(
         &self,
         count_max: usize,
         group_id: &GroupId,
@@ -145,7 +144,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn commit_one(
+    pub(super) fn commit_one(
         &mut self,
         group_id: &GroupId,
         claimant: MemoryRequester,
@@ -256,7 +255,7 @@ impl GroupCoordinator {
     }
 }
 
-fn check_metadata(commit: &CommittedOffset) -> Result<(), GroupError> {
+pub(super) fn check_metadata(commit: &CommittedOffset) -> Result<(), GroupError> {
     let got = commit.metadata.encode_utf16().count();
     let max = OFFSET_METADATA_CHARS_MAX;
     if got > max { Err(GroupError::OffsetMetadataTooLarge { got, max }) } else { Ok(()) }

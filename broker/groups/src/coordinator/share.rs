@@ -103,12 +103,15 @@ impl GroupCoordinator {
         let group = self.groups.get_mut(group_id).and_then(Group::as_share).ok_or(TicketError::Fenced);
         let outcome = group.and_then(|group| group.store(&self.room, request, &mut effects));
         self.recount(group_id);
+        self.note_dead_letters(group_id, partition_of(&request.key));
+        (outcome, effects)
+    }
 
-        let at = partition_of(&request.key);
+    /// Remembers a share partition whose state has just changed, if it has records that wait for their dead letters.
+    pub(super) fn note_dead_letters(&mut self, group_id: &str, at: TopicPartition) {
         if self.share_group(group_id).is_some_and(|group| group.has_dead_letters(at)) {
             self.archiving.insert((group_id.into(), at));
         }
-        (outcome, effects)
     }
 
     /// Returns the share partitions with records that are waiting for their dead letters. A new leader only loads a
@@ -152,7 +155,7 @@ impl GroupCoordinator {
     }
 
     /// Handles a client's event. One that `claims` the group also creates it, and makes the caller its holder.
-    fn change_share<R>(
+    pub(super) fn change_share<R>(
         &mut self,
         now: Now,
         group_id: &str,

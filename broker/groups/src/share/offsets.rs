@@ -1,12 +1,12 @@
-//! The beginning and the end of a share partition's state: its start (rule S6), a reset and a deletion (rule S7). Lives
-//! on the shard that owns the group.
+//! The beginning and the end of a share partition's state: its start (rule S6), a reset and a deletion (rule S7), and a
+//! restore (rule K19). Lives on the shard that owns the group.
 
 use std::collections::BTreeMap;
 
 use ouzel_broker_core::ShareStart;
 use ouzel_protocol::peer::FoundOffset;
-use ouzel_protocol::share::{ShareState, StoredShare};
-use ouzel_protocol::{OffsetSpec, PartitionIndex, TopicId};
+use ouzel_protocol::share::{OffsetRange, ShareSequence, ShareState, StoredShare};
+use ouzel_protocol::{LeaderEpoch, Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use super::record::ShareRecord;
 use super::table::ShareTable;
@@ -34,6 +34,37 @@ impl ShareGroup {
         // A new group needs its own record. Any other has no assignment to renew, and keeps its epoch as in Kafka.
         if self.set_starts(ctx, starts, effects)? && self.epoch == Generation(0) {
             self.bump(effects);
+        }
+        Ok(())
+    }
+
+    /// Replaces the state of partitions in a topic that is being restored. The states must be sound.
+    pub(crate) fn restore(
+        &mut self,
+        ctx: ShareContext<'_>,
+        topic_id: TopicId,
+        states: &[(PartitionIndex, ShareState)],
+        effects: &mut Effects,
+    ) -> Result<(), GroupError> {
+        let at = |partition| TopicPartition { topic_id, partition };
+        let new_count = states.iter().filter(|(partition, _)| self.table.get(at(*partition)).is_none()).count();
+        check_partition_count(self.table.len() + new_count)?;
+        ctx.room.grow_group(MemoryRequester::Newcomer, new_count * ShareTable::EMPTY_BYTES)?;
+
+        if self.epoch == Generation(0) {
+            self.bump(effects);
+        }
+        // If the backup has no state for a partition, the group has not read it yet, and starts at its beginning.
+        self.commit(ShareRecord::Topic(topic_id, Some(0)), effects);
+        for (partition, state) in states {
+            self.commit_partition(at(*partition), Some(StoredShare::default()), effects);
+            let everything = [OffsetRange { start: Offset::ZERO, end: state.next_offset }];
+            let state = ShareState { leader_epoch: LeaderEpoch(0), ..state.clone() };
+            let planned = self.plan_store(ctx.room, at(*partition), &everything, &state, ShareSequence(0), false);
+            let Ok(records) = planned else {
+                return Err(GroupError::InvalidRequest { reason: "the node has no memory left for the queue's state" });
+            };
+            records.into_iter().for_each(|record| self.commit(record, effects));
         }
         Ok(())
     }

@@ -81,7 +81,7 @@ impl Pages {
 
     /// Returns whether these are the pages that an index describes.
     pub(super) fn match_index(&self, index: &PageIndex) -> bool {
-        self.totals.checksum == index.checksum && self.by_number.keys().all(|number| is_used(index, *number))
+        self.totals.checksum == index.checksum && self.by_number.keys().all(|number| index.has(*number))
     }
 
     /// Plans a store, in which `new` replaces all runs within the ranges. `tail` has the runs of the main record.
@@ -138,7 +138,7 @@ impl Pages {
     /// Returns the index after a rewrite, and the numbers of the added pages. These are never numbers that `index` has,
     /// so the old state stays whole until the main record is written, even if the log is cut between two records.
     pub(super) fn index_after(&self, index: &PageIndex, rewrite: &Rewrite) -> (PageIndex, Vec<u16>) {
-        let added = Vec::from_iter((0..=u16::MAX).filter(|number| !is_used(index, *number)).take(rewrite.added.len()));
+        let added = Vec::from_iter((0..=u16::MAX).filter(|number| !index.has(*number)).take(rewrite.added.len()));
 
         let mut numbers = index.numbers.clone();
         for &number in added.iter().chain(&rewrite.removed) {
@@ -196,11 +196,6 @@ impl Totals {
             checksum: runs.iter().flat_map(|run| [run.first_offset, run.end_offset()]).fold(0, mix),
         }
     }
-}
-
-/// Returns whether an index has a page number.
-pub(super) fn is_used(index: &PageIndex, number: u16) -> bool {
-    index.numbers.get(usize::from(number / 64)).is_some_and(|word| word >> (number % 64) & 1 == 1)
 }
 
 fn end_of(page: &[UnfinishedRun]) -> Offset {

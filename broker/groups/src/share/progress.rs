@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use ouzel_protocol::native::OffsetGap;
 use ouzel_protocol::share::{ShareState, ShareTotals, StoredShare, UnfinishedRun};
 use ouzel_protocol::{LeaderEpoch, Offset};
 
@@ -14,6 +15,8 @@ use super::pages::{Pages, Totals};
 pub struct StoredProgress {
     pub(super) main: Arc<StoredShare>,
     pub(super) pages: Option<Arc<Pages>>,
+    /// The offsets that restores have skipped, which have no jobs. Only reports need them.
+    pub(super) gaps: Vec<OffsetGap>,
 }
 
 impl StoredProgress {
@@ -51,7 +54,9 @@ impl StoredProgress {
     /// Returns the number of unfinished offsets in a range. This reads all runs, so a shard may have to yield after it.
     pub fn unfinished_count(&self, range: &Range<Offset>) -> u64 {
         let delivered = self.runs().map(|run| overlap(run.first_offset..run.end_offset(), range));
-        delivered.sum::<u64>() + overlap(self.next_offset()..Offset::MAX, range)
+        let unread = self.next_offset().max(range.start)..range.end;
+        let skipped: u64 = self.gaps.iter().map(|gap| overlap(gap.start..gap.end, &unread)).sum();
+        delivered.sum::<u64>() + overlap(unread, range).saturating_sub(skipped)
     }
 
     /// Returns the number of unfinished offsets in a range that have had a failed delivery, and will get another.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ouzel_protocol::share::{LOCK_COUNT_MAX, StoredShare, UnfinishedRun};
 use ouzel_protocol::{PartitionIndex, TopicId};
 
-use super::pages::{Page, Pages, is_used};
+use super::pages::{Page, Pages};
 use super::progress::StoredProgress;
 use crate::limits::TIGHT_UNFINISHED_COUNT_MAX;
 use crate::partition_set::TopicPartition;
@@ -64,7 +64,7 @@ impl ShareTable {
     }
 
     pub(super) fn progress(&self, at: TopicPartition) -> Option<StoredProgress> {
-        Some(StoredProgress { main: Arc::clone(self.get(at)?), pages: self.pages.get(&at).cloned() })
+        Some(StoredProgress { main: Arc::clone(self.get(at)?), pages: self.pages.get(&at).cloned(), gaps: Vec::new() })
     }
 
     /// Returns the partitions that have pages, or should have some.
@@ -78,7 +78,7 @@ impl ShareTable {
     pub(super) fn unused_pages(&self, at: TopicPartition) -> Vec<u16> {
         let numbers = self.pages.get(&at).into_iter().flat_map(|pages| pages.by_number().keys().copied());
         let main = self.get(at);
-        numbers.filter(|number| main.is_none_or(|main| !is_used(&main.pages, *number))).collect()
+        numbers.filter(|number| main.is_none_or(|main| !main.pages.has(*number))).collect()
     }
 
     /// Returns the pages after `last`, or all of them.

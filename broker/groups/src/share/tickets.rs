@@ -5,7 +5,9 @@ use std::sync::Arc;
 use ouzel_protocol::Offset;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LoadShareRequest, LoadedShare, StoreShareRequest};
-use ouzel_protocol::share::{ShareKey, ShareSequence, ShareState, ShareTicket, StoredShare, UNFINISHED_COUNT_MAX};
+use ouzel_protocol::share::{
+    OffsetRange, ShareKey, ShareSequence, ShareState, ShareTicket, StoredShare, UNFINISHED_COUNT_MAX,
+};
 
 use super::ShareGroup;
 use super::progress::StoredProgress;
@@ -82,26 +84,29 @@ impl ShareGroup {
             return Ok(is_tight(room));
         }
 
-        for record in self.plan_store(room, at, request)? {
+        let StoreShareRequest { sequence, replaced, state, is_closed, .. } = request;
+        for record in self.plan_store(room, at, replaced, state, *sequence, !is_closed)? {
             self.commit(record, effects);
         }
         Ok(is_tight(room))
     }
 
     /// Returns the records of a store: new pages first, then the main record, and last the pages that it has freed.
-    fn plan_store(
+    pub(super) fn plan_store(
         &self,
         room: &MemoryHeadroom,
         at: TopicPartition,
-        request: &StoreShareRequest,
+        replaced: &[OffsetRange],
+        state: &ShareState,
+        sequence: ShareSequence,
+        is_open: bool,
     ) -> Result<Vec<ShareRecord>, TicketError> {
-        let StoreShareRequest { sequence, replaced, state, is_closed, .. } = request;
         let bounds = replaced.iter().flat_map(|range| [range.start, range.end]);
         if !state.is_sound() || !bounds.chain([Offset::MAX]).is_sorted() {
             return Err(TicketError::Unsound);
         }
 
-        let StoredProgress { main, pages } = self.table.progress(at).expect("the caller has checked the ticket");
+        let StoredProgress { main, pages, .. } = self.table.progress(at).expect("the caller has checked the ticket");
         let pages = pages.unwrap_or_default();
         let rewrite = pages.rewrite(&main.state.unfinished, replaced, &state.unfinished);
         let totals = pages.totals_after(&rewrite).with(&rewrite.tail);
@@ -116,7 +121,7 @@ impl ShareGroup {
 
         let (index, numbers) = pages.index_after(&main.pages, &rewrite);
         let state = ShareState { unfinished: rewrite.tail, ..*state };
-        let stored = StoredShare { sequence: *sequence, is_open: !is_closed, state, pages: index, ..*main };
+        let stored = StoredShare { sequence, is_open, state, pages: index, ..*main };
         let added =
             numbers.into_iter().zip(rewrite.added).map(|(number, page)| ShareRecord::Page(at, number, Some(page)));
         let removed = rewrite.removed.into_iter().map(|number| ShareRecord::Page(at, number, None));

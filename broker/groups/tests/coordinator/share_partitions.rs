@@ -471,6 +471,15 @@ fn retention_finishes_and_counts_all_but_the_locked_records() {
 }
 
 #[test]
+fn retention_does_not_count_the_gap_of_a_restore_as_jobs() {
+    let mut queue = Queue::new([batch(0..10), batch(9_000..9_010)], |_| {});
+    queue.partition.advance_log_start_over(Offset(10)..Offset(9_000), queue.now);
+    queue.partition.advance_log_start(Offset(9_005), queue.now);
+    queue.store();
+    assert_eq!((queue.stored.start_offset(), queue.stored.totals.expired_count), (Offset(9_005), 15));
+}
+
+#[test]
 fn a_new_leader_resumes_the_dead_letters() {
     let mut queue = Queue::new([batch(0..2)], |_| {});
     queue.configure(keep_dead_letters);

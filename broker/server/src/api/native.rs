@@ -10,10 +10,10 @@ mod describe_topic;
 mod fetch;
 mod health;
 mod hello;
-mod import;
 mod metadata;
 mod produce;
 mod purge;
+mod restore;
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -67,7 +67,9 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
         Api::Control => return control::handle(connection, request).await,
         Api::Health => return health::handle(connection, request).await,
         Api::Purge => return Box::pin(purge::handle(connection, request)).await,
-        Api::Import => return Box::pin(import::handle(connection, request)).await,
+        Api::BeginRestore | Api::Import | Api::RestoreGroup | Api::FinishRestore => {
+            return Box::pin(restore::handle(connection, request)).await;
+        }
         Api::Metadata => await_elections(&connection.state).await,
         _ => {}
     }
@@ -81,9 +83,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
     match request.header.api {
         Api::Metadata => connection.while_open(pin!(metadata::handle(connection, request))).await?,
         Api::DescribeTopic => describe_topic::handle(connection, request).await,
-        Api::Control | Api::Fetch | Api::Health | Api::Hello | Api::Import | Api::Produce | Api::Purge => {
-            unreachable!("handled above, or where frames are read")
-        }
+        other => unreachable!("{other:?} is handled above, or where frames are read"),
     }
 }
 

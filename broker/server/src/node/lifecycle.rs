@@ -33,6 +33,7 @@ use crate::node::recovery::{self, NodeRecovery, OldFiles};
 use crate::node::secure;
 use crate::node::set_aside;
 use crate::partitions;
+use crate::partitions::final_offsets;
 use crate::peers::callers::PeerPort;
 use crate::services::Services;
 use crate::services::coordinators::Mailboxes;
@@ -483,7 +484,8 @@ async fn serve_publish_queue(
         if changes_access {
             state.security.follow(image.access());
         }
-        let shortfalls = state.topics.act_on(image, &changed, (&state.shard, &state.store)).await;
+        let report_ends = |next: &_| final_offsets::report(&state, &gone, next);
+        let shortfalls = state.topics.act_on(image, &changed, (&state.shard, &state.store), report_ends).await;
         if changes_access {
             connections.on_access_changed();
         }

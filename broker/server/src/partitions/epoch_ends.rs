@@ -45,11 +45,19 @@ pub(crate) async fn end(
     let current = partition.leader_epoch;
     let high_watermark = log.offsets().map_err(|error| error_map::of_storage(&error))?.high_watermark;
 
+    let (_, topic) = state.topics.owned_with_topic(at)?;
+    if topic.is_restoring() {
+        return Err(ErrorCode::TopicRestoring);
+    }
+
     let end = match epoch.cmp(&current) {
         // An epoch with this number has not begun.
         Ordering::Greater => None,
         Ordering::Equal => Some((epoch, high_watermark)),
-        Ordering::Less => Some(log.epoch_end(epoch, || state.topics.check_still_owned(at, partition)).await?),
+        Ordering::Less => Some(match topic.end_of_earlier_epoch(at.partition, epoch) {
+            Some(end) => (epoch, end.min(high_watermark)),
+            None => log.epoch_end(epoch, || state.topics.check_still_owned(at, partition)).await?,
+        }),
     };
     Ok(EpochEnd { error: ErrorCode::None, current, end })
 }

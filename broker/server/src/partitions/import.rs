@@ -1,12 +1,14 @@
 //! Appends batches at the offsets that they name, which is how a topic is restored into a running cluster (rule K16).
-//! The topic accepts nothing else meanwhile, so any batch that is in the log already is one that we have imported.
+//!
+//! An import is a compare-and-append. Each batch, with the gap before it, only goes into the log if that ends where the
+//! previous batch did. Otherwise the caller learns where the log does end, and decides what to do.
 
 use std::rc::Rc;
 
 use bytes::Bytes;
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{Partition, Topic};
 use ouzel_protocol::batch::parse_header;
-use ouzel_protocol::native::{ImportRequest, check_imported};
+use ouzel_protocol::native::{ImportRequest, ImportResponse, check_imported};
 use ouzel_protocol::peer::Caller;
 use ouzel_protocol::records::RecordRules;
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, LeaderEpoch, Offset};
@@ -16,14 +18,15 @@ use crate::partitions::dispatched_batch::{DispatchedBatch, produced};
 use crate::partitions::inspection::{inspect, read_whole};
 use crate::partitions::leader::PartitionLeader;
 use crate::partitions::owner;
-use crate::partitions::owners::routes;
 use crate::peers::call::{CallError, CallResult, Queue, ShardCall};
 use crate::requests::error_map;
 use crate::requests::partition_requests::{AppendRequest, PartitionRef};
+use crate::shard::leader_wait::LeaderWait;
+use crate::shard::metadata_changes::{catch_up, refresh};
 use crate::shard::state::ShardState;
 
 /// The most offsets that one request may cover. A placeholder batch spans 2^31 of them.
-const OFFSET_COUNT_MAX: u64 = 1 << 46;
+const OFFSET_COUNT_MAX: u64 = 1 << 50;
 /// The most batches that are appended before we wait for them, which bounds the memory for their acknowledgements.
 const PENDING_COUNT_MAX: usize = 4_096;
 
@@ -36,15 +39,24 @@ pub(super) struct AppendImported {
 }
 
 impl ShardCall for AppendImported {
-    type Output = CallResult<()>;
+    type Output = CallResult<ImportResponse>;
     const QUEUE: Queue = Queue::Parked;
 }
 
 /// Checks the batches of a request, has the owner append them, and waits until they are durable.
-pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallResult<()> {
+pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallResult<ImportResponse> {
     let ImportRequest { topic_id, partition, previous_end, log_start, batches } = request;
     let at = PartitionRef { topic_id, partition };
-    let route = routes(state, std::iter::once(at)).await.remove(0)?;
+    // The topic is new, so only up-to-date metadata can say that it does not exist (rule G13).
+    if state.topics.image().topic(topic_id).is_none() {
+        if !catch_up(state).await {
+            return Err(ErrorCode::NotLeader.into());
+        }
+        refresh(state).await;
+    }
+    LeaderWait::begin(state).until_elected(state, at).await;
+    let route = state.topics.route(at)?;
+    check_restoring(&route.topic)?;
 
     let mut end = previous_end;
     let mut rest = batches.clone();
@@ -65,79 +77,102 @@ pub(crate) async fn import(state: &ShardState, request: ImportRequest) -> CallRe
     state.rpc().call_shard(route.shard, AppendImported { at, previous_end, log_start, batches }).await?
 }
 
-pub(super) async fn append(state: Rc<ShardState>, call: AppendImported, _: Caller) -> CallResult<()> {
+pub(super) async fn append(state: Rc<ShardState>, call: AppendImported, _: Caller) -> CallResult<ImportResponse> {
     let state = &*state;
-    let AppendImported { at, previous_end, log_start, mut batches } = call;
-    let mut pending = Vec::new();
-    while let Some(batch) = split_batch(&mut batches)? {
-        let header = parse_header(&batch).map_err(invalid)?;
-        let request = AppendRequest { batch, ..AppendRequest::internal(at, header, Vec::new()) };
-        while let Some(dispatched) = append_towards(state, &request, previous_end).await? {
-            pending.push(dispatched);
-            if pending.len() == PENDING_COUNT_MAX {
-                settle(state, &mut pending).await?;
-            }
-        }
-        pace().await;
-    }
-    settle(state, &mut pending).await?;
+    let AppendImported { at, previous_end, log_start, batches } = call;
+    let partition = state.topics.owned(at)?;
+    let mut import = Import { state, at, partition, end: previous_end, pending: Vec::new() };
 
-    // This also covers the batches of an earlier attempt that we have skipped, and topics that acknowledge early.
-    PartitionLeader::find(state, at)?.flush(state).await?;
+    let is_appended = import.append_all(batches).await?;
+    let log_end = if is_appended { import.end } else { import.leader()?.next_offset(state) };
+    import.settle().await?;
 
-    if log_start > Offset::ZERO {
-        check_restoring(&state.topics.owned_with_topic(at)?.1)?;
+    // The log may end with another request's batches, or with ones that a newer leader does not have (rule G22).
+    import.leader()?.flush(state).await?;
+    LeaderWait::begin(state).confirmed(state, at).await?;
+    import.leader()?;
+
+    if is_appended && log_start > Offset::ZERO {
         Box::pin(owner::delete_records(state, &[(at, Some(log_start))])).await.remove(0)?;
     }
-    Ok(())
+    Ok(ImportResponse { is_appended, log_end })
+}
+
+/// One request on the owner of its partition.
+struct Import<'a> {
+    state: &'a ShardState,
+    at: PartitionRef,
+    /// The partition as it was at the start. In another leader epoch, the same offsets could have other batches.
+    partition: Partition,
+    /// The offset at which the log must end for the next append.
+    end: Offset,
+    pending: Vec<DispatchedBatch>,
+}
+
+impl Import<'_> {
+    /// Appends the batches and the gaps before them. Returns false as soon as the log ends at an unexpected offset.
+    async fn append_all(&mut self, mut batches: Bytes) -> CallResult<bool> {
+        if self.leader()?.next_offset(self.state) != self.end {
+            return Ok(false);
+        }
+
+        while let Some(batch) = split_batch(&mut batches)? {
+            let header = parse_header(&batch).map_err(invalid)?;
+            while self.end < header.base_offset {
+                let gap = BatchHeader::placeholder(self.end, header.base_offset, LeaderEpoch(0));
+                if !self.append(&AppendRequest::internal(self.at, gap, gap.to_bytes().to_vec())).await? {
+                    return Ok(false);
+                }
+            }
+            if !self.append(&AppendRequest { batch, ..AppendRequest::internal(self.at, header, Vec::new()) }).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Appends one batch, unless another request has appended something since our previous one.
+    async fn append(&mut self, request: &AppendRequest) -> CallResult<bool> {
+        let state = self.state;
+        if self.pending.len() == PENDING_COUNT_MAX {
+            self.settle().await?;
+        }
+        pace().await;
+        let reservation = self.leader()?.reserve(state, request.batch.len()).await?;
+
+        // Nothing waits from here on, so the batch gets exactly the offset that we check.
+        let leader = self.leader()?;
+        if leader.next_offset(state) != self.end {
+            return Ok(false);
+        }
+        self.pending.push(leader.try_append(state, reservation, request.checked(), state.shard.now())?);
+        self.end = request.header.end_offset();
+        Ok(true)
+    }
+
+    /// Waits for the acknowledgements of the batches so far.
+    async fn settle(&mut self) -> Result<(), ErrorCode> {
+        produced(self.state, &mut self.pending).await;
+        let failure = self.pending.drain(..).map(|batch| batch.outcome.error).find(|error| *error != ErrorCode::None);
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Returns the partition if this shard still leads it in the same epoch, and the topic is still being restored.
+    fn leader(&self) -> CallResult<PartitionLeader> {
+        let (partition, topic) = self.state.topics.owned_with_topic(self.at)?;
+        check_restoring(&topic)?;
+        if partition != self.partition {
+            return Err(ErrorCode::NotLeader.into());
+        }
+        Ok(PartitionLeader::of(self.state, self.at, partition)?)
+    }
 }
 
 fn check_restoring(topic: &Topic) -> CallResult<()> {
-    if topic.config.rules().is_restoring {
+    if topic.is_restoring() {
         return Ok(());
     }
     Err(CallError::new(ErrorCode::PolicyViolation, "the topic is not being restored"))
-}
-
-/// Appends a batch, or a placeholder for the gap before it. Returns `None` once the log has the batch.
-async fn append_towards(
-    state: &ShardState,
-    request: &AppendRequest,
-    previous_end: Offset,
-) -> CallResult<Option<DispatchedBatch>> {
-    let AppendRequest { at, header, .. } = *request;
-    if PartitionLeader::find(state, at)?.next_offset(state) >= header.end_offset() {
-        return Ok(None);
-    }
-    let reservation = PartitionLeader::find(state, at)?.reserve(state, request.batch.len()).await?;
-
-    // Nothing waits from here on, so the batch gets exactly the offset that we check.
-    let (partition, topic) = state.topics.owned_with_topic(at)?;
-    check_restoring(&topic)?;
-    let leader = PartitionLeader::of(state, at, partition)?;
-    let next = leader.next_offset(state);
-    if next >= header.end_offset() {
-        return Ok(None);
-    }
-    if next < previous_end || next > header.base_offset {
-        let message = format!("the log ends at offset {next}, where these batches do not continue it");
-        return Err(CallError::new(ErrorCode::InvalidRequest, message));
-    }
-
-    let now = state.shard.now();
-    if next == header.base_offset {
-        return Ok(Some(leader.try_append(state, reservation, request.checked(), now)?));
-    }
-    let gap = BatchHeader::placeholder(next, header.base_offset, LeaderEpoch(0));
-    let placeholder = AppendRequest::internal(at, gap, gap.to_bytes().to_vec());
-    Ok(Some(leader.try_append(state, reservation, placeholder.checked(), now)?))
-}
-
-/// Waits for the acknowledgements of batches.
-async fn settle(state: &ShardState, pending: &mut Vec<DispatchedBatch>) -> Result<(), ErrorCode> {
-    produced(state, pending).await;
-    let failure = pending.drain(..).map(|batch| batch.outcome.error).find(|error| *error != ErrorCode::None);
-    failure.map_or(Ok(()), Err)
 }
 
 /// Takes the first batch off a run of batches.

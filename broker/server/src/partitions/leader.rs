@@ -8,15 +8,15 @@ use std::rc::Rc;
 
 use ouzel_broker_core::Partition;
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::write_batch;
-use ouzel_protocol::{BatchHeader, Durability, ErrorCode, Offset, SetId};
+use ouzel_protocol::peer::{write_barrier, write_batch};
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, MetadataVersion, Offset, SetId};
 use ouzel_runtime::Instant;
 use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
 
 use crate::partitions::dispatched_batch::{DispatchedBatch, PendingAck};
 use crate::partitions::log::PartitionLog;
-use crate::replication::local::LocalReplica;
+use crate::replication::local::{LocalReplica, PendingProposal};
 use crate::requests::error_map;
 use crate::requests::partition_requests::{
     AppendOutcome, AppendTimes, CheckedBatch, NO_STAMP, PartitionRef, TransactionProtocol,
@@ -142,6 +142,17 @@ impl PartitionLeader {
             log_append_ms: if batch.log_append_ms == NO_STAMP { NO_STAMP } else { placed.max_timestamp },
         };
         Ok(DispatchedBatch { outcome, ack: Some(placed.ack) })
+    }
+
+    /// Makes every later leader wait for a version of the metadata before it appends, once the returned proposal is
+    /// committed. Returns `None` if there is no other replica.
+    pub(crate) fn propose_barrier(&self, version: MetadataVersion) -> Result<Option<PendingProposal>, ErrorCode> {
+        let Some(replica) = &self.replica else { return Ok(None) };
+        let ((), proposed) = replica.propose(0, |body| {
+            write_barrier(self.partition.partition_id, version, body);
+            Ok(())
+        })?;
+        Ok(Some(proposed))
     }
 
     /// Waits until all batches so far are durable. Cancel-safe.

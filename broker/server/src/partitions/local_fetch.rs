@@ -108,7 +108,11 @@ pub(crate) fn gather<'s>(
             return None;
         }
         connection.gate.check_topic(Operation::Read, request.at.topic_id).ok()?;
-        let route = state.topics.route(request.at).ok().or_else(|| fetch_limits.viewer.rack.route(state, request.at));
+        let route = state
+            .topics
+            .route_for_client(request.at)
+            .ok()
+            .or_else(|| fetch_limits.viewer.rack.route(state, request.at));
         if route?.shard != state.index {
             return None;
         }

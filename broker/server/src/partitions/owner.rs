@@ -197,7 +197,7 @@ async fn check_deletion(
 
     let rules = topic.config.rules();
     // Such a topic promises to keep the latest record of each key. A restore only sets the start that it used to have.
-    if rules.compaction.is_some() && !rules.is_deleting && !rules.is_restoring {
+    if rules.compaction.is_some() && !rules.is_deleting && !topic.is_restoring() {
         return Err(ErrorCode::PolicyViolation);
     }
 

@@ -32,14 +32,14 @@ pub(crate) async fn routes(
         // After the time-out, the frozen partitions have no leader.
         let _ = timeout_at(&state.shard, state.shard.now() + FREEZE_WAIT, state.topics.until(is_open)).await;
     }
-    let routes: Vec<_> = partitions.clone().map(|at| state.topics.route(at)).collect_paced().await;
+    let routes: Vec<_> = partitions.clone().map(|at| state.topics.route_for_client(at)).collect_paced().await;
     let is_unknown =
         |error: &ErrorCode| matches!(error, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
     if !routes.iter().any(|route| route.as_ref().err().is_some_and(is_unknown)) {
         return routes;
     }
     refresh(state).await;
-    partitions.map(|at| state.topics.route(at)).collect_paced().await
+    partitions.map(|at| state.topics.route_for_client(at)).collect_paced().await
 }
 
 /// Runs `work` on the owner of each partition. Returns the results in the order of the partition requests.

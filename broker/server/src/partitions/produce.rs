@@ -529,7 +529,7 @@ fn check(state: &ShardState, topic: &Topic, batch: &[u8]) -> Result<(), ErrorCod
     if topic.is_internal() {
         return Err(ErrorCode::InvalidTopic);
     }
-    if topic.config.rules().is_restoring {
+    if topic.is_restoring() {
         return Err(ErrorCode::TopicRestoring);
     }
     if batch.len() > batch_bytes_max(state, topic) {

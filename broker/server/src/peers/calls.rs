@@ -8,6 +8,8 @@ use std::time::Duration;
 use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
+use ouzel_protocol::holders::Holder;
+use ouzel_protocol::native::RestoreGroupRequest;
 use ouzel_protocol::peer::{
     ArriveRequest, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse, DeadLetterBatch,
     DigestRequest, DigestResponse, DiskUse, FoundOffset, FrozenEnd, ListRequest, LoadShareRequest, LoadedShare,
@@ -199,6 +201,10 @@ calls! {
     /// Tells a node the first offset without a chunk in each tier that has one (rule B16).
     45: ReportMissingChunks { gaps: Vec<(PartitionId, Offset)> } -> (),
         Bulk, Any, Requests, Duration::from_secs(5);
+    /// Sets a group's positions in a topic that is being restored, at the leader of a partition of
+    /// `__consumer_offsets`. The response says whether a member may still have its old assignment (rule K19).
+    46: RestoreGroup { coordinator: PartitionId, holder: Holder, request: RestoreGroupRequest } -> bool,
+        Control, Any, Coordinators, LEADER_CALL_WAIT;
 
     // Transactions. `coordinator` is a partition of `__transaction_state`, whose leader handles the call.
     /// Asks whether a partition is part of a producer's transaction (rule X1).

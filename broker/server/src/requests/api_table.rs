@@ -117,6 +117,8 @@ pub(crate) fn of_native(api: Api) -> RequiredPermission {
         Api::Hello | Api::Control => RequiredPermission::Nothing,
         Api::Produce | Api::Fetch | Api::Metadata | Api::DescribeTopic => RequiredPermission::Rows,
         Api::Health => RequiredPermission::Cluster(Describe),
-        Api::Purge | Api::Import => RequiredPermission::Cluster(Alter),
+        Api::Purge | Api::BeginRestore | Api::Import | Api::RestoreGroup | Api::FinishRestore => {
+            RequiredPermission::Cluster(Alter)
+        }
     }
 }

@@ -91,6 +91,14 @@ pub(crate) fn in_words(command: &Command, image: &MetadataImage) -> String {
             }
             words + &settings(configs.iter().map(|(key, value)| (key, Some(value))))
         }
+        Command::BeginRestore { name, start, .. } => {
+            let kept = start.plan.replaces.as_ref().map(|old| format!(", keep the existing one as {}", old.kept_name));
+            format!("restore topic {name} from backup {}{}", start.plan.source, kept.unwrap_or_default())
+        }
+        Command::FinishRestore { topic_id, .. } => match image.topic(*topic_id) {
+            Some(topic) => format!("finish the restore of topic {}", topic.name),
+            None => format!("finish the restore of topic {topic_id}"),
+        },
         Command::DeleteTopic { name } => format!("delete topic {name}"),
         Command::DeleteTopicById { topic_id } => match image.topic(*topic_id) {
             Some(topic) => format!("delete topic {}", topic.name),

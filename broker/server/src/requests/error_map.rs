@@ -104,9 +104,10 @@ pub(crate) fn kafka(code: ErrorCode) -> KafkaError {
         ErrorCode::UnknownTopicId => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
         // Kafka's code is retriable too, and applies to one partition.
         ErrorCode::Overloaded | ErrorCode::DiskFull => KafkaError::NOT_ENOUGH_REPLICAS,
-        ErrorCode::ShardUnavailable | ErrorCode::ShuttingDown => KafkaError::LEADER_NOT_AVAILABLE,
+        ErrorCode::ShardUnavailable | ErrorCode::ShuttingDown | ErrorCode::TopicRestoring => {
+            KafkaError::LEADER_NOT_AVAILABLE
+        }
         ErrorCode::MissingKey => KafkaError::INVALID_RECORD,
-        ErrorCode::TopicRestoring => KafkaError::POLICY_VIOLATION,
         ErrorCode::TlsRequired => KafkaError::SASL_AUTHENTICATION_FAILED,
         ErrorCode::Unknown => KafkaError::UNKNOWN_SERVER_ERROR,
         code if code.is_storage_error() => KafkaError::KAFKA_STORAGE_ERROR,
@@ -203,7 +204,9 @@ pub(crate) fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::InvalidAssignment { .. } => ErrorCode::InvalidReplicaAssignment,
         MetadataError::InvalidUser { .. } => ErrorCode::UnacceptableCredential,
         MetadataError::UnknownUser { .. } => ErrorCode::ResourceNotFound,
-        MetadataError::InvalidAccess { .. } | MetadataError::InvalidGroupId { .. } => ErrorCode::InvalidRequest,
+        MetadataError::InvalidAccess { .. }
+        | MetadataError::InvalidGroupId { .. }
+        | MetadataError::InvalidRestore { .. } => ErrorCode::InvalidRequest,
         MetadataError::UnknownNode { .. } => ErrorCode::UnknownNode,
         MetadataError::LimitReached { .. }
         | MetadataError::MemoryFull { .. }
@@ -358,6 +361,7 @@ mod tests {
             E::UnknownNode { .. } => E::UnknownNode { node: NodeId(0) }, false;
             E::InvalidUser { .. } => E::InvalidUser { detail: String::new() }, false;
             E::UnknownUser { .. } => E::UnknownUser { user: String::new() }, false;
+            E::InvalidRestore { .. } => E::InvalidRestore { detail: "" }, false;
             E::InvalidAccess { .. } => E::InvalidAccess { detail: String::new() }, false;
             E::NodeNeeded { .. } => E::NodeNeeded { node: NodeId(0), detail: name() }, false;
             E::LevelTooOld { .. } => E::LevelTooOld { level: 1.into() }, false;

@@ -7,6 +7,7 @@ pub(crate) mod errors;
 mod list;
 mod machine;
 mod records;
+mod restoring;
 mod share_calls;
 
 use std::rc::Rc;
@@ -33,7 +34,7 @@ pub(crate) type Groups = Coordinators<GroupCoordinator>;
 pub(crate) type CoordinatorRef = coordinators::CoordinatorRef<GroupCoordinator>;
 
 impl Groups {
-    /// Starts the group coordinators of this shard, and registers the handlers that share groups need.
+    /// Starts the group coordinators of this shard, and registers the handlers of their calls.
     pub(crate) fn start(
         state: &Rc<ShardState>,
         setup: &ShardSetup,
@@ -45,6 +46,7 @@ impl Groups {
         state.routes.add(&groups, Self::load_share);
         state.routes.add(&groups, Self::store_share);
         state.routes.add(&groups, Self::find_offset);
+        state.routes.add(&groups, Self::restore_here);
         tasks.spawn(Rc::clone(&groups).resume_dead_letters());
         groups
     }

@@ -37,7 +37,7 @@ impl ClientRack {
     /// Returns the shard of this node that may serve a partition without leading it.
     pub(crate) fn route(self, state: &ShardState, at: PartitionRef) -> Option<Route> {
         let image = state.topics.image();
-        let topic = image.topic(at.topic_id)?;
+        let topic = image.topic(at.topic_id).filter(|topic| !topic.is_restoring())?;
         let partition = topic.partition(at.partition).filter(|partition| self.may_follow(state, &image, partition))?;
         let shard = image.shard_on(partition, state.node, state.links.len() as u16)?;
         Some(Route { shard, topic: Arc::clone(topic) })

@@ -267,7 +267,7 @@ impl Controller {
         let mut decided = Vec::new();
         for command in commands {
             match (&command, &room) {
-                (Command::CreateTopic { .. }, Err(error)) => {
+                (Command::CreateTopic { .. } | Command::BeginRestore { .. }, Err(error)) => {
                     decided.push(Err(ProposeError::Log(error.clone())));
                 }
                 _ => decided
@@ -317,7 +317,8 @@ fn changed_topics(records: &[Record], image: &MetadataImage) -> Arc<[TopicId]> {
     });
     let of_elected = rescued.filter_map(|(id, _)| Some(image.locate(*id)?.0.topic_id));
     // The image does not contain deleted topics, only the records do.
-    records.iter().filter_map(Record::topic_id).chain(of_elected).chain(of_all.into_iter().flatten()).collect()
+    let named = records.iter().flat_map(|record| record.replaced_ids().into_iter().flatten().chain(record.topic_id()));
+    named.chain(of_elected).chain(of_all.into_iter().flatten()).collect()
 }
 
 fn shortfall_of(record: &Record, shortfalls: &[Shortfall]) -> String {
@@ -360,6 +361,11 @@ fn record_in_words(record: &Record) -> String {
         Record::TopicCreated { name, topic_id, partitions, .. } => {
             format!("topic {name} ({topic_id}) created with {}", counted(partitions.len(), "partition"))
         }
+        Record::RestoreChanged { topic_id, restore } if restore.status.is_finished => {
+            format!("topic {topic_id} restored")
+        }
+        Record::RestoreChanged { topic_id, .. } => format!("the restore of topic {topic_id} may skip records"),
+        Record::FinalOffsetsReported { offsets } => format!("{} ended", counted(offsets.len(), "deleted partition")),
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::NodeRegistered { member } => {

@@ -205,6 +205,12 @@ impl TopicTable {
         }
     }
 
+    /// Returns the owner of a partition for a client's request, which must not reach a topic that is being restored.
+    pub(crate) fn route_for_client(&self, at: PartitionRef) -> Result<Route, ErrorCode> {
+        let route = self.route(at)?;
+        if route.topic.is_restoring() { Err(ErrorCode::TopicRestoring) } else { Ok(route) }
+    }
+
     /// Returns the partition if this shard owns it.
     pub(crate) fn owned(&self, at: PartitionRef) -> Result<Partition, ErrorCode> {
         let image = self.image.borrow();
@@ -232,7 +238,7 @@ impl TopicTable {
 
     /// Applies the next image, in which the topics `changed`: opens the partitions that this shard now holds, publishes
     /// the image, then drops those that are deleted or have moved. A partition is open before a request can name it,
-    /// and refuses requests before it is dropped.
+    /// and refuses requests before it is dropped. No other task runs between `before_publishing` and the publication.
     ///
     /// Returns the partitions that could not be dropped. The image is published all the same, because it is committed.
     /// The next start removes the rest.
@@ -241,6 +247,7 @@ impl TopicTable {
         image: Arc<MetadataImage>,
         changed: &[TopicId],
         (shard, store): (&Shard, &Store),
+        before_publishing: impl FnOnce(&MetadataImage),
     ) -> Vec<Shortfall> {
         let old = self.image();
         let plan = Plan::between(&old, &image, changed, (self.node, self.shards), self.shard);
@@ -284,6 +291,7 @@ impl TopicTable {
             store.note_metadata_version(image.version());
         }
         let verified = self.leaving.follow(&image, shard.now());
+        before_publishing(&image);
         *self.image.borrow_mut() = Arc::clone(&image);
         self.hear(|leaders| {
             leaders.is_started = has_start(&image, self.node, self.incarnation);
@@ -462,7 +470,8 @@ pub(crate) fn partition_config(
         durability: if rules.durability == Durability::Replicated { Durability::Disk } else { rules.durability },
         flush_interval_ms: rules.flush_interval_ms,
         segment_bytes: rules.segment_bytes_max(),
-        batch_bytes_max: rules.message_bytes_max,
+        // The limit may have been lowered after the restored batches were produced.
+        batch_bytes_max: if topic.is_restoring() { u32::MAX } else { rules.message_bytes_max },
         is_repairable: partition.set.is_some() || image.is_arriving(partition, node) || rules.accepts_loss,
     }
 }

@@ -239,11 +239,15 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
     let replicas = admin.replicas(topic.topic_id).await?;
     let warnings = permitted_warnings(admin, name).await?;
-    let stable = stable_offsets(admin, &topic).await;
+    let stable = if topic.is_restoring() { BTreeMap::new() } else { stable_offsets(admin, &topic).await };
     if json {
         return print_json(&as_json(&topic, &replicas, &stable, &warnings));
     }
-    let partitions = partitions_table(&topic, &replicas, &stable);
+    let mut partitions = partitions_table(&topic, &replicas, &stable);
+    if topic.is_restoring() {
+        partitions += "\n\nthe topic is being restored, so clients cannot use it yet; if `ouzel backup restore` was \
+                       interrupted, run it again";
+    }
     if topic.configs.is_empty() {
         let hidden = "you need the describe-configs permission to see the configuration";
         return print_line(&format!("{} ({})\n\n{partitions}\n\n{hidden}", topic.name, topic.topic_id));
@@ -387,6 +391,7 @@ fn as_json(
     json!({
         "topic": topic.name,
         "topic_id": topic.topic_id.to_string(),
+        "restoring": topic.is_restoring(),
         "configs": configs,
         "warnings": warnings,
         "partitions": partitions,

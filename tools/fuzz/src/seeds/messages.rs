@@ -21,7 +21,10 @@ macro_rules! encoded {
 }
 
 pub(super) fn of(target: &str) -> Option<Vec<Vec<u8>>> {
-    requests(target).or_else(|| responses_of_records(target)).or_else(|| responses_of_topics(target))
+    requests(target)
+        .or_else(|| responses_of_records(target))
+        .or_else(|| responses_of_topics(target))
+        .or_else(|| of_restores(target))
 }
 
 fn requests(target: &str) -> Option<Vec<Vec<u8>>> {
@@ -192,9 +195,42 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
                 topic_id: TOPIC,
                 configs: vec![("segment.bytes".into(), "1048576".into(), true)],
                 partitions: vec![partition(Some(NodeId(1))), partition(None)],
+                restore: Some(RestoreStatus { source: "7".into(), accepts_loss: false, is_finished: true }),
                 tiers: DescribedTiers::default(),
             }]
         }
+        _ => return None,
+    })
+}
+
+fn of_restores(target: &str) -> Option<Vec<Vec<u8>>> {
+    Some(match target {
+        "begin-restore-request" => {
+            let replaces = Some(ReplacedTopic { topic_id: TOPIC, kept_name: "orders-old".into() });
+            encoded![BeginRestoreRequest {
+                name: "orders".into(),
+                partitions: 3,
+                replication_factor: 0,
+                configs: vec![("retention.ms".into(), "-1".into())],
+                plan: RestorePlan { source: "7".into(), accepts_loss: false, replaces },
+                original_id: Some(TOPIC),
+            }]
+        }
+        "begin-restore-response" => {
+            encoded![BeginRestoreResponse { topic_id: TOPIC, deleted_ends: vec![Some(Offset(9)), None] }]
+        }
+        "import-response" => encoded![ImportResponse { is_appended: true, log_end: Offset(9) }],
+        "restore-group-request" => encoded![RestoreGroupRequest {
+            topic_id: TOPIC,
+            group: "billing".into(),
+            offsets: vec![RestoredOffset { partition: PARTITION, offset: Offset(9), metadata: "m".into() }],
+            shares: vec![(PARTITION, ouzel_protocol::share::ShareState::starting_at(Offset(9), LeaderEpoch(1)))],
+        }],
+        "restore-group-response" => encoded![RestoreGroupResponse { has_old_assignment: true }],
+        "finish-restore-request" => encoded![FinishRestoreRequest {
+            topic_id: TOPIC,
+            gaps: vec![OffsetGap { partition: PARTITION, start: Offset(5), end: Offset(9) }],
+        }],
         _ => return None,
     })
 }
@@ -209,6 +245,7 @@ fn health() -> Health {
         topics: vec![TopicHealth {
             name: "t".into(),
             topic_id: TopicId(4),
+            is_restoring: false,
             replicas: 5,
             partitions: 6,
             leaderless: 7,

@@ -44,6 +44,12 @@ bodies! {
     health_response: settles(Health);
     purge_request: exact(PurgeRequest);
     purge_response: exact(PurgeResponse);
+    import_response: exact(ImportResponse);
+    begin_restore_request: exact(BeginRestoreRequest);
+    begin_restore_response: exact(BeginRestoreResponse);
+    restore_group_request: exact(RestoreGroupRequest);
+    restore_group_response: exact(RestoreGroupResponse);
+    finish_restore_request: exact(FinishRestoreRequest);
     error_response: settles(ErrorResponse);
 }
 

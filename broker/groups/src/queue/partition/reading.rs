@@ -88,6 +88,15 @@ impl SharePartition {
         }
     }
 
+    /// Moves the log start over offsets that a restore has skipped, which must not count as expired jobs.
+    pub fn advance_log_start_over(&mut self, gap: Range<Offset>, now: Now) {
+        self.advance_log_start(gap.start, now);
+        if gap.end > self.log_start {
+            self.note_absent(self.log_start..gap.end);
+            self.log_start = gap.end;
+        }
+    }
+
     pub(super) fn finish_deleted(&mut self, now: Now) {
         if self.start_offset() >= self.log_start {
             return;

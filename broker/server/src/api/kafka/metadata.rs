@@ -51,7 +51,12 @@ pub(super) async fn handle(
             {
                 return refuse(connection, request, permit, error).await;
             }
-            let seen = image.topics().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name)).await;
+            let seen = image
+                .topics()
+                .filter_paced(|topic| {
+                    !names::is_hidden(connection, topic) && connection.gate.authorizer().sees_topic(&topic.name)
+                })
+                .await;
             seen.into_iter().cloned().map(TopicLookup::Known).collect()
         }
         Some(topics) => {
@@ -156,8 +161,13 @@ async fn find<'a>(
     if names::is_denied(connection, Operation::Describe, topic) {
         return refused(KafkaError::TOPIC_AUTHORIZATION_FAILED);
     }
+    // Kafka reports a topic that is still being created with the same error, so every client retries.
+    let found = |known: Arc<Topic>| match names::is_hidden(connection, &known) {
+        true => refused(KafkaError::LEADER_NOT_AVAILABLE),
+        false => TopicLookup::Known(known),
+    };
     if let Ok(known) = names::resolve(&state.topics.image(), topic) {
-        return TopicLookup::Known(Arc::clone(known));
+        return found(Arc::clone(known));
     }
 
     let TopicRef::Name(name) = topic else { return refused(KafkaError::UNKNOWN_TOPIC_ID) };
@@ -179,7 +189,7 @@ async fn find<'a>(
         return refused(KafkaError::LEADER_NOT_AVAILABLE);
     }
     match create_with_defaults(state, name, Some(&request.requester(connection))).await {
-        Ok(topic) => TopicLookup::Known(topic),
+        Ok(topic) => found(topic),
         Err(error) => refused(error_map::kafka(error)),
     }
 }

@@ -12,6 +12,7 @@ use ouzel_protocol::{LeaderEpoch, PartitionIndex, TopicId, check_topic_name};
 use crate::connection::Connection;
 use crate::requests::paced::Paced;
 use crate::requests::partition_requests::{DENIED_TOPIC, PartitionRef, UNKNOWN_TOPIC};
+use crate::requests::wire_protocol::WireProtocol;
 use crate::shard::metadata_changes::refresh;
 use crate::shard::state::ShardState;
 
@@ -37,6 +38,12 @@ pub(crate) fn resolve<'i>(image: &'i MetadataImage, topic: TopicRef<'_>) -> Resu
         TopicRef::Id(topic_id) => image.topic(topic_id),
     }
     .ok_or(unknown(topic))
+}
+
+/// Returns whether the client must not learn the partitions of a topic, because that is being restored (rule K17).
+/// Native clients only send Kafka's requests for topics in order to administer them.
+pub(crate) fn is_hidden(connection: &Connection, topic: &Topic) -> bool {
+    topic.is_restoring() && connection.protocol != WireProtocol::Native
 }
 
 /// Returns the error that says that there is no such topic.

@@ -16,6 +16,7 @@ use ouzel_protocol::kafka::{
 
 use super::metadata;
 use crate::api::kafka::connection::KafkaConnection;
+use crate::api::kafka::names::{self, is_hidden};
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::connection::advertised_nodes::{AdvertisedNode, advertised_nodes};
 use crate::requests::paced::Paced;
@@ -48,9 +49,10 @@ pub(super) async fn handle(
     let limit = usize::try_from(body.response_partition_limit).unwrap_or(0).clamp(1, PAGE_PARTITION_COUNT_MAX);
     let sees = |name: &str| connection.gate.authorizer().sees_topic(name);
     if names.is_empty() {
-        image.topics().for_each_paced(|topic| names.extend(sees(&topic.name).then_some(topic.name.as_str()))).await;
+        let is_listed = |topic: &Topic| sees(&topic.name) && !is_hidden(connection, topic);
+        image.topics().for_each_paced(|topic| names.extend(is_listed(topic).then_some(topic.name.as_str()))).await;
     }
-    let find = |name| (name, image.topic_named(name).filter(|_| sees(name)));
+    let find = |name| (name, image.topic_named(name).filter(|topic| sees(name) && !is_hidden(connection, topic)));
     let topics: Vec<(&str, Option<&Arc<Topic>>)> = names.into_iter().map(find).collect_paced().await;
     let sizes = topics.iter().map(|(name, topic)| (*name, topic.map_or(0, |topic| topic.partitions.len())));
     let (page, next) = cut(sizes, first, limit);
@@ -131,11 +133,12 @@ fn known<'a>(
     }
 }
 
-/// Describes a topic that does not exist, or that the client may not see.
+/// Describes a topic that does not exist, that is being restored, or that the client may not see.
 fn unknown<'a>(connection: &KafkaConnection, name: &'a str) -> DescribedTopic<'a> {
     let is_denied = connection.gate.authorizer().check(Operation::Describe, Resource::topic(name)).is_err();
     let error_code = match check_topic_name(name) {
         _ if is_denied => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+        Ok(_) if names::topic(&connection.state, name).is_some() => KafkaError::LEADER_NOT_AVAILABLE,
         Ok(_) => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
         Err(_) => KafkaError::INVALID_TOPIC_EXCEPTION,
     };

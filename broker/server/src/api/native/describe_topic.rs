@@ -51,6 +51,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
                 topic_id: TopicId(0),
                 configs: Vec::new(),
                 partitions: Vec::new(),
+                restore: None,
                 tiers: DescribedTiers::default(),
             }
         }
@@ -102,6 +103,7 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         topic_id: topic.topic_id,
         configs: configs.collect(),
         partitions: partitions.collect(),
+        restore: topic.restore.as_ref().map(|restore| restore.status.clone()),
         tiers: DescribedTiers(tiers.collect()),
     }
 }

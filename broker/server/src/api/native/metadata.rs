@@ -123,7 +123,8 @@ fn known(state: &ShardState, topic: &Topic) -> TopicInfo {
         PartitionInfo { index, leader, shard, leader_epoch }
     });
     TopicInfo {
-        error: ErrorCode::None,
+        // Despite this error, the tool that restores the topic needs its leaders.
+        error: if topic.is_restoring() { ErrorCode::TopicRestoring } else { ErrorCode::None },
         name: topic.name.clone(),
         topic_id: topic.topic_id,
         partitions: partitions.collect(),

@@ -87,7 +87,7 @@ impl Queues {
         let state = &self.state;
         let (at, _) = state.topics.locate(call.partition)?;
         let (_, topic) = state.topics.owned_with_topic(at)?;
-        if !topic.config.rules().takes_dead_letters || topic.config.rules().is_restoring {
+        if !topic.config.rules().takes_dead_letters || topic.is_restoring() {
             return Err(ErrorCode::InvalidTopic.into());
         }
         Ok(append_durably(state, &topic, at, call.batch.0.into()).await?)

@@ -80,8 +80,8 @@ impl Queues {
     /// Starts a share partition without any session. It runs until its dead letters are written (rule S11).
     pub(super) async fn resume_dead_letters(self: Rc<Self>, call: ResumeDeadLetters, _: Caller) -> CallResult<()> {
         let (at, _) = self.state.topics.locate(call.partition)?;
-        let partition = self.state.topics.owned(at)?;
-        if self.shares.find(&call.group, at).is_none() && !self.stopping.is_set() {
+        let (partition, topic) = self.state.topics.owned_with_topic(at)?;
+        if self.shares.find(&call.group, at).is_none() && !topic.is_restoring() && !self.stopping.is_set() {
             self.start_share(&call.group.as_str().into(), &Holder::UNKNOWN, at, partition);
         }
         Ok(())
@@ -125,7 +125,14 @@ pub(super) fn follow_log(state: &ShardState, share: &LedShare) -> Result<LogOffs
         .offsets()
         .map_err(|error| error_map::of_storage(&error))?;
     if share.view(SharePartition::start_offset).is_some_and(|start| start < log.log_start) {
-        share.update(|machine| machine.advance_log_start(log.log_start, now(state)));
+        let image = state.topics.image();
+        let gaps = image.topic(share.at.topic_id).map_or(&[][..], |topic| topic.gaps(share.at.partition));
+        share.update(|machine| {
+            for gap in gaps.iter().filter(|gap| gap.start < log.log_start) {
+                machine.advance_log_start_over(gap.start..gap.end.min(log.log_start), now(state));
+            }
+            machine.advance_log_start(log.log_start, now(state));
+        });
     }
     Ok(log)
 }

@@ -98,7 +98,7 @@ impl Transactions {
         }
 
         // A producer may have added a topic that is being restored, but a marker would take a restored record's offset.
-        if topic.config.rules().is_restoring && !PartitionLog::new(state, id).has_ongoing_transaction(producer) {
+        if topic.is_restoring() && !PartitionLog::new(state, id).has_ongoing_transaction(producer) {
             return Ok(());
         }
 

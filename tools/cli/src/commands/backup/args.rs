@@ -36,6 +36,7 @@ token decrypts the users, ACLs and quotas.";
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   ouzel backup restore --topic orders                               bring back a deleted topic
+  ouzel backup restore --topic orders --replace                     if a client has created it again
   ouzel backup restore --topic orders --as orders-old --backup 42   next to the existing one
   ouzel backup restore --from s3://acme/ouzel --data-dir /var/lib/ouzel --token-file token
 
@@ -119,12 +120,28 @@ pub(crate) struct VerifyArgs {
 pub(crate) struct RestoreArgs {
     /// Restore this topic into the running cluster, with its original offsets
     ///
-    /// Uses the latest backup that has the topic, unless you pass --backup.
+    /// Uses the latest backup that has the topic, unless you pass --backup. Applications can keep running: they see the
+    /// topic once it is complete, and their groups continue from their positions in the backup.
     #[arg(long, value_name = "NAME", group = "target", conflicts_with_all = ["without_users", "verify"])]
     pub(crate) topic: Option<String>,
     /// Give the restored topic another name
     #[arg(long = "as", value_name = "NAME", conflicts_with = "data_dir")]
     pub(crate) new_name: Option<String>,
+    /// If the topic exists, keep its records under another name and put the restored topic in its place
+    ///
+    /// Uses the latest backup that has an earlier topic with this name. To take a topic back to an earlier state of its
+    /// own, choose that state with --backup.
+    #[arg(long, conflicts_with = "data_dir")]
+    pub(crate) replace: bool,
+    /// Restore the positions of groups and queues, even under another name or from another cluster
+    #[arg(long, conflicts_with = "data_dir")]
+    pub(crate) groups: bool,
+    /// Leave all groups and queues alone, so that they have no position in the restored topic
+    #[arg(long, conflicts_with_all = ["data_dir", "groups"])]
+    pub(crate) no_groups: bool,
+    /// How long running consumers have to give up their old partitions before the topic becomes visible
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms, default_value = "1m", conflicts_with = "data_dir")]
+    pub(crate) wait_for_groups: u64,
     /// Override a setting of the restored topic, such as retention.ms=-1 (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair, conflicts_with = "data_dir")]
     pub(crate) config: Vec<(String, String)>,
@@ -140,6 +157,8 @@ pub(crate) struct RestoreArgs {
     /// Finish without the records of any objects that are missing or damaged
     #[arg(long)]
     pub(crate) accept_loss: bool,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
     pub(crate) options: RestoreOptions,
     #[command(flatten)]

@@ -122,9 +122,9 @@ impl ClusterRestore<'_> {
         for topic in backup.image.topics().filter(|topic| !topic.config.rules().tiering.is_backed_up) {
             warnings.push(format!("{} is empty, because it has ouzel.backup.enable=false", topic.name));
         }
-        for topic in backup.image.topics().filter(|topic| topic.config.rules().is_restoring) {
+        for topic in backup.image.topics().filter(|topic| topic.is_restoring()) {
             warnings.push(format!(
-                "{} is incomplete and rejects producers, because it was being restored during this backup; repeat that \
+                "{} is incomplete and unavailable, because it was being restored during this backup; repeat that \
                  restore with --cluster={}",
                 topic.name, backup.header.cluster
             ));

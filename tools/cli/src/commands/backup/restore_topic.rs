@@ -1,70 +1,57 @@
-//! `ouzel backup restore --topic NAME`: reads one topic out of a backup, and imports it into a running cluster at its
-//! original offsets (rule K16).
+//! `ouzel backup restore --topic NAME`: restores one topic into a running cluster, whose applications keep running.
 //!
-//! Until the topic is complete, one of its settings names the backup. That keeps producers out, and lets the next run
-//! continue at the ends of the partitions.
+//! The topic is created in a hidden state. We import its records, restore its groups, and only then make it visible, so
+//! no client sees a part of it (rules K16 to K19). Every step can be repeated, which lets another run continue.
+
+mod choice;
+mod gaps;
+mod groups;
+mod records;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use ouzel_broker_core::{Topic, TopicConfig};
-use ouzel_client::{Admin, ClientError, NewTopic, TopicChange, TopicDescription};
-use ouzel_protocol::native::ImportRequest;
+use anyhow::{Context, Result, ensure};
+use ouzel_broker_core::Topic;
+use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_client::{Admin, ClientError, TopicChange};
+use ouzel_protocol::native::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, OffsetGap};
 use ouzel_protocol::units::{counted, human_bytes};
-use ouzel_protocol::{Offset, OffsetSpec, PartitionId, PartitionIndex, TopicId, batches};
-use ouzel_remote::{
-    Backup, BackupSelector, BatchSink, BucketError, Faults, ListedBackup, PartitionFault, read_committed,
-};
+use ouzel_remote::{Faults, GroupPositions, PartitionFault, read_group_positions};
+use ouzel_toolkit::host::now_ms;
 use serde_json::json;
 
+use self::choice::Choice;
+use self::groups::{GroupRestore, RestoredGroups};
+use self::records::TopicImport;
 use super::args::RestoreArgs;
-use super::retention::has_expired;
-use super::source::{Chosen, Source, identity_json, name_of};
+use super::source::{Source, identity_json, name_of};
 use crate::connect::connect;
 use crate::output::{print_json, print_line, print_note};
 use crate::printable::printable;
 use crate::progress::Progress;
 
-/// The number of partitions that are restored concurrently.
-const PARTITION_COUNT_MAX: usize = 8;
-/// The number of preceding backups in which we look for an earlier topic with the same name.
-const NAMESAKE_SEARCH_COUNT: usize = 8;
-/// The suffix of the topic's restore setting once a run has been allowed to skip records.
-const LOSSY: &str = "/accept-loss";
-
-/// A running restore of one topic.
+/// One run of the command.
 struct TopicRestore<'a> {
     source: &'a Source,
     admin: &'a Admin,
-    backup: &'a Backup,
+    args: &'a RestoreArgs,
+    json: bool,
+    choice: &'a Choice,
+    /// The topic in the backup.
+    original: &'a Topic,
+    /// The name of the restored topic.
     name: &'a str,
-    topic_id: TopicId,
-    accept_loss: bool,
-    record_count: Cell<u64>,
-    bytes: Cell<u64>,
-    losses: RefCell<Faults>,
-    progress: RefCell<Progress>,
 }
 
-/// The import of one partition.
-struct PartitionImport<'a> {
-    restore: &'a TopicRestore<'a>,
-    /// The partition's id in the backup.
-    id: PartitionId,
-    index: PartitionIndex,
-    end: Offset,
-}
-
-/// The reason why a partition was not restored to its end.
-#[derive(Debug)]
-enum Stop {
-    Bucket(BucketError),
-    Cluster(ClientError),
-    /// Records cannot be read, and the operator has not accepted their loss.
-    Loss,
+/// The result of a finished restore.
+struct Restored {
+    record_count: u64,
+    bytes: u64,
+    gaps: Vec<OffsetGap>,
+    groups: RestoredGroups,
+    losses: Vec<String>,
 }
 
 pub(super) async fn run(source: &Source, args: &RestoreArgs, json: bool) -> Result<()> {
@@ -77,247 +64,160 @@ pub(super) async fn run(source: &Source, args: &RestoreArgs, json: bool) -> Resu
         Err(ClientError::UnknownTopic { .. }) => None,
         described => Some(described?),
     };
-    let interrupted = existing.as_ref().map(restore_source).transpose()?;
-    let Chosen { listed, backup, skipped: mut warnings } = choose(source, args, original, interrupted).await?;
-    let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
-    warnings.extend(self::warnings(&backup, topic, args));
-    if existing.is_none() && args.options.backup.is_none() {
-        warnings.extend(earlier_namesake(source, &listed, topic).await?);
-    }
-
-    // The numbers start again if all backups are deleted, so the time is part of a backup's identity.
-    let mut origin = format!("{}/{}/{}/{original}", listed.label.number, listed.label.time_ms, listed.cluster);
-    if let Some(interrupted) = interrupted {
-        warnings.extend(check_resumable(name, interrupted, &origin, args)?);
-    }
-    if args.accept_loss {
-        origin.push_str(LOSSY);
-    }
-    if !json {
-        let verb = if existing.is_some() { "resuming the restore of" } else { "restoring" };
-        let partitions = counted(topic.partitions.len(), "partition");
-        print_note(&format!("{verb} {original} ({partitions}) from {}", name_of(listed.label)));
-        warnings.iter().for_each(|warning| print_note(&format!("warning: {}", printable(warning))));
-    }
-
-    if existing.is_some() {
-        let configs = args.config.iter().cloned().chain([(TopicConfig::RESTORE_SOURCE.to_owned(), origin.clone())]);
-        let configs = configs.map(|(key, value)| (key, Some(value)));
-        admin.alter_topic(name, TopicChange::default().configs(configs.collect())).await?;
-    }
-
-    let restore = TopicRestore {
-        source,
-        admin,
-        backup: &backup,
-        name,
-        topic_id: match &existing {
-            Some(existing) => existing.topic_id,
-            None => admin.create_topic(new_topic(topic, name, origin, args)).await?,
-        },
-        accept_loss: args.accept_loss,
-        record_count: Cell::new(0),
-        bytes: Cell::new(0),
-        losses: RefCell::default(),
-        progress: RefCell::new(Progress::new(json)),
-    };
-    let losses = restore.run(topic).await?;
-
-    let (record_count, bytes) = (restore.record_count.get(), restore.bytes.get());
-    if json {
-        return print_json(&json!({
-            "topic": name,
-            "backup": identity_json(&listed, json!({})),
-            "records": record_count,
-            "bytes": bytes,
-            "warnings": warnings,
-            "losses": losses,
-        }));
-    }
-    losses.iter().try_for_each(|loss| print_line(&format!("lost: {loss}")))?;
-    print_line(&format!("restored {} ({}) to {name}", counted(record_count, "record"), human_bytes(bytes)))
-}
-
-/// Returns what an existing topic is being restored from. Fails if it is an ordinary topic.
-fn restore_source(topic: &TopicDescription) -> Result<&str> {
-    match topic.configs.iter().find(|(key, ..)| key == TopicConfig::RESTORE_SOURCE) {
-        Some((_, origin, _)) if !origin.is_empty() => Ok(origin),
-        _ => bail!("topic {} already exists; restore it under another name with --as, or delete it first", topic.name),
-    }
-}
-
-/// Checks that this run may continue an interrupted one. Returns a warning if that may have skipped records.
-fn check_resumable(name: &str, interrupted: &str, origin: &str, args: &RestoreArgs) -> Result<Option<String>> {
-    if interrupted == origin {
-        return Ok(None);
-    }
-    ensure!(
-        interrupted.strip_prefix(origin) == Some(LOSSY),
-        "topic {name} is being restored from another backup or topic; delete it to start over"
-    );
-
-    let warning = "the interrupted run had --accept-loss, so it may have skipped records that this run cannot list";
-    ensure!(args.accept_loss, "{warning}; delete topic {name} to start over, or continue with --accept-loss");
-    Ok(Some(warning.to_owned()))
-}
-
-/// Warns if the name belonged to another topic before, because a client may have recreated the one that was deleted.
-/// Reading every backup would take long, so this only looks at the few that precede the chosen one, and at the oldest.
-async fn earlier_namesake(source: &Source, chosen: &ListedBackup, topic: &Topic) -> Result<Option<String>> {
-    let mut earlier = source.select(None).await?;
-    earlier.retain(|listed| listed.label.number < chosen.label.number);
-    let oldest = earlier.pop();
-    for listed in earlier.into_iter().take(NAMESAKE_SEARCH_COUNT).chain(oldest) {
-        let Ok(backup) = listed.read(&source.bucket).await else { continue };
-        if backup.image.topic_named(&topic.name).is_some_and(|other| other.topic_id != topic.topic_id) {
-            return Ok(Some(format!(
-                "{} was deleted and created again, and this is the newer topic; {} has an earlier one, which you can \
-                 restore with --backup",
-                topic.name,
-                name_of(listed.label)
-            )));
-        }
-    }
-    Ok(None)
-}
-
-/// Returns the newest selected backup that has a topic, or the one that an interrupted restore has used.
-async fn choose(source: &Source, args: &RestoreArgs, name: &str, interrupted: Option<&str>) -> Result<Chosen> {
-    let resumed = interrupted.and_then(|origin| origin.split('/').next()?.parse().ok()).map(BackupSelector::Number);
-    // A backup that was made during an earlier restore has only a part of the topic.
-    let has_topic = |backup: &Backup| {
-        let rules = backup.image.topic_named(name).map(|topic| topic.config.rules());
-        rules.is_some_and(|rules| rules.tiering.is_backed_up && !rules.is_restoring)
-    };
-
-    let Some(chosen) = source.choose(args.options.backup.or(resumed), has_topic).await? else {
-        let advice = source.other_clusters().await.unwrap_or_else(|| "see `ouzel backup list`".to_owned());
-        bail!("no selected backup has the records of {name}; {advice}");
-    };
-    let is_internal = chosen.backup.image.topic_named(name).is_some_and(|topic| topic.is_internal());
-    ensure!(!is_internal, "{name} is an internal topic, which can only be restored with the whole cluster");
-    Ok(chosen)
-}
-
-fn warnings(backup: &Backup, topic: &Topic, args: &RestoreArgs) -> Vec<String> {
-    let omitted = topic.partitions.iter().filter_map(|one| PartitionFault::omitted_from(backup, one.partition_id));
-    let mut warnings = Vec::from_iter(omitted.map(|fault| fault.to_string()));
-    warnings.extend(backup.header.omissions.transaction_warning("the backup"));
-    if has_expired(backup, topic) && !args.config.iter().any(|(key, _)| key == "retention.ms") {
-        let advice = "retention will soon delete the oldest records again; to keep them, delete the topic and restore \
-                      it with --config retention.ms=-1";
-        warnings.push(advice.to_owned());
-    }
-    warnings
-}
-
-fn new_topic(topic: &Topic, name: &str, origin: String, args: &RestoreArgs) -> NewTopic {
-    // Throttles name the replicas of the old topic.
-    let kept = topic.config.overrides().filter(|(key, _)| !key.ends_with(".throttled.replicas"));
-    let mut configs = BTreeMap::from_iter(kept.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    configs.extend(args.config.iter().cloned());
-    configs.insert(TopicConfig::RESTORE_SOURCE.to_owned(), origin);
-
-    let factor = if topic.has_default_factor { 0 } else { topic.replication_factor };
-    let mut new = NewTopic::named(name)
-        .partitions(topic.partitions.len() as u32)
-        .replication_factor(args.replication_factor.unwrap_or(factor));
-    new.configs.extend(configs);
-    new
+    let choice = &choice::choose(source, args, original, existing.as_ref()).await?;
+    let original = choice.backup.image.topic_named(original).expect("that is why the backup was chosen");
+    TopicRestore { source, admin, args, json, choice, original, name }.run().await
 }
 
 impl TopicRestore<'_> {
-    /// Imports all partitions, and then opens the topic to producers. Returns the accepted losses.
-    async fn run(&self, topic: &Topic) -> Result<Vec<String>> {
-        let partitions = (0..).map(PartitionIndex).zip(topic.partitions.iter().map(|one| one.partition_id));
-        let wanted = Vec::from_iter(partitions.clone().map(|(index, _)| (index, OffsetSpec::Latest)));
-        let ends = self.admin.list_offsets(self.name, &wanted).await?;
+    async fn run(&self) -> Result<()> {
+        // The groups are read first, so that nothing has changed yet if they cannot be.
+        let mut warnings = self.choice.warnings.clone();
+        let mut losses = Faults::default();
+        let groups = self.read_groups(&mut warnings, &mut losses).await?;
+        self.announce(&warnings).await?;
 
-        // One partition that fails does not stop the others.
-        let imports =
-            partitions.zip(ends).map(|((index, id), end)| PartitionImport { restore: self, id, index, end }.run());
-        let results: Vec<_> = stream::iter(imports).buffer_unordered(PARTITION_COUNT_MAX).collect().await;
+        let begun = self.begin().await?;
+        let name = self.name;
+        let unfinished = || format!("topic {name} is incomplete and unavailable; run the command again to continue");
+        let restored = self.complete(&begun, groups, losses).await.with_context(unfinished)?;
+        self.report(&begun, restored, warnings)
+    }
 
-        let losses = Vec::from_iter(self.losses.take().describe(self.backup).iter().map(ToString::to_string));
-        let incomplete = format!("topic {} is incomplete, so run the command again to continue", self.name);
-        match results.into_iter().filter_map(Result::err).min_by_key(|stop| matches!(stop, Stop::Loss)) {
-            None => {}
-            Some(Stop::Bucket(error)) => return Err(self.source.failure(&error).context(incomplete)),
-            Some(Stop::Cluster(error)) => return Err(anyhow!(error).context(incomplete)),
-            Some(Stop::Loss) => bail!(
-                "some records cannot be read: {}; put the objects back and run the command again, or add \
-                 --accept-loss to finish without these records",
-                losses.join("; ")
-            ),
+    /// Returns the groups to restore. Those of another topic or cluster have nothing to do with the groups here.
+    async fn read_groups(
+        &self,
+        warnings: &mut Vec<String>,
+        losses: &mut Faults,
+    ) -> Result<BTreeMap<String, GroupPositions>> {
+        let Self { source, args, choice: Choice { listed, backup, .. }, original, .. } = *self;
+        let is_same = self.name == original.name && self.admin.cluster_id().await? == listed.cluster.to_string();
+        if args.no_groups || !(args.groups || is_same) {
+            return Ok(BTreeMap::new());
         }
 
-        // Settings are changed by name, so make sure that nobody has replaced the topic.
-        let current = self.admin.describe_topic(self.name).await.context(incomplete.clone())?;
-        ensure!(current.topic_id == self.topic_id, "topic {} was deleted during the restore", self.name);
-        let change = TopicChange::default().configs(vec![(TopicConfig::RESTORE_SOURCE.to_owned(), None)]);
-        self.admin.alter_topic(self.name, change).await.context(incomplete)?;
-        Ok(losses)
+        let read = read_group_positions(&source.bucket, backup, original, losses).await;
+        let groups = read.map_err(|error| source.failure(&error))?;
+        let logs = backup.image.topic_named(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+        for id in logs.map(|partition| partition.partition_id) {
+            ensure!(
+                args.accept_loss || !losses.contains(id),
+                "the positions of some groups cannot be read from the backup, so nothing was changed; `ouzel backup \
+                 verify` lists the objects to put back, or add --accept-loss to restore the positions that are left"
+            );
+            warnings
+                .extend(PartitionFault::omitted_from(backup, id).map(|fault| format!("groups may be behind: {fault}")));
+        }
+        Ok(groups)
+    }
+
+    /// Says what is about to happen, and asks before it replaces a topic.
+    async fn announce(&self, warnings: &[String]) -> Result<()> {
+        let Self { original, name, choice, .. } = *self;
+        if !self.json {
+            let verb = if choice.is_resumed { "resuming the restore of" } else { "restoring" };
+            let partitions = counted(original.partitions.len(), "partition");
+            print_note(&format!("{verb} {} ({partitions}) from {}", original.name, name_of(choice.listed.label)));
+            warnings.iter().for_each(|warning| print_warning(warning));
+        }
+
+        let Some(replaced) = &choice.plan.replaces else { return Ok(()) };
+        let prompt = self.args.confirm.prompt(self.admin, &self.args.source.port.broker, self.json).await?;
+        prompt.confirm(&format!("Replace topic {name}, and keep its current records as {}?", replaced.kept_name))
+    }
+
+    /// Creates the hidden topic, or finds that of an interrupted run.
+    async fn begin(&self) -> Result<BeginRestoreResponse> {
+        let Self { admin, args, choice, original, name, .. } = *self;
+        // Throttles name the replicas of the old topic.
+        let kept = original.config.overrides().filter(|(key, _)| !key.ends_with(".throttled.replicas"));
+        let mut configs = BTreeMap::from_iter(kept.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        configs.extend(args.config.iter().cloned());
+
+        let factor = if original.has_default_factor { 0 } else { original.replication_factor };
+        let request = BeginRestoreRequest {
+            name: name.to_owned(),
+            partitions: original.partitions.len() as u32,
+            replication_factor: args.replication_factor.unwrap_or(factor),
+            configs: configs.into_iter().collect(),
+            plan: choice.plan.clone(),
+            original_id: (name == original.name).then_some(original.topic_id),
+        };
+        let begun = admin.begin_restore(&request).await.with_context(|| format!("cannot restore topic {name}"))?;
+
+        if let Some(replaced) = choice.plan.replaces.as_ref().filter(|_| !self.json) {
+            print_note(&format!("the records that {name} had until now are in topic {}", replaced.kept_name));
+        }
+        if choice.is_resumed && !args.config.is_empty() {
+            let configs = args.config.iter().cloned().map(|(key, value)| (key, Some(value)));
+            admin.alter_topic(name, TopicChange::default().configs(configs.collect())).await?;
+        }
+        Ok(begun)
+    }
+
+    /// Fills the hidden topic, and makes it visible.
+    async fn complete(
+        &self,
+        begun: &BeginRestoreResponse,
+        groups: BTreeMap<String, GroupPositions>,
+        losses: Faults,
+    ) -> Result<Restored> {
+        let Self { source, admin, args, choice: Choice { backup, .. }, original, name, .. } = *self;
+        let topic_id = begun.topic_id;
+        let mut gaps = gaps::plan(backup, original, &begun.deleted_ends, now_ms());
+
+        let import = TopicImport {
+            source,
+            admin,
+            backup,
+            name,
+            topic_id,
+            accept_loss: args.accept_loss,
+            record_count: Cell::new(0),
+            bytes: Cell::new(0),
+            losses: RefCell::new(losses),
+            progress: RefCell::new(Progress::new(self.json)),
+        };
+        let losses = import.run(original, &mut gaps).await?;
+
+        let wait = Duration::from_millis(args.wait_for_groups);
+        let group_restore = GroupRestore { admin, backup, original, topic_id, gaps: &gaps };
+        let groups = group_restore.run(groups, wait, &mut import.progress.into_inner()).await;
+        let groups = groups.context("cannot restore the groups (--no-groups leaves them alone)")?;
+
+        let remembered = gaps::with_earlier(backup, original, &gaps);
+        admin.finish_restore(&FinishRestoreRequest { topic_id, gaps: remembered }).await?;
+        Ok(Restored { record_count: import.record_count.get(), bytes: import.bytes.get(), gaps, groups, losses })
+    }
+
+    fn report(&self, begun: &BeginRestoreResponse, restored: Restored, mut warnings: Vec<String>) -> Result<()> {
+        let Restored { record_count, bytes, gaps, groups, losses } = restored;
+        if self.json {
+            warnings.extend(groups.warnings);
+            let gap = |gap: &OffsetGap| json!({ "partition": gap.partition.0, "start": gap.start.0, "end": gap.end.0 });
+            return print_json(&json!({
+                "topic": self.name,
+                "backup": identity_json(&self.choice.listed, json!({})),
+                "kept_as": self.choice.plan.replaces.as_ref().map(|replaced| &replaced.kept_name),
+                "records": record_count,
+                "bytes": bytes,
+                "gaps": Vec::from_iter(gaps.iter().map(gap)),
+                "groups": groups.names,
+                "warnings": warnings,
+                "losses": losses,
+            }));
+        }
+
+        groups.warnings.iter().for_each(|warning| print_warning(warning));
+        losses.iter().try_for_each(|loss| print_line(&format!("lost: {loss}")))?;
+        print_line(&format!("restored {} ({}) to {}", counted(record_count, "record"), human_bytes(bytes), self.name))?;
+        if !groups.names.is_empty() {
+            print_line(&format!("restored the positions of {}", printable(&groups::named(&groups.names))))?;
+        }
+        gaps::describe(&gaps, &begun.deleted_ends).iter().try_for_each(|line| print_line(line))
     }
 }
 
-impl PartitionImport<'_> {
-    async fn run(mut self) -> Result<(), Stop> {
-        let TopicRestore { source, backup, .. } = *self.restore;
-        read_committed(&source.bucket, backup, self.id, self.end, &mut self).await?;
-        if self.is_stopped() {
-            return Err(Stop::Loss);
-        }
-
-        let start = backup.partitions[&self.id].start;
-        if start > Offset::ZERO {
-            self.import(Bytes::new(), start).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns whether records are missing that the operator may still put back, so that the log must not go past them.
-    /// The read goes on all the same, to list every loss.
-    fn is_stopped(&self) -> bool {
-        !self.restore.accept_loss && self.restore.losses.borrow().contains(self.id)
-    }
-
-    async fn import(&self, batches: Bytes, log_start: Offset) -> Result<(), Stop> {
-        let TopicRestore { admin, name, topic_id, .. } = *self.restore;
-        let request = ImportRequest { topic_id, partition: self.index, previous_end: self.end, log_start, batches };
-        admin.import(name, &request).await.map_err(Stop::Cluster)
-    }
-}
-
-impl BatchSink for PartitionImport<'_> {
-    type Error = Stop;
-
-    async fn write(&mut self, run: Vec<u8>) -> Result<(), Stop> {
-        if self.is_stopped() {
-            return Ok(());
-        }
-        let restore = self.restore;
-        let run = Bytes::from(run);
-        self.import(run.clone(), Offset::ZERO).await?;
-
-        for (header, batch) in batches(&run).flatten() {
-            self.end = header.end_offset();
-            if !header.is_control() {
-                restore.record_count.update(|count| count + u64::from(header.record_count));
-                restore.bytes.update(|bytes| bytes + batch.len() as u64);
-            }
-        }
-        let records = counted(restore.record_count.get(), "record");
-        restore.progress.borrow_mut().show(format!("restored {records} ({})", human_bytes(restore.bytes.get())));
-        Ok(())
-    }
-
-    fn lose(&mut self, description: String) {
-        self.restore.losses.borrow_mut().add(self.id, description);
-    }
-}
-
-impl From<BucketError> for Stop {
-    fn from(error: BucketError) -> Self {
-        Self::Bucket(error)
-    }
+fn print_warning(warning: &str) {
+    print_note(&format!("warning: {}", printable(warning)));
 }

@@ -187,6 +187,11 @@ fn describe(record: &Record) -> String {
         Record::TopicCreated { name, topic_id, partitions, .. } => {
             format!("topic {name} created: {topic_id}, {}", counted(partitions.len(), "partition"))
         }
+        Record::RestoreChanged { topic_id, restore } if restore.status.is_finished => {
+            format!("topic {topic_id} restored")
+        }
+        Record::RestoreChanged { topic_id, .. } => format!("restore of topic {topic_id} allowed to skip records"),
+        Record::FinalOffsetsReported { offsets } => format!("{} ended", counted(offsets.len(), "deleted partition")),
         Record::TopicDeleted { topic_id } => format!("topic {topic_id} deleted"),
         Record::ProducerIdBlock { first, count } => format!("{count} producer ids allocated, starting at {first}"),
         Record::ClusterNamed { cluster_id } => format!("cluster id set to {cluster_id}"),

@@ -203,6 +203,11 @@ async fn read_offsets(
         if let Err(error) = groups.check_fetch(group_id, member_id.as_deref(), epoch) {
             return Ok((Err(errors::of_group(&error)), 0));
         }
+        // A consumer that found no offset now would start over once the topic is back (rule K17).
+        let mut named = wanted.iter().flatten().map(|topic| topics_by.topic(&topic.name, topic.topic_id));
+        if named.any(|topic| names::resolve(image, topic).is_ok_and(|topic| topic.is_restoring())) {
+            return Ok((Err(KafkaError::COORDINATOR_LOAD_IN_PROGRESS), 0));
+        }
         let bytes = work_bytes(groups, image, group_id, topics_by, &wanted);
         if bytes > room {
             return Err(bytes);

@@ -1,0 +1,162 @@
+//! Chooses the backup from which a topic is restored, and decides what happens to a topic that already has its name.
+
+use anyhow::{Result, bail, ensure};
+use ouzel_broker_core::Topic;
+use ouzel_client::TopicDescription;
+use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
+use ouzel_protocol::native::{ReplacedTopic, RestorePlan, RestoreStatus};
+use ouzel_remote::{Backup, BackupSelector, ListedBackup, PartitionFault};
+use ouzel_toolkit::host::now_ms;
+
+use crate::commands::backup::args::RestoreArgs;
+use crate::commands::backup::retention::has_expired;
+use crate::commands::backup::source::{Chosen, Source, name_of};
+use crate::units::rfc_3339;
+
+/// The number of preceding backups in which we look for an earlier topic with the same name.
+const NAMESAKE_SEARCH_COUNT: usize = 8;
+
+/// The backup to restore, and how.
+pub(super) struct Choice {
+    pub(super) listed: ListedBackup,
+    pub(super) backup: Backup,
+    pub(super) plan: RestorePlan,
+    /// Whether this continues an interrupted restore.
+    pub(super) is_resumed: bool,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Chooses a backup of the topic `original`. `existing` is the topic that has the target name now.
+pub(super) async fn choose(
+    source: &Source,
+    args: &RestoreArgs,
+    original: &str,
+    existing: Option<&TopicDescription>,
+) -> Result<Choice> {
+    let status = existing.and_then(|topic| topic.restore.as_ref());
+    let interrupted = status.filter(|status| !status.is_finished);
+    let replaced = existing.filter(|_| interrupted.is_none());
+    if let Some(TopicDescription { name, .. }) = replaced {
+        ensure!(
+            args.replace,
+            "topic {name} already exists, perhaps because a client has created it again; add --replace to keep its \
+             records under another name and put the restored topic in its place, or restore next to it with --as"
+        );
+    }
+
+    let Chosen { listed, backup, skipped: mut warnings } = find(source, args, original, interrupted, replaced).await?;
+    let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
+    ensure!(!topic.is_internal(), "{original} is an internal topic, which can only be restored with the whole cluster");
+    warnings.extend(self::warnings(&backup, topic, args));
+    if interrupted.is_none() && args.options.backup.is_none() {
+        warnings.extend(earlier_namesake(source, &listed, topic).await?);
+    }
+
+    // The numbers start again if all backups are deleted, so the time is part of a backup's identity.
+    let origin = format!("{}/{}/{}/{original}", listed.label.number, listed.label.time_ms, listed.cluster);
+    if let Some((topic, status)) = existing.zip(status) {
+        warnings.extend(check_earlier_restore(&topic.name, status, &origin, args)?);
+    }
+
+    let replaces = replaced.map(|topic| ReplacedTopic { topic_id: topic.topic_id, kept_name: kept_name(&topic.name) });
+    let plan = RestorePlan { source: origin, accepts_loss: args.accept_loss, replaces };
+    Ok(Choice { listed, backup, plan, is_resumed: interrupted.is_some(), warnings })
+}
+
+/// Returns the newest selected backup that has the topic, or the one that an interrupted restore has used.
+async fn find(
+    source: &Source,
+    args: &RestoreArgs,
+    name: &str,
+    interrupted: Option<&RestoreStatus>,
+    replaced: Option<&TopicDescription>,
+) -> Result<Chosen> {
+    let resumed = interrupted.and_then(|status| status.source.split('/').next()?.parse().ok());
+    // The newest backups have the topic that a client has created again, which is not the one that the user misses.
+    let unwanted = replaced.filter(|_| args.options.backup.is_none()).map(|topic| topic.topic_id);
+    let has_topic = |backup: &Backup| {
+        backup.image.topic_named(name).is_some_and(|topic| {
+            // A backup that was made during an earlier restore has only a part of the topic.
+            topic.config.rules().tiering.is_backed_up && !topic.is_restoring() && Some(topic.topic_id) != unwanted
+        })
+    };
+
+    if let Some(chosen) = source.choose(args.options.backup.or(resumed.map(BackupSelector::Number)), has_topic).await? {
+        return Ok(chosen);
+    }
+    if replaced.is_some_and(|topic| topic.name == name) && unwanted.is_some() {
+        bail!(
+            "no backup has an earlier topic named {name}; to take the existing one back to an earlier state, choose \
+             that state with --backup (see `ouzel backup list`)"
+        );
+    }
+    let advice = source.other_clusters().await.unwrap_or_else(|| "see `ouzel backup list`".to_owned());
+    bail!("no selected backup has the records of {name}; {advice}");
+}
+
+/// Checks that this run may continue or replace an earlier restore. Returns a warning if that may have skipped records.
+fn check_earlier_restore(
+    name: &str,
+    earlier: &RestoreStatus,
+    origin: &str,
+    args: &RestoreArgs,
+) -> Result<Option<String>> {
+    if earlier.is_finished {
+        // Someone who repeats a command that seemed to fail would otherwise move the newest records aside.
+        ensure!(
+            earlier.source != origin || args.options.backup.is_some(),
+            "topic {name} has already been restored from this backup; to replace it again, name the backup with --backup"
+        );
+        return Ok(None);
+    }
+
+    ensure!(
+        earlier.source == origin,
+        "topic {name} is being restored from another backup or topic; delete it to start over"
+    );
+    if !earlier.accepts_loss {
+        return Ok(None);
+    }
+    let warning = "the interrupted run had --accept-loss, so it may have skipped records that this run cannot list";
+    ensure!(args.accept_loss, "{warning}; delete topic {name} to start over, or continue with --accept-loss");
+    Ok(Some(warning.to_owned()))
+}
+
+/// Returns the name under which a replaced topic is kept, such as `orders-replaced-20270102-085413`.
+fn kept_name(name: &str) -> String {
+    let digits: String = rfc_3339(now_ms()).chars().filter(char::is_ascii_digit).collect();
+    let suffix = format!("-replaced-{}-{}", &digits[..8], &digits[8..14]);
+    format!("{}{suffix}", &name[..name.len().min(TOPIC_NAME_BYTES_MAX - suffix.len())])
+}
+
+/// Warns if the name belonged to another topic before, because a client may have recreated the one that was deleted.
+/// Reading every backup would take long, so this only looks at the few that precede the chosen one, and at the oldest.
+async fn earlier_namesake(source: &Source, chosen: &ListedBackup, topic: &Topic) -> Result<Option<String>> {
+    let mut earlier = source.select(None).await?;
+    earlier.retain(|listed| listed.label.number < chosen.label.number);
+    let oldest = earlier.pop();
+    for listed in earlier.into_iter().take(NAMESAKE_SEARCH_COUNT).chain(oldest) {
+        let Ok(backup) = listed.read(&source.bucket).await else { continue };
+        if backup.image.topic_named(&topic.name).is_some_and(|other| other.topic_id != topic.topic_id) {
+            return Ok(Some(format!(
+                "{} was deleted and created again, and this is the newer topic; {} has an earlier one, which you can \
+                 restore with --backup",
+                topic.name,
+                name_of(listed.label)
+            )));
+        }
+    }
+    Ok(None)
+}
+
+fn warnings(backup: &Backup, topic: &Topic, args: &RestoreArgs) -> Vec<String> {
+    let omitted = topic.partitions.iter().filter_map(|one| PartitionFault::omitted_from(backup, one.partition_id));
+    let mut warnings = Vec::from_iter(omitted.map(|fault| fault.to_string()));
+    warnings.extend(backup.header.omissions.transaction_warning("the backup"));
+    if has_expired(backup, topic) && !args.config.iter().any(|(key, _)| key == "retention.ms") {
+        let advice = "retention will soon delete the oldest records again; to keep them, delete the topic and restore \
+                      it with --config retention.ms=-1";
+        warnings.push(advice.to_owned());
+    }
+    warnings
+}

@@ -1,0 +1,168 @@
+//! Restores the positions of consumer groups and the state of queues, while the topic is still hidden (rule K19).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ouzel_broker_core::Topic;
+use ouzel_client::{Admin, ClientError, ErrorCode};
+use ouzel_protocol::native::{OffsetGap, RestoreGroupRequest, RestoredOffset};
+use ouzel_protocol::share::ShareState;
+use ouzel_protocol::{PartitionIndex, TopicId};
+use ouzel_remote::{Backup, GroupPositions};
+
+use crate::printable::printable;
+use crate::progress::Progress;
+
+/// The number of groups that are restored concurrently.
+const GROUP_COUNT_MAX: usize = 16;
+/// The most committed offsets in one request. Each may have a few kilobytes of metadata.
+const OFFSET_COUNT_MAX: usize = 256;
+/// The most groups that a message names.
+const NAMED_COUNT_MAX: usize = 10;
+
+/// The restore of all groups that have read one topic.
+pub(super) struct GroupRestore<'a> {
+    pub(super) admin: &'a Admin,
+    pub(super) backup: &'a Backup,
+    /// The topic in the backup.
+    pub(super) original: &'a Topic,
+    pub(super) topic_id: TopicId,
+    /// The gap of each partition, by index.
+    pub(super) gaps: &'a [OffsetGap],
+}
+
+/// What has happened to the groups.
+#[derive(Default)]
+pub(super) struct RestoredGroups {
+    pub(super) names: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl GroupRestore<'_> {
+    /// Restores the groups, and then gives their members up to `wait` to drop the positions that they have in memory.
+    pub(super) async fn run(
+        &self,
+        groups: BTreeMap<String, GroupPositions>,
+        wait: Duration,
+        progress: &mut Progress,
+    ) -> Result<RestoredGroups, ClientError> {
+        let outcomes = groups.into_iter().map(async |(name, positions)| (self.restore(&name, positions).await, name));
+        let mut outcomes = stream::iter(outcomes).buffered(GROUP_COUNT_MAX);
+        let mut restored = RestoredGroups::default();
+        while let Some((outcome, name)) = outcomes.next().await {
+            match outcome {
+                Ok(()) => restored.names.push(name),
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                    restored.warnings.push(format!("group {name} was not restored, because it is of another type now"));
+                }
+                Err(error) => return Err(error),
+            }
+            progress.show(format!("restored {} groups", restored.names.len()));
+        }
+
+        let late = self.await_members(&restored.names, wait, progress).await?;
+        if !late.is_empty() {
+            restored.warnings.push(format!(
+                "members of {} have not given up their old partitions in time, and may read the topic again from the \
+                 position that they have in memory; if they do, stop them and reset the group",
+                named(&late)
+            ));
+        }
+        Ok(restored)
+    }
+
+    async fn restore(&self, name: &str, positions: GroupPositions) -> Result<(), ClientError> {
+        for offsets in self.offsets_after_gaps(positions.offsets).chunks(OFFSET_COUNT_MAX) {
+            self.admin.restore_group(&RestoreGroupRequest { offsets: offsets.to_vec(), ..self.request(name) }).await?;
+        }
+        // The state of one partition can take megabytes.
+        for (partition, state) in positions.shares {
+            let shares = vec![(partition, self.share_after_gap(partition, state))];
+            self.admin.restore_group(&RestoreGroupRequest { shares, ..self.request(name) }).await?;
+        }
+        self.restore_settings(name).await
+    }
+
+    /// Moves the offsets that have reached the end of the backup past the gap, so that it does not count as lag.
+    fn offsets_after_gaps(&self, mut offsets: Vec<RestoredOffset>) -> Vec<RestoredOffset> {
+        if offsets.is_empty() {
+            return offsets;
+        }
+
+        // Some clients commit nothing in an empty partition. They would look up its end later, and could miss a record.
+        let is_committed = |partition| offsets.binary_search_by_key(&partition, |offset| offset.partition).is_ok();
+        let mut empty = Vec::new();
+        for (partition, stored) in self.original.indexed() {
+            let log = &self.backup.partitions[&stored.partition_id];
+            if log.start == log.end && !is_committed(partition) {
+                empty.push(RestoredOffset { partition, offset: log.end, metadata: String::new() });
+            }
+        }
+        offsets.extend(empty);
+
+        for restored in &mut offsets {
+            let gap = self.gaps[restored.partition.0 as usize];
+            if restored.offset >= gap.start {
+                restored.offset = gap.end;
+            }
+        }
+        offsets
+    }
+
+    /// Does the same for a queue, whose unfinished jobs stay as they are.
+    fn share_after_gap(&self, partition: PartitionIndex, mut state: ShareState) -> ShareState {
+        let gap = self.gaps[partition.0 as usize];
+        if state.next_offset >= gap.start {
+            state.next_offset = gap.end.max(state.next_offset);
+        }
+        state
+    }
+
+    /// Restores the settings of a group that has none now, since `ouzel queue delete` removes them with the topic.
+    async fn restore_settings(&self, name: &str) -> Result<(), ClientError> {
+        let settings = self.backup.image.group_settings(name).values();
+        let settings = Vec::from_iter(settings.map(|(key, value)| (key.to_owned(), Some(value.to_string()))));
+        if settings.is_empty() || self.admin.group_settings(name).await?.iter().any(|setting| !setting.is_default) {
+            return Ok(());
+        }
+        self.admin.alter_group(name, &settings).await
+    }
+
+    /// Waits until no member holds partitions of an earlier topic. Returns the groups in which one still may.
+    async fn await_members(
+        &self,
+        names: &[String],
+        wait: Duration,
+        progress: &mut Progress,
+    ) -> Result<Vec<String>, ClientError> {
+        let begun = Instant::now();
+        let mut waiting = names.to_vec();
+        loop {
+            let polls = waiting.into_iter().map(async |name| {
+                let response = self.admin.restore_group(&self.request(&name)).await?;
+                Ok::<_, ClientError>(response.has_old_assignment.then_some(name))
+            });
+            let held: Vec<_> = stream::iter(polls).buffered(GROUP_COUNT_MAX).try_collect().await?;
+            waiting = held.into_iter().flatten().collect();
+            if waiting.is_empty() || begun.elapsed() >= wait {
+                return Ok(waiting);
+            }
+            progress.pause(format!("waiting for the members of {} to rebalance", printable(&named(&waiting)))).await;
+        }
+    }
+
+    fn request(&self, name: &str) -> RestoreGroupRequest {
+        RestoreGroupRequest { topic_id: self.topic_id, group: name.to_owned(), offsets: Vec::new(), shares: Vec::new() }
+    }
+}
+
+/// Names the first few groups.
+pub(super) fn named(groups: &[String]) -> String {
+    let noun = if groups.len() == 1 { "group" } else { "groups" };
+    let first = groups[..groups.len().min(NAMED_COUNT_MAX)].join(", ");
+    match groups.len().saturating_sub(NAMED_COUNT_MAX) {
+        0 => format!("{noun} {first}"),
+        more => format!("{noun} {first} and {more} more"),
+    }
+}
