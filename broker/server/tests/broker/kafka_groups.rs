@@ -297,7 +297,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
         topics.collect::<Vec<_>>()
     };
     assert_eq!(commit(&mut client, old, 7), KafkaError::NONE);
-    assert_eq!(commit(&mut client, TopicId(1), 7), KafkaError::UNKNOWN_TOPIC_ID);
+    assert_eq!(commit(&mut client, TopicId(1), 7), KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(fetch(&mut client, Some(old)), [(old, 7, KafkaError::NONE)]);
     assert_eq!(fetch(&mut client, None), [(old, 7, KafkaError::NONE)]);
     // A new topic with the same name does not have the offsets of the old one.
@@ -305,7 +305,7 @@ fn offsets_are_committed_and_fetched_by_topic_id() {
     client.create("orders");
     let new = topic_id(&mut client, "orders");
     assert_ne!(old, new);
-    assert_eq!(commit(&mut client, old, 8), KafkaError::UNKNOWN_TOPIC_ID);
+    assert_eq!(commit(&mut client, old, 8), KafkaError::UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(fetch(&mut client, Some(old)), [(old, -1, KafkaError::UNKNOWN_TOPIC_ID)]);
     assert_eq!(fetch(&mut client, Some(new)), [(new, -1, KafkaError::NONE)]);
     assert_eq!(commit_in(8, &mut client, "by-id", None, "orders", &[(0, 9, "")]), [KafkaError::NONE]);

@@ -25,7 +25,7 @@ use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::{EVENT_ROW_COUNT_MAX, LOGGED_ROW_COUNT_MAX};
 use crate::requests::change_log::Requester;
 use crate::requests::paced::{Paced, pace_at};
-use crate::requests::wire_protocol::TopicNaming;
+use crate::requests::wire_protocol::{TopicNaming, WireProtocol};
 use crate::services::groups::errors;
 use crate::services::groups::{CoordinatorRef, offsets_topic};
 
@@ -43,13 +43,14 @@ pub(super) struct CheckedTopics {
     image: Arc<MetadataImage>,
     /// Whether the client may read each topic, in the order of the request.
     allowed: Vec<bool>,
+    protocol: WireProtocol,
 }
 
 impl CheckedTopics {
     pub(super) async fn of<'a>(connection: &KafkaConnection, topics: impl Iterator<Item = TopicRef<'a>>) -> Self {
         let image = connection.state.topics.image();
         let allowed = topics.map(|topic| !names::is_denied(connection, Operation::Read, topic));
-        Self { image, allowed: allowed.collect_paced().await }
+        Self { image, allowed: allowed.collect_paced().await, protocol: connection.protocol }
     }
 
     /// Returns the topic at this position of the request, or the error of all its partitions.
@@ -64,11 +65,18 @@ impl CheckedTopics {
         }
 
         let known = names::resolve(image, topic)?;
-        // A newer topic must not get the offsets of its namesake (rule Q3).
-        if self.image.topic(known.topic_id).is_none() {
+        // A newer topic must not get the offsets of its namesake (rule Q3), and neither must a restored one (rule K17).
+        if self.image.topic(known.topic_id).is_none_or(|topic| topic.is_restoring()) {
             return Err(names::unknown(topic));
         }
         Ok(known)
+    }
+
+    /// Tells Kafka's clients about an unknown topic id as if they had named the topic. At UNKNOWN_TOPIC_ID, Java's
+    /// consumer retries its commit for five minutes before it gives up a deleted topic, and reads nothing meanwhile.
+    fn commit_error(&self, error: KafkaError) -> KafkaError {
+        let would_stall = error == KafkaError::UNKNOWN_TOPIC_ID && self.protocol != WireProtocol::Native;
+        if would_stall { KafkaError::UNKNOWN_TOPIC_OR_PARTITION } else { error }
     }
 }
 
@@ -137,6 +145,7 @@ async fn commit_here(
     let mut plan = CommitPlan::default();
     for (position, topic) in request.topics.iter().enumerate() {
         let known = checked.admit(position, &image, topics_by.topic(topic.name, topic.topic_id));
+        let known = known.map_err(|error| checked.commit_error(error));
         topic.partitions.iter().for_each_paced(|partition| plan.add(known, &partition)).await;
         pace_at(position).await;
     }
