@@ -181,7 +181,7 @@ impl Admin {
     }
 
     async fn alter_configs(&self, name: &str, configs: &[(String, Option<String>)]) -> Result<(), ClientError> {
-        let response = self.ask_to_alter(resource_type::TOPIC, name, configs).await?;
+        let response = self.ask_to_alter(resource_type::TOPIC, name, configs, false).await?;
         let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
         check_topic(name, result.error_code, result.error_message)
     }
@@ -192,6 +192,7 @@ impl Admin {
         resource_type: i8,
         resource_name: &str,
         configs: &[(String, Option<String>)],
+        validate_only: bool,
     ) -> Result<ControlResponse, ClientError> {
         let configs = configs.iter().map(|(name, value)| IncrementalConfig {
             name,
@@ -199,7 +200,7 @@ impl Admin {
             value: value.as_deref(),
         });
         let resource = IncrementalResource { resource_type, resource_name, configs: configs.collect() };
-        let request = IncrementalAlterConfigsRequest { resources: [resource].into(), ..Default::default() };
+        let request = IncrementalAlterConfigsRequest { resources: [resource].into(), validate_only };
         self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await
     }
 

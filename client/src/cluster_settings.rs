@@ -55,7 +55,7 @@ impl Admin {
     /// # Errors
     /// If a key or a value is invalid, or the broker cannot be reached.
     pub async fn alter_cluster(&self, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
-        let response = self.ask_to_alter(resource_type::BROKER, "", settings).await?;
+        let response = self.ask_to_alter(resource_type::BROKER, "", settings, false).await?;
         let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
         response.check(result.error_code, result.error_message)
     }

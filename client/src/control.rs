@@ -32,6 +32,8 @@ pub(crate) mod version {
     pub(crate) const FIND_COORDINATOR: i16 = 3;
     /// Returns the documentation of each setting.
     pub(crate) const DESCRIBE_CONFIGS: i16 = 4;
+    /// Can list topics.
+    pub(crate) const LIST_CONFIG_RESOURCES: i16 = 1;
     pub(crate) const DESCRIBE_GROUPS: i16 = 5;
     /// Can select groups by type.
     pub(crate) const LIST_GROUPS: i16 = 5;

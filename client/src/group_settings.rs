@@ -60,7 +60,7 @@ impl Admin {
     /// If a key or a value is invalid, or the broker cannot be reached.
     pub async fn alter_group(&self, group: &str, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
         check_group_id(group)?;
-        let response = self.ask_to_alter(resource_type::GROUP, group, settings).await?;
+        let response = self.ask_to_alter(resource_type::GROUP, group, settings, false).await?;
         let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;
         check_group(group, result.error_code, result.error_message)
     }

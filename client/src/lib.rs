@@ -50,6 +50,7 @@ mod restore_admin;
 mod security;
 mod sender;
 mod setters;
+mod setting_sources;
 mod shutdown;
 mod statistics;
 mod stream;
@@ -101,6 +102,8 @@ pub use record::Record;
 pub use replicas::Replicas;
 #[cfg(feature = "tls")]
 pub use security::{ClientSecurity, Login, Tls};
+#[doc(hidden)]
+pub use setting_sources::SourceValue;
 pub use statistics::{ConsumerStatistics, PartitionStatistics, ProducerStatistics};
 #[cfg(feature = "test-broker")]
 pub use test_broker::{TestBroker, TestBrokerConfig};
