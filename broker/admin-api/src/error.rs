@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct ErrorBody {
     pub what: String,
     pub why: String,
-    /// The reasons why security cannot be enforced yet.
+    /// The reasons for a 409, such as the data that a change would delete.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub blockers: Vec<String>,
 }

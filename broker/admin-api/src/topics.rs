@@ -130,6 +130,9 @@ pub struct TopicChange {
     pub partitions: Option<u32>,
     #[serde(default)]
     pub configs: BTreeMap<String, Option<String>>,
+    /// Allows a change that deletes records now.
+    #[serde(default)]
+    pub accept_loss: bool,
 }
 
 /// The response to the creation of a topic. `shortfall` names any part that has failed after the commit.

@@ -16,8 +16,9 @@ use ouzel_protocol::{ErrorCode, Offset, OffsetSpec, PartitionIndex, ShardIndex, 
 
 use super::Admin;
 use super::gate::HttpClient;
-use super::remote::{CLIENT_TIMEOUT, Failure, RemoteClient};
+use super::remote::{CLIENT_TIMEOUT, Failure, LOOK_MS_MAX, RemoteClient};
 use super::responses::{Created, HandlerResult, HttpError, Json, JsonBody, PathParams};
+use super::retention_check::{self, Change, Scope};
 use super::topics;
 use crate::limits;
 
@@ -58,14 +59,20 @@ pub(super) async fn alter(
     PathParams(topic): PathParams<String>,
     body: JsonBody<api::TopicChange>,
 ) -> HandlerResult<api::TopicChanged> {
-    let api::TopicChange { partitions, configs } = body.parse("change a topic")?;
+    let api::TopicChange { partitions, configs, accept_loss } = body.parse("change a topic")?;
     if partitions.is_some() {
         client.authorizer.check(Operation::Alter, Resource::topic(&topic))?;
     }
     if partitions.is_none() || !configs.is_empty() {
         client.authorizer.check(Operation::AlterConfigs, Resource::topic(&topic))?;
     }
-    let command = Command::AlterTopic { name: topic.clone(), partitions, configs: configs.into_iter().collect() };
+
+    let configs = Vec::from_iter(configs);
+    if !accept_loss {
+        refuse_losses(&admin, &client, Scope::Topic(&topic), &configs).await?;
+    }
+
+    let command = Command::AlterTopic { name: topic.clone(), partitions, configs };
     let shortfall = propose(&admin, &client, command, &topic, "changed").await?;
     let warnings = warnings(&admin, &client, &topic).await;
     Ok(Json(api::TopicChanged { topic, changed: true, shortfall, warnings }))
@@ -219,6 +226,27 @@ async fn plan_reset(client: &Client, group: &str, reset: &api::Reset) -> Result<
         }
         (topic, _) => client.admin().plan_offset_reset(group, topic.as_slice(), to).await,
     }
+}
+
+/// Responds with 409 if changed settings would delete records now, or shorten one of the cluster's retentions.
+pub(super) async fn refuse_losses(
+    admin: &Admin,
+    client: &HttpClient,
+    scope: Scope<'_>,
+    changes: &[Change],
+) -> Result<(), HttpError> {
+    if !scope.needs_check(changes) {
+        return Ok(());
+    }
+
+    let remote = RemoteClient::new(admin, LOOK_MS_MAX);
+    let connected = remote.look("what this change would delete", |remote| async { Ok::<_, Failure>(remote.admin()) });
+    let may_name = |topic: &str| client.authorizer.sees_topic(topic);
+    let losses = retention_check::check(&connected.await?, scope, changes, may_name).await;
+    if losses.sentences.is_empty() {
+        return Ok(());
+    }
+    Err(HttpError::conflict("this change requires accept_loss", losses.sentences))
 }
 
 /// Proposes a command. Returns the part of the change that failed after the commit, as text for a person, usually

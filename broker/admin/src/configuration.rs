@@ -1,7 +1,6 @@
 //! Lists the broker's settings as JSON, and changes the cluster-wide ones. A setting shows its value at startup unless
 //! a cluster-wide value overrides it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
@@ -10,9 +9,10 @@ use ouzel_broker::ShownSetting;
 use ouzel_broker_core::{ClusterKey, ClusterSettings, Command, MetadataImage};
 
 use super::Admin;
-use super::changes::propose_about;
+use super::changes::{propose_about, refuse_losses};
 use super::gate::HttpClient;
-use super::responses::{HandlerResult, HttpError, Json, JsonBody};
+use super::responses::{HandlerResult, Json, JsonBody};
+use super::retention_check::Scope;
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>) -> Json<api::Configuration> {
     let mut settings = admin.settings.clone();
@@ -35,25 +35,14 @@ pub(super) async fn change(
     body: JsonBody<api::ConfigurationChange>,
 ) -> HandlerResult<api::ConfigurationChanged> {
     let api::ConfigurationChange { configs, accept_loss } = body.parse("change settings")?;
-    let image = admin.calls().view().await?.image;
-    let losses = losses(&image, &configs);
-    if !losses.is_empty() && !accept_loss {
-        return Err(HttpError::conflict("this change requires accept_loss", losses));
+    let configs = Vec::from_iter(configs);
+    if !accept_loss {
+        refuse_losses(&admin, &client, Scope::Cluster, &configs).await?;
     }
 
-    let command = Command::AlterCluster { configs: configs.into_iter().collect() };
+    let command = Command::AlterCluster { configs };
     let shortfall = propose_about(&admin, &client, command, "the configuration", "changed").await?;
     Ok(Json(api::ConfigurationChanged { changed: true, shortfall }))
-}
-
-/// Returns a sentence for each change that shortens a retention. A removal counts with the value that it uncovers.
-fn losses(image: &MetadataImage, configs: &BTreeMap<String, Option<String>>) -> Vec<String> {
-    let configured = image.configured_settings().entries();
-    let losses = ClusterSettings::defaults().filter_map(|(key, default)| {
-        let value = configs.get(key)?.as_ref().or(configured.get(key)).unwrap_or(&default);
-        image.shortens_retention(key, value).then(|| format!("with {key}={value}, the cluster will delete data sooner"))
-    });
-    losses.collect()
 }
 
 /// Replaces the values that the cluster hides.

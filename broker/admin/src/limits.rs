@@ -54,6 +54,12 @@ pub(crate) const SESSION_S_MAX: u64 = 8 * 3600;
 pub(crate) const LOGIN_FAILURE_PAUSE_MS: u64 = 100;
 /// Bytes of a client's `User-Agent` that logs and lists keep.
 pub(crate) const USER_AGENT_BYTES_MAX: usize = 255;
+/// Time that the retention check may take. The topics that it has not reached by then are reported as unchecked.
+pub(crate) const RETENTION_CHECK_MS_MAX: u64 = 5_000;
+/// Topics that the retention check looks at concurrently.
+pub(crate) const RETENTION_REQUEST_COUNT_MAX: usize = 16;
+/// Topics that the retention check names. It sums up the others.
+pub(crate) const RETENTION_TOPIC_COUNT_MAX: usize = 20;
 /// Transactions in one list. Each needs a request to its coordinator.
 pub(crate) const TRANSACTION_COUNT_MAX: usize = 1_000;
 /// Such requests that are in flight at once.

@@ -80,8 +80,11 @@ class Browser:
         assert self.run(script, selector, value), f"{selector} has no choice {value}"
 
     def confirm(self):
-        """Waits for a question of the page, and agrees."""
-        WebDriverWait(self.driver, PATIENCE_S, 0.03).until(alert_is_present()).accept()
+        """Waits for a question of the page, and agrees. Returns the question."""
+        alert = WebDriverWait(self.driver, PATIENCE_S, 0.03).until(alert_is_present())
+        question = alert.text
+        alert.accept()
+        return question
 
     def press(self, *keys):
         """Presses keys one after the other, with the current focus."""

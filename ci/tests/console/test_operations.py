@@ -128,6 +128,18 @@ def test_a_setting_changes_on_all_nodes_and_a_shorter_retention_needs_consent(co
     browser.wait("another node has the old value", lambda: changed() == [])
 
 
+def test_a_topic_setting_that_deletes_records_needs_consent(console, browser, broker):
+    broker.run("topic", "create", "doomed", "--partitions", NODE_COUNT)
+    fill(broker, "doomed")
+
+    console.page("topics/doomed/settings", "cleanup.policy")
+    browser.act("Change retention.ms")
+    browser.type("#setting-value", "30" + ENTER)
+    assert "Topic doomed will lose about 50 of its 50 records" in browser.confirm()
+    browser.see("30 ms\ttopic")
+    broker.run("topic", "delete", "doomed")
+
+
 def test_maintenance_a_drain_and_a_balance_show_their_progress(console, browser, broker, nodes):
     console.page("cluster")
     operate(browser, "Start maintenance on node 2")

@@ -6,9 +6,9 @@ export const EVERY_MS = 2000;
 const PATIENCE_MS = 12_000;
 
 export class Refusal extends Error {
-  constructor(status, what, why) {
+  constructor(status, what, why, blockers = []) {
     super(`${what}: ${why}`);
-    Object.assign(this, { status, what, why });
+    Object.assign(this, { status, what, why, blockers });
   }
 }
 
@@ -30,7 +30,7 @@ async function json(path, options = {}) {
   } catch {
     throw new Refusal(response.status, "The response is not valid JSON.", `The server returned HTTP ${response.status}.`);
   }
-  if (!response.ok) throw new Refusal(response.status, sentence(value.what), sentence(value.why));
+  if (!response.ok) throw new Refusal(response.status, sentence(value.what), sentence(value.why), value.blockers);
   return value;
 }
 

@@ -1,9 +1,9 @@
 // The settings of the cluster and of this node: their values, sources and effects, and a dialog to change one.
 
-import { EVERY_MS, change, get } from "./api.js";
+import { EVERY_MS, get } from "./api.js";
 import { action, badge, el, empty, fill, notice, pending, warningNotices, withCode } from "./dom.js";
 import { mayOnCluster } from "./permissions.js";
-import { editSetting, withUnit } from "./settings.js";
+import { editSetting, saveSettings, withUnit } from "./settings.js";
 import { table, textFilter } from "./table.js";
 
 export function configuration() {
@@ -21,24 +21,13 @@ export function configuration() {
   };
 
   const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Remove override", async (configs) => {
-    const { shortfall } = await save(configs);
+    const { shortfall } = await saveSettings(["configuration"], configs);
     fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
     await refresh();
   });
 
   const bar = el("div", { class: "bar" }, filter.node, el("label", { class: "check" }, differing, " Hide defaults"));
   return { title: "Configuration", node: el("div", {}, bar, said, list), refresh, every_ms: EVERY_MS };
-}
-
-/** Changes settings. If the broker says that this deletes data, the reader must agree first. */
-async function save(configs) {
-  try {
-    return await change("PATCH", ["configuration"], { configs });
-  } catch (refusal) {
-    if (refusal.status !== 409) throw refusal;
-    if (!confirm(`${refusal.why} Deleted data cannot be recovered. Change the setting anyway?`)) throw new Error("Nothing was changed.");
-    return change("PATCH", ["configuration"], { configs, accept_loss: true });
-  }
 }
 
 function listsOf(settings, changeable, edit) {

@@ -1,8 +1,8 @@
 // The settings of one topic or group, each with its source and its default, and a dialog to change one.
 
-import { change, get } from "./api.js";
+import { change, get, sentence } from "./api.js";
 import { action, badge, el, field, fill, notice, pending, warningNotices, withCode } from "./dom.js";
-import { bytes, duration } from "./format.js";
+import { bytes, seconds } from "./format.js";
 import { dialog } from "./forms.js";
 import { groupPage } from "./groups.js";
 import { mayHere } from "./permissions.js";
@@ -20,11 +20,23 @@ export function settings(kind, name) {
     draw();
   };
   const edit = (setting) => editSetting(setting, setting.source === kind && "Reset to default", async (configs) => {
-    const { shortfall } = await change("PATCH", [`${kind}s`, name], { configs });
+    const { shortfall } = await saveSettings([`${kind}s`, name], configs);
     fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
     await refresh();
   });
   return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);
+}
+
+/** Changes settings. If the broker says that this deletes data, the reader must agree first. */
+export async function saveSettings(segments, configs) {
+  try {
+    return await change("PATCH", segments, { configs });
+  } catch (refusal) {
+    if (refusal.status !== 409 || refusal.blockers.length === 0) throw refusal;
+    const losses = refusal.blockers.map((loss) => sentence(loss)).join("\n");
+    if (!confirm(`${losses}\n\nDeleted data cannot be recovered. Change the setting anyway?`)) throw new Error("Nothing was changed.");
+    return change("PATCH", segments, { configs, accept_loss: true });
+  }
 }
 
 /** Opens the dialog of a setting. With a text in `restoreText`, it has a button that saves null. */
@@ -48,7 +60,11 @@ function listOf(all, edit) {
 
 /** Returns a value. A size or a time also gets its unit. */
 export function withUnit(key, value) {
-  const format = { ms: duration, bytes }[/\.(ms|bytes)\b/.exec(key)?.[1]];
-  const hasUnit = format && Number.isSafeInteger(Number(value)) && Number(value) >= 1024;
-  return [el("code", {}, value), hasUnit && [" ", el("span", { class: "hint unit" }, format(Number(value)).replace(/ 0 \w+$/, ""))]];
+  const unit = /^\d+$/.test(value) && Number.isSafeInteger(Number(value)) && inUnit(key, Number(value));
+  return [el("code", {}, value), unit && [" ", el("span", { class: "hint unit" }, unit)]];
+}
+
+function inUnit(key, number) {
+  if (/\.ms\b/.test(key)) return number < 1000 ? "ms" : seconds(number / 1000);
+  return /\.bytes\b/.test(key) && number >= 1024 && bytes(number);
 }
