@@ -111,7 +111,7 @@ def test_the_defaults_can_come_from_any_source(testbed, tmp_path, source):
 def test_the_command_shows_where_a_value_comes_from(broker):
     broker.run("group", "alter", "workers", "-c", f"{ATTEMPTS}=3")
     printed = broker.run("group", "settings", "workers")
-    for row in f"{LOCK_MS} +60000 +cluster", f"{ATTEMPTS} +3 +group", f"{START} +latest +default":
+    for row in f"{LOCK_MS} +60000 [(]1 minute[)] +cluster", f"{ATTEMPTS} +3 +group", f"{START} +latest +default":
         assert re.search(row, printed), printed
 
 

@@ -5,12 +5,13 @@ use std::io::{IsTerminal, Write};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use ouzel_admin::retention_check::{self, Change, Scope};
 use ouzel_admin_api::Session;
 use ouzel_admin_api::client::{Http, SESSION_PATH};
 use ouzel_client::Admin;
 
 use crate::connect::{AdminArgs, BrokerArgs, Purpose, find_admin, parse};
-use crate::output::print_note;
+use crate::output::{print_note, warn};
 use crate::printable::printable;
 
 /// The `--yes` flag.
@@ -26,6 +27,21 @@ impl ConfirmArgs {
     pub(crate) async fn prompt(self, admin: &Admin, broker: &BrokerArgs, json: bool) -> Result<Prompt> {
         let cluster = format!("cluster {} at {}", admin.cluster_id().await?, broker.target()?);
         Ok(Prompt { cluster, yes: self.yes, json })
+    }
+
+    /// Asks before new settings delete data. Does nothing if all data would stay for now.
+    pub(crate) async fn confirm_settings(
+        self,
+        admin: &Admin,
+        broker: &BrokerArgs,
+        scope: Scope<'_>,
+        changes: &[Change],
+        json: bool,
+    ) -> Result<()> {
+        if warn_of_losses(admin, scope, changes, json).await? {
+            self.prompt(admin, broker, json).await?.confirm("Deleted data cannot be recovered. Continue?")?;
+        }
+        Ok(())
     }
 
     /// Prepares the prompt for a command that changes a bucket directly.
@@ -80,6 +96,23 @@ impl Prompt {
         ensure!(!is_by_pattern || self.yes || has_terminal(), "nothing was deleted; add --yes to delete {what}");
         self.confirm(&format!("Delete {what}?"))
     }
+}
+
+/// Prints a warning for everything that new settings would delete now. Returns whether there is anything.
+pub(crate) async fn warn_of_losses(admin: &Admin, scope: Scope<'_>, changes: &[Change], json: bool) -> Result<bool> {
+    let losses = retention_check::check(admin, scope, changes, |_| true).await;
+    if !losses.is_immediate {
+        return Ok(false);
+    }
+
+    // A change that the broker refuses deletes nothing, so the user should only see the error.
+    match scope {
+        Scope::Topic(topic) => admin.validate_settings(Some(topic), changes).await?,
+        Scope::Cluster => admin.validate_settings(None, changes).await?,
+        Scope::Node => {}
+    }
+    losses.sentences.iter().for_each(|sentence| warn(sentence, json));
+    Ok(true)
 }
 
 fn has_terminal() -> bool {

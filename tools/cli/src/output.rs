@@ -78,6 +78,15 @@ pub(crate) fn print_note(text: &str) {
     let _ = writeln!(std::io::stderr(), "{}", printable(text));
 }
 
+/// Prints a warning on stderr. With `--json`, programs expect nothing but JSON there.
+pub(crate) fn warn(warning: &str, json: bool) {
+    print_note(&if json {
+        serde_json::json!({ "warning": warning }).to_string()
+    } else {
+        format!("warning: {warning}")
+    });
+}
+
 /// Prints one object as one line of JSON.
 pub(crate) fn print_json<T: Serialize>(value: &T) -> Result<()> {
     print_line(&serde_json::to_string(value)?)

@@ -11,12 +11,10 @@ mod work;
 
 use anyhow::{Result, anyhow, ensure};
 use ouzel_client::{Admin, Client, ErrorCode, GroupDescription, SHARE_GROUP_KIND};
-use serde_json::json;
 
 use self::args::QueueCommand;
 use super::cluster::lag;
 use crate::connect::{AdminArgs, BrokerArgs, block_on, connect};
-use crate::output::print_note;
 
 pub(crate) fn run(command: QueueCommand, broker: &BrokerArgs, json: bool) -> Result<()> {
     match command {
@@ -68,8 +66,4 @@ async fn find_group(admin: &Admin, queue: &str) -> Result<Option<GroupDescriptio
 
 fn no_queue(queue: &str) -> anyhow::Error {
     anyhow!("queue {queue} does not exist; see `ouzel queue list`, or create it with `ouzel queue create {queue}`")
-}
-
-fn warn(warning: &str, json: bool) {
-    print_note(&if json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") });
 }

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use ouzel_admin::durations::{setting_duration, with_unit};
+use ouzel_admin::retention_check::Scope;
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, is_internal};
 use ouzel_client::{
     Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionDescription, Replicas, TopicChange,
@@ -54,7 +56,7 @@ pub(crate) fn run(command: TopicCommand, broker: &BrokerArgs, json: bool) -> Res
             TopicCommand::List => list(&admin, json).await,
             TopicCommand::Create(args) => for_each(&args.topics, |name| create(&admin, name, &args, json)).await,
             TopicCommand::Describe(args) => describe_all(&admin, &args.topics, json).await,
-            TopicCommand::Alter(args) => alter(&admin, args, json).await,
+            TopicCommand::Alter(args) => alter(&admin, broker, args, json).await,
             TopicCommand::Reassign(args) => reassign::run(&admin, &args, json).await,
             TopicCommand::Delete(args) => delete_all(&admin, broker, &args, json).await,
             TopicCommand::DeleteRecords(args) => delete_records::run(&admin, broker, &args, json).await,
@@ -164,7 +166,7 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
                 );
             }
             print_warnings(name, &warnings);
-            print_line(&format!("created topic {name} ({topic_id})"))
+            print_line(&format!("created topic {name} ({topic_id}){}", durations(&args.configs)))
         }
         Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicAlreadyExists) => {
             if json {
@@ -174,6 +176,14 @@ async fn create(admin: &Admin, name: &str, args: &TopicCreateArgs, json: bool) -
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Repeats the durations among the settings with their units, as a suffix for a command's result.
+pub(crate) fn durations(configs: &[(String, String)]) -> String {
+    let durations =
+        configs.iter().filter_map(|(key, value)| Some(format!("{key} is {}", setting_duration(key, value)?)));
+    let durations = Vec::from_iter(durations).join(", ");
+    if durations.is_empty() { durations } else { format!("; {durations}") }
 }
 
 /// Drops the brackets around a list, as Kafka's tools do. `[]` is the empty list.
@@ -262,7 +272,7 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
             ("ouzel.durability", "replicated", true) if has_write_caching => "write.caching",
             _ => "default",
         };
-        vec![key.clone(), value.clone(), source.to_string()]
+        vec![key.clone(), with_unit(key, value), source.to_string()]
     });
     let configs = table(&["config", "value", "from"], &[], configs);
     print_line(&format!("{} ({})\n\n{partitions}\n\n{configs}", topic.name, topic.topic_id))?;
@@ -409,8 +419,10 @@ pub(crate) fn config_change((key, value): (String, String)) -> (String, Option<S
     (key, (!value.is_empty()).then(|| without_brackets(&value).to_owned()))
 }
 
-async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
-    let configs: Vec<_> = args.configs.into_iter().map(config_change).collect();
+async fn alter(admin: &Admin, broker: &BrokerArgs, args: TopicAlterArgs, json: bool) -> Result<()> {
+    let configs: Vec<_> = args.configs.iter().cloned().map(config_change).collect();
+    args.confirm.confirm_settings(admin, broker, Scope::Topic(&args.topic), &configs, json).await?;
+
     if let Some(factor) = args.replication_factor {
         admin.set_replication_factor(&args.topic, factor).await?;
     }
@@ -431,7 +443,7 @@ async fn alter(admin: &Admin, args: TopicAlterArgs, json: bool) -> Result<()> {
         return print_json(&json!({ "topic": args.topic, "altered": true, "warnings": warnings }));
     }
     print_warnings(&args.topic, &warnings);
-    print_line(&format!("altered topic {}", args.topic))
+    print_line(&format!("altered topic {}{}", args.topic, durations(&args.configs)))
 }
 
 async fn delete_all(admin: &Admin, broker: &BrokerArgs, args: &TopicDeleteArgs, json: bool) -> Result<()> {

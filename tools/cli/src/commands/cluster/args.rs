@@ -33,6 +33,9 @@ pub(crate) enum ClusterCommand {
     #[command(after_help = "Examples:\n  ouzel cluster lag\n  ouzel cluster lag --json")]
     Lag(AdminArgs),
     /// Show or change cluster-wide settings, such as topic defaults
+    ///
+    /// If a change would delete records now, this shows how many, and asks for confirmation when run in a terminal. A
+    /// duration without a unit is in milliseconds.
     #[command(
         after_help = "Examples:\n  ouzel cluster config\n  ouzel cluster config num.partitions=6 log.retention.ms=3d"
     )]
@@ -219,6 +222,8 @@ pub(crate) struct ClusterConfigArgs {
     /// for an empty list.
     #[arg(value_name = "KEY=VALUE", value_parser = parse_change)]
     pub(crate) changes: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
     #[command(flatten)]
     pub(crate) broker: BrokerArgs,
 }

@@ -1,6 +1,8 @@
 //! `ouzel cluster config`: shows and changes the settings that all nodes share. Runs on the CLI's main thread.
 
 use anyhow::Result;
+use ouzel_admin::durations::with_unit;
+use ouzel_admin::retention_check::Scope;
 use ouzel_broker_core::TopicConfig;
 use serde_json::{Map, Value, json};
 
@@ -15,6 +17,7 @@ pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {
     block_on(async {
         let admin = connect(&args.broker).await?.admin();
         if !changes.is_empty() {
+            args.confirm.confirm_settings(&admin, &args.broker, Scope::Cluster, &changes, json).await?;
             admin.alter_cluster(&changes).await?;
         }
         let mut settings = admin.cluster_settings().await?;
@@ -32,7 +35,8 @@ pub(crate) fn run(args: ClusterConfigArgs, json: bool) -> Result<()> {
             print_note(&format!("warning: {warning}"));
         }
         let rows = settings.into_iter().map(|setting| {
-            vec![setting.key, setting.value, if setting.is_default { "default" } else { "cluster" }.to_owned()]
+            let value = with_unit(&setting.key, &setting.value);
+            vec![setting.key, value, if setting.is_default { "default" } else { "cluster" }.to_owned()]
         });
         print_line(&table(&["key", "value", "from"], &[], rows))
     })

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use ouzel_admin::durations::with_unit;
 use ouzel_client::{Admin, GroupSetting};
 use serde_json::{Map, json};
 use tokio::time::timeout;
@@ -65,8 +66,9 @@ fn print(group: &str, settings: Vec<GroupSetting>, json: bool) -> Result<()> {
     for warning in settings.iter().filter_map(|setting| setting.warning.as_ref()) {
         print_note(&format!("warning: {warning}"));
     }
-    let rows =
-        settings.iter().map(|setting| vec![setting.key.clone(), setting.value.clone(), source(setting).to_owned()]);
+    let rows = settings
+        .iter()
+        .map(|setting| vec![setting.key.clone(), with_unit(&setting.key, &setting.value), source(setting).to_owned()]);
     print_line(&table(&["key", "value", "from"], &[], rows))
 }
 

@@ -7,14 +7,23 @@ mod entities;
 mod resources;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::{ArgGroup, Args};
+use ouzel_admin::retention_check::Scope;
+use ouzel_protocol::kafka::resource_type;
+use tokio::time::timeout;
 
 use self::changes::Changes;
 use self::entities::{Entity, EntityArgs, EntityKind};
 use super::bootstrap::{Bootstrap, BootstrapArgs};
-use crate::output::print_line;
+use crate::confirm::ConfirmArgs;
+use crate::connect::connect;
+use crate::output::{print_line, warn};
+
+/// How long the retention check waits for its connection.
+const CONNECT_WAIT: Duration = Duration::from_secs(3);
 
 /// `kafka-configs`.
 #[derive(Args)]
@@ -41,6 +50,8 @@ pub(crate) struct ConfigsArgs {
     #[command(flatten)]
     entities: EntityArgs,
     #[command(flatten)]
+    confirm: ConfirmArgs,
+    #[command(flatten)]
     bootstrap: BootstrapArgs,
 }
 
@@ -49,6 +60,7 @@ pub(super) async fn run(args: &ConfigsArgs) -> Result<()> {
     let bootstrap = Bootstrap::new(&args.bootstrap)?;
     if args.alter {
         let changes = Changes::parse(&args.add_config, args.add_config_file.as_deref(), &args.delete_config)?;
+        confirm(args.confirm, &bootstrap, &entities[0], &changes).await?;
         return alter(&bootstrap, &entities, &changes).await;
     }
 
@@ -59,6 +71,27 @@ pub(super) async fn run(args: &ConfigsArgs) -> Result<()> {
         EntityKind::Client(_) => clients::describe(&bootstrap, &entities).await?,
     };
     lines.iter().try_for_each(|line| print_line(line))
+}
+
+/// Asks before new settings delete records. Unlike the rest of the tool, the check needs the native protocol, so the
+/// change goes ahead with a warning if we cannot connect.
+async fn confirm(args: ConfirmArgs, bootstrap: &Bootstrap, entity: &Entity, changes: &Changes) -> Result<()> {
+    let scope = match (&entity.kind, entity.name.as_deref()) {
+        (EntityKind::Resource(resource_type::TOPIC), Some(topic)) => Scope::Topic(topic),
+        (EntityKind::Resource(resource_type::BROKER), Some("")) => Scope::Cluster,
+        (EntityKind::Resource(resource_type::BROKER), Some(_)) => Scope::Node,
+        _ => return Ok(()),
+    };
+    let changes = Vec::from_iter(changes.iter().map(|(key, value)| (key.to_owned(), value.map(str::to_owned))));
+    if !scope.needs_check(&changes) {
+        return Ok(());
+    }
+
+    let Ok(Ok(client)) = timeout(CONNECT_WAIT, connect(&bootstrap.broker)).await else {
+        warn("could not check whether this change deletes records", false);
+        return Ok(());
+    };
+    args.confirm_settings(&client.admin(), &bootstrap.broker, scope, &changes, false).await
 }
 
 async fn alter(bootstrap: &Bootstrap, entities: &[Entity], changes: &Changes) -> Result<()> {

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ouzel_admin::durations::with_unit;
+use ouzel_admin::retention_check::Scope;
 use ouzel_admin_api::ClusterStatus;
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
 use ouzel_client::{Admin, Client, ClientError, ClientSecurity, ErrorCode, NewTopic, TopicChange};
@@ -18,6 +20,7 @@ use super::secrets::Secrets;
 use super::state::State;
 use super::users::UserProvisioner;
 use crate::config::Setting;
+use crate::confirm::warn_of_losses;
 use crate::connect::{client_config, parse};
 use crate::login::LoginArgs;
 use crate::output::{print_line, print_note};
@@ -110,10 +113,16 @@ async fn apply_settings(admin: &Admin, declared: &BTreeMap<String, String>, mana
         return Ok(());
     }
 
+    warn_of_losses(admin, Scope::Cluster, &changes, false).await?;
     admin.alter_cluster(&changes).await?;
     for setting in admin.cluster_settings().await? {
         if let Some(old) = before.iter().find(|old| old.key == setting.key && old.value != setting.value) {
-            print_line(&format!("changed {} from {} to {}", setting.key, old.value, setting.value))?;
+            let key = &setting.key;
+            print_line(&format!(
+                "changed {key} from {} to {}",
+                with_unit(key, &old.value),
+                with_unit(key, &setting.value)
+            ))?;
         }
     }
     Ok(())
@@ -157,10 +166,13 @@ async fn alter_topic(admin: &Admin, name: &str, topic: &Topic, state: &State) ->
     let configs =
         Vec::from_iter(state.topic_settings[name].iter().map(|key| (key.clone(), topic.config.get(key).cloned())));
     if !configs.is_empty() {
+        warn_of_losses(admin, Scope::Topic(name), &configs, false).await?;
         let before = admin.describe_topic(name).await?.configs;
         admin.alter_topic(name, TopicChange::default().configs(configs)).await?;
         for (key, value, _) in admin.describe_topic(name).await?.configs {
             if let Some((_, old, _)) = before.iter().find(|(old_key, old, _)| *old_key == key && *old != value) {
+                let old = with_unit(&key, old);
+                let value = with_unit(&key, &value);
                 print_line(&format!("changed {key} of topic {name} from {old} to {value}"))?;
             }
         }

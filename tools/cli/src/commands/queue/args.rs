@@ -104,7 +104,7 @@ pub(crate) struct QueueCreateArgs {
     /// Deliver jobs with the same key one at a time, in order
     #[arg(long)]
     pub(crate) order_by_key: bool,
-    /// Delete jobs of this age, even if they are unfinished [default: 30d]
+    /// Delete jobs of this age, even if they are unfinished; a number without a unit is in milliseconds [default: 30d]
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     pub(crate) retention: Option<u64>,
     /// Any other group setting (can be repeated)

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use ouzel_admin::durations::{exact_duration, setting_duration, with_unit};
 use ouzel_broker_core::GroupSetting;
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_client::{Admin, ErrorCode, NewTopic, TopicChange, TopicDescription};
@@ -13,9 +14,10 @@ use ouzel_protocol::units::counted;
 use serde_json::json;
 
 use super::args::QueueCreateArgs;
-use super::{dead_letter_topic, find_group, warn};
+use super::{dead_letter_topic, find_group};
+use crate::commands::topic::durations;
 use crate::connect::{BrokerArgs, connect};
-use crate::output::{print_json, print_line};
+use crate::output::{print_json, print_line, warn};
 
 const PARTITION_COUNT_DEFAULT: u32 = 6;
 /// With five attempts, this gives a dependency two and a half minutes to recover.
@@ -49,10 +51,11 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
     if !letters.is_empty() {
         create_dead_letter_topic(&admin, args, &letters).await?;
     }
-    let retention = args.retention.unwrap_or(RETENTION_MS_DEFAULT).to_string();
+    let mut retention = args.retention.unwrap_or(RETENTION_MS_DEFAULT).to_string();
     let topic = new_topic(args, queue, &retention).partitions(args.partitions.unwrap_or(PARTITION_COUNT_DEFAULT));
     if let Some(existing) = create_topic(&admin, topic).await? {
         differences(args, &existing, &retention).iter().for_each(|warning| warn(warning, json));
+        retention = retention_of(&existing).to_owned();
     }
     admin.start_queue(queue, queue).await?;
 
@@ -66,7 +69,21 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
     let done =
         if is_new { format!("created queue {queue}") } else { format!("updated queue {queue}, which already exists") };
     let letters = letters.map_or_else(|| "no dead-letter topic".to_owned(), |name| format!("dead letters in {name}"));
-    print_line(&format!("{done} with {} and {letters}", counted(partitions, "partition")))
+    print_line(&format!("{done} with {} and {letters}", counted(partitions, "partition")))?;
+    print_durations(args, &retention)
+}
+
+/// Prints the queue's retention and the durations in the flags, so that a forgotten unit is noticed.
+fn print_durations(args: &QueueCreateArgs, retention_ms: &str) -> Result<()> {
+    let mut line = match setting_duration("retention.ms", retention_ms) {
+        Some(age) => format!("jobs are deleted after {age}, even if they are unfinished"),
+        None if retention_ms.is_empty() => "jobs are kept for as long as the topic's retention".to_owned(),
+        None => "jobs do not expire".to_owned(),
+    };
+    for (name, ms) in [("lock duration", args.lock_duration), ("backoff", args.backoff)] {
+        line.extend(ms.map(|ms| format!("; the {name} is {}", exact_duration(ms))));
+    }
+    print_line(&(line + &durations(&args.configs)))
 }
 
 /// Applies the flags, and our defaults for the settings that the group has no value of its own for. Returns the
@@ -147,13 +164,23 @@ fn differences(args: &QueueCreateArgs, topic: &TopicDescription, retention_ms: &
     for (key, wanted) in [("retention.ms", retention_ms), ("retention.bytes", UNLIMITED), ("cleanup.policy", "delete")]
     {
         if let Some(value) = config(topic, key).filter(|value| *value != wanted) {
+            let value = with_unit(key, value);
+            let unit = setting_duration(key, wanted).map_or_else(String::new, |age| format!(" to {age}"));
             warnings.push(format!(
                 "topic {name} already exists with {key}={value}, which decides when even unfinished jobs are deleted; \
-                 to change that, run `ouzel topic alter {name} -c {key}={wanted}`"
+                 to change that{unit}, run `ouzel topic alter {name} -c {key}={wanted}`"
             ));
         }
     }
     warnings
+}
+
+/// Returns the `retention.ms` that applies to a topic, or an empty string if the user may not see it.
+fn retention_of(topic: &TopicDescription) -> &str {
+    match config(topic, "cleanup.policy") {
+        Some(policy) if !policy.contains("delete") => UNLIMITED,
+        _ => config(topic, "retention.ms").unwrap_or_default(),
+    }
 }
 
 fn config<'a>(topic: &'a TopicDescription, key: &str) -> Option<&'a str> {

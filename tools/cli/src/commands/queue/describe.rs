@@ -11,8 +11,8 @@ use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{existing_group, warn};
-use crate::output::{print_json, print_line, table};
+use super::existing_group;
+use crate::output::{print_json, print_line, table, warn};
 use crate::printable::printable;
 use crate::units::human_age;
 

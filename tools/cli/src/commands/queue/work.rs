@@ -19,11 +19,11 @@ use tokio::time::{Instant, interval, sleep_until};
 
 use super::args::QueueWorkArgs;
 use super::job_command::{Ending, JobCommand};
-use super::{topics_of, warn};
+use super::topics_of;
 use crate::commands::consume::{self, args::ConsumeArgs};
 use crate::connect::{BrokerArgs, block_on, connect};
 use crate::interrupt::Signals;
-use crate::output::{print_json, print_note};
+use crate::output::{print_json, print_note, warn};
 
 /// The exit code with which a command rejects its job. It is `EX_DATAERR` in sysexits.h.
 const EXIT_REJECT: i32 = 65;

@@ -22,6 +22,9 @@ pub(crate) enum TopicCommand {
     #[command(after_help = "Examples:\n  ouzel topic describe orders --json\n  ouzel topic describe 'shop[.].*'")]
     Describe(TopicDescribeArgs),
     /// Change a topic's partition count, replication factor or configuration
+    ///
+    /// If a change would delete records now, this shows how many, and asks for confirmation when run in a terminal. A
+    /// duration without a unit is in milliseconds.
     #[command(after_help = "Examples:\n  \
                             ouzel topic alter orders --partitions 12\n  \
                             ouzel topic alter orders --replication-factor 3\n  \
@@ -157,6 +160,8 @@ pub(crate) struct TopicAlterArgs {
     /// Setting to change; `KEY=` restores the default, and `KEY=[]` is an empty list (can be repeated)
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub(crate) configs: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmArgs,
 }
 
 fn partition_count() -> RangedI64ValueParser<u32> {
