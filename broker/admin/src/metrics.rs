@@ -118,6 +118,7 @@ fn node(text: &mut Text, admin: &Admin, image: Option<&MetadataImage>) {
         text.family(&table::NODE_INFO).sample(&[&cluster_id.to_string(), &admin.node.to_string()], 1);
     }
     text.family(&table::TOPICS).sample(&[], image.topics().count());
+    text.family(&table::RESTORING_TOPICS).sample(&[], image.topics().filter(|topic| topic.is_restoring()).count());
     text.family(&table::CLUSTER_PARTITIONS).sample(&[], image.partition_count());
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ouzel_broker_core::metadata::internal::is_internal;
 use ouzel_broker_core::{ClusterKey, ClusterSettings, MetadataImage, TopicConfig};
-use ouzel_client::{Admin, ClientError, SourceValue};
+use ouzel_client::{Admin, ClientError, PartitionDescription, SourceValue};
 use ouzel_protocol::kafka::config_source;
 use ouzel_protocol::units::{counted, human_bytes};
 use tokio::time::{Instant, timeout_at};
@@ -181,7 +181,8 @@ impl Check<'_> {
         }
 
         let described = self.in_time(self.admin.describe_topic(topic)).await??;
-        if described.partitions.iter().any(|partition| partition.leader.is_none() || partition.state == "offline") {
+        let is_offline = |partition: &PartitionDescription| partition.leader.is_none() || partition.state == "offline";
+        if described.is_restoring() || described.partitions.iter().any(is_offline) {
             return Err(Unknown::Unavailable);
         }
         Ok(self.in_time(TopicLoss::largest(self.admin, &described, causes)).await??)

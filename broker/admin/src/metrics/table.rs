@@ -53,6 +53,8 @@ metrics! {
     READY = Gauge "ouzel_ready" []
         "1 if the node has caught up and is serving clients, as reported by /ready; otherwise 0.";
     TOPICS = Gauge "ouzel_cluster_topics" [] "Topics in the cluster.";
+    RESTORING_TOPICS = Gauge "ouzel_cluster_restoring_topics" []
+        "Topics that clients cannot use yet, because they are being restored from a backup.";
     CLUSTER_PARTITIONS = Gauge "ouzel_cluster_partitions" [] "Partitions across all topics in the cluster.";
 
     HEALTHY = Gauge "ouzel_cluster_healthy" []

@@ -130,7 +130,8 @@ impl ClusterRestore<'_> {
             ));
         }
 
-        let expired = Vec::from_iter(backup.image.topics().filter(|topic| has_expired(backup, topic)));
+        let expired =
+            Vec::from_iter(backup.image.topics().filter(|topic| has_expired(backup, topic, topic.config.rules())));
         if let Some(first) = expired.first() {
             warnings.push(format!(
             "on the first start, retention will delete restored records from at least {}, such as {}; to keep them, \

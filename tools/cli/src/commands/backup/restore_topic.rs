@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_broker_core::{Topic, TopicConfig};
 use ouzel_client::{Admin, ClientError, TopicChange};
 use ouzel_protocol::native::{BeginRestoreRequest, BeginRestoreResponse, FinishRestoreRequest, OffsetGap};
 use ouzel_protocol::units::{counted, human_bytes};
@@ -26,6 +26,7 @@ use self::choice::Choice;
 use self::groups::{GroupRestore, RestoredGroups};
 use self::records::TopicImport;
 use super::args::RestoreArgs;
+use super::retention::has_expired;
 use super::source::{Source, identity_json, name_of};
 use crate::connect::connect;
 use crate::output::{print_json, print_line, print_note};
@@ -80,6 +81,12 @@ impl TopicRestore<'_> {
         let begun = self.begin().await?;
         let name = self.name;
         let unfinished = || format!("topic {name} is incomplete and unavailable; run the command again to continue");
+        if let Some(warning) = self.retention_warning().await.with_context(unfinished)? {
+            if !self.json {
+                print_warning(warning);
+            }
+            warnings.push(warning.to_owned());
+        }
         let restored = self.complete(&begun, groups, losses).await.with_context(unfinished)?;
         self.report(&begun, restored, warnings)
     }
@@ -153,6 +160,17 @@ impl TopicRestore<'_> {
             admin.alter_topic(name, TopicChange::default().configs(configs.collect())).await?;
         }
         Ok(begun)
+    }
+
+    /// Checks the retention that the topic has now, which may come from the cluster's defaults or from `--config`.
+    async fn retention_warning(&self) -> Result<Option<&'static str>> {
+        let configs = self.admin.describe_topic(self.name).await?.configs;
+        let relevant = configs.iter().filter(|(key, ..)| ["cleanup.policy", "retention.ms"].contains(&key.as_str()));
+        let config = TopicConfig::from_entries(relevant.map(|(key, value, _)| (key.as_str(), value.as_str())))?;
+
+        let warning = "retention will soon delete the oldest records again; to keep them, restore the topic once more \
+                       with --replace, --backup and --config retention.ms=-1";
+        Ok(has_expired(&self.choice.backup, self.original, config.rules()).then_some(warning))
     }
 
     /// Fills the hidden topic, and makes it visible.

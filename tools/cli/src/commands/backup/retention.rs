@@ -1,12 +1,11 @@
 //! Predicts whether retention will delete records as soon as they are restored, because it goes by their timestamps.
 
-use ouzel_broker_core::Topic;
+use ouzel_broker_core::{Topic, TopicRules};
 use ouzel_remote::Backup;
 use ouzel_toolkit::host::now_ms;
 
-/// Returns whether the backup, or the newest chunk of a partition, is older than the topic's `retention.ms`.
-pub(super) fn has_expired(backup: &Backup, topic: &Topic) -> bool {
-    let rules = topic.config.rules();
+/// Returns whether the backup, or the newest chunk of a partition, is older than the `retention.ms` of `rules`.
+pub(super) fn has_expired(backup: &Backup, topic: &Topic, rules: &TopicRules) -> bool {
     let Some(age_ms) = rules.retention_ms.filter(|_| rules.is_deleting && !topic.is_internal()) else { return false };
     let expired_times = 0..now_ms().saturating_sub_unsigned(age_ms);
 

@@ -9,7 +9,6 @@ use ouzel_remote::{Backup, BackupSelector, ListedBackup, PartitionFault};
 use ouzel_toolkit::host::now_ms;
 
 use crate::commands::backup::args::RestoreArgs;
-use crate::commands::backup::retention::has_expired;
 use crate::commands::backup::source::{Chosen, Source, name_of};
 use crate::units::rfc_3339;
 
@@ -47,7 +46,7 @@ pub(super) async fn choose(
     let Chosen { listed, backup, skipped: mut warnings } = find(source, args, original, interrupted, replaced).await?;
     let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
     ensure!(!topic.is_internal(), "{original} is an internal topic, which can only be restored with the whole cluster");
-    warnings.extend(self::warnings(&backup, topic, args));
+    warnings.extend(self::warnings(&backup, topic));
     if interrupted.is_none() && args.options.backup.is_none() {
         warnings.extend(earlier_namesake(source, &listed, topic).await?);
     }
@@ -149,14 +148,9 @@ async fn earlier_namesake(source: &Source, chosen: &ListedBackup, topic: &Topic)
     Ok(None)
 }
 
-fn warnings(backup: &Backup, topic: &Topic, args: &RestoreArgs) -> Vec<String> {
+fn warnings(backup: &Backup, topic: &Topic) -> Vec<String> {
     let omitted = topic.partitions.iter().filter_map(|one| PartitionFault::omitted_from(backup, one.partition_id));
     let mut warnings = Vec::from_iter(omitted.map(|fault| fault.to_string()));
     warnings.extend(backup.header.omissions.transaction_warning("the backup"));
-    if has_expired(backup, topic) && !args.config.iter().any(|(key, _)| key == "retention.ms") {
-        let advice = "retention will soon delete the oldest records again; to keep them, delete the topic and restore \
-                      it with --config retention.ms=-1";
-        warnings.push(advice.to_owned());
-    }
     warnings
 }
