@@ -308,7 +308,7 @@ impl Admin {
     /// # Errors
     /// If the topic does not exist, or no broker responded within the operation timeout.
     pub async fn partition_count(&self, topic: &str) -> Result<u32, ClientError> {
-        Ok(self.cluster.fresh_topic(topic).await?.partition_count())
+        Ok(self.cluster.retried(|| self.cluster.topic_in_any_state(topic)).await?.partition_count())
     }
 
     /// Returns the nodes with their ports, and the named topics with the leaders of their partitions. `None` returns

@@ -197,8 +197,9 @@ impl Cluster {
         self.retried(|| self.ask_for_topic(name)).await
     }
 
-    /// Returns a topic for an import, always from a broker. The import itself finds out whether the topic takes one.
-    pub(crate) async fn restoring_topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
+    /// Asks a broker for a topic once, and returns it even if it is being restored.
+    pub(crate) async fn topic_in_any_state(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
+        check_topic_name(name)?;
         self.topics.lock().insert(name.to_owned());
         match self.ask_for_state(name).await? {
             TopicState::Known(topic) | TopicState::Restoring(topic) => Ok(topic),

@@ -34,7 +34,7 @@ impl Admin {
     /// If the topic is not being restored, or a batch is invalid.
     pub async fn import(&self, topic: &str, request: &ImportRequest) -> Result<ImportResponse, ClientError> {
         let ask = || async {
-            let topic = self.cluster().restoring_topic(topic).await?;
+            let topic = self.cluster().topic_in_any_state(topic).await?;
             let owner = by_owner(&topic, &[(request.partition, ())])?.into_keys().next().flatten();
             let connection = self.cluster().connection_towards(owner.as_ref()).await?;
             let body = self.call(&connection, Api::Import, |out| request.encode(out)).await?;

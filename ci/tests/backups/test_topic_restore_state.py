@@ -55,7 +55,7 @@ def test_a_restored_topic_continues_exactly_where_the_deleted_one_ended(producti
     assert (report["gaps"], report["groups"]) == ([{"partition": 0, "start": 103, "end": 110}], ["behind", "current"])
     assert [client.committed(group, TOPIC) for group in ("behind", "current")] == [(0, 40), (0, 110)]
     assert client.append(TOPIC, "new") == 110
-    assert [record.offset for record in client.read(TOPIC, offset=102)] == [102, 110]
+    assert [message.offset() for message in production.client.messages(TOPIC)[0]] == [*range(103), 110]
     assert leader_epoch(client, TOPIC) > old_epoch
     assert epoch_end(client, TOPIC, old_epoch) == 110
 
@@ -110,6 +110,7 @@ def test_a_queue_comes_back_with_its_unfinished_jobs_and_its_settings(production
     production.back_up()
     queue.add("lost", "lost")
     production.broker.run("queue", "delete", topic, "--yes")
+    client.delete(topic)
 
     production.restore_topic(topic)
     client.look_up(topic)

@@ -41,6 +41,11 @@ pub(super) async fn choose(
             "topic {name} already exists, perhaps because a client has created it again; add --replace to keep its \
              records under another name and put the restored topic in its place, or restore next to it with --as"
         );
+        // Someone who repeats a command that seemed to fail would otherwise replace the good topic.
+        ensure!(
+            status.is_none() || args.options.backup.is_some(),
+            "topic {name} has already been restored; to replace it again, choose a backup with --backup"
+        );
     }
 
     let Chosen { listed, backup, skipped: mut warnings } = find(source, args, original, interrupted, replaced).await?;
@@ -53,8 +58,8 @@ pub(super) async fn choose(
 
     // The numbers start again if all backups are deleted, so the time is part of a backup's identity.
     let origin = format!("{}/{}/{}/{original}", listed.label.number, listed.label.time_ms, listed.cluster);
-    if let Some((topic, status)) = existing.zip(status) {
-        warnings.extend(check_earlier_restore(&topic.name, status, &origin, args)?);
+    if let Some((topic, interrupted)) = existing.zip(interrupted) {
+        warnings.extend(check_resumable(&topic.name, interrupted, &origin, args)?);
     }
 
     let replaces = replaced.map(|topic| ReplacedTopic { topic_id: topic.topic_id, kept_name: kept_name(&topic.name) });
@@ -93,22 +98,8 @@ async fn find(
     bail!("no selected backup has the records of {name}; {advice}");
 }
 
-/// Checks that this run may continue or replace an earlier restore. Returns a warning if that may have skipped records.
-fn check_earlier_restore(
-    name: &str,
-    earlier: &RestoreStatus,
-    origin: &str,
-    args: &RestoreArgs,
-) -> Result<Option<String>> {
-    if earlier.is_finished {
-        // Someone who repeats a command that seemed to fail would otherwise move the newest records aside.
-        ensure!(
-            earlier.source != origin || args.options.backup.is_some(),
-            "topic {name} has already been restored from this backup; to replace it again, name the backup with --backup"
-        );
-        return Ok(None);
-    }
-
+/// Checks that this run may continue an interrupted one. Returns a warning if that may have skipped records.
+fn check_resumable(name: &str, earlier: &RestoreStatus, origin: &str, args: &RestoreArgs) -> Result<Option<String>> {
     ensure!(
         earlier.source == origin,
         "topic {name} is being restored from another backup or topic; delete it to start over"
