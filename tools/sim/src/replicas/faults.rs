@@ -127,13 +127,18 @@ fn can_lose_a_disk(world: &mut World) -> bool {
         && !world.nodes.iter().any(Node::is_recovering)
 }
 
-/// Returns whether a node would be the only recovering one, among at least three voters that it knows. None of them may
-/// have lost its disk: with two such losses of three, a set must wait for its operator (`docs/guides/repair.md`).
+/// Returns whether a node would be the only recovering one, among at least three voters that they all know. None of them
+/// may have lost its disk: with two such losses of three, a set must wait for its operator (`docs/guides/repair.md`).
 fn can_forget(world: &mut World, node: usize) -> bool {
     let voters = world.process(node).replica.members().voters.clone();
     let have_disks = voters.iter().all(|voter| world.membership.id(voter.node().0 as usize) == *voter);
     let is_alone = world.nodes.iter().enumerate().all(|(at, other)| at == node || !other.is_recovering());
-    voters.len() >= 3 && have_disks && is_alone && world.nodes[node].plan == world.membership.plan()
+    let knows_three = |voter: &ReplicaId| {
+        let state = world.nodes[voter.node().0 as usize].disk.set.state.as_ref();
+        state.is_some_and(|state| state.members.voters.len() >= 3)
+    };
+    let are_three = voters.len() >= 3 && voters.iter().all(knows_three);
+    are_three && have_disks && is_alone && world.nodes[node].plan == world.membership.plan()
 }
 
 /// Gives a replica the next message of a peer, as a heartbeat of a stranger.
