@@ -105,6 +105,8 @@ pub enum Mutation {
     EarlyAckDuringStall,
     /// A node stops before it has synced the entries that were acknowledged early (rule G34).
     StopBeforeSync,
+    /// Crashed replicas elect each other without waiting for a survivor (rule G35).
+    NoWaitAfterCrash,
     /// A leader serves reads before it has applied the entries that it acknowledged early (rule G22).
     ReadBeforeEarlyCommit,
     /// A set commits no barrier before it names the end of a frozen partition (rule V1).

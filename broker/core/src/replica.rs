@@ -18,6 +18,8 @@
 mod advance;
 mod catch_up;
 mod convert;
+mod crash;
+mod crash_wait;
 mod differing;
 mod elections;
 mod full_disks;
@@ -25,6 +27,7 @@ mod leadership;
 mod links;
 mod log;
 mod membership;
+mod promises;
 mod receipts;
 mod recovery;
 mod screening;
@@ -36,13 +39,17 @@ use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use raft::eraftpb::{self, MessageType};
 use raft::{RawNode, StateRole};
 
+use crash::Crash;
 use elections::{ELECTION_TICKS, Elections};
 use full_disks::FullDisks;
 use leadership::Leadership;
 use log::Log;
+use promises::Promises;
 use recovery::RecoveryQueries;
 use writes::Writes;
 
+pub use crash_wait::CRASH_WAIT_MS;
+pub use promises::EarlyAckLoss;
 pub use receipts::UNSYNCED_MS_MAX;
 pub use recovery::{Loss, state_after_loss, state_of_sole_voter_after_loss};
 pub use writes::Mark;
@@ -97,6 +104,8 @@ pub struct Replica {
     elections: Elections,
     full_disks: FullDisks,
     inquiries: RecoveryQueries,
+    promises: Promises,
+    crash: Option<Crash>,
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
@@ -155,6 +164,8 @@ impl Replica {
         };
         let is_vacant = state.term < FIRST_TERM || state.members.voters == [config.id];
         let elections = Elections::new(is_vacant && state.recovery.is_none());
+        let promises = Promises::new(if state.may_owe_entries { last } else { 0 });
+        let crash = state.may_owe_entries.then(Crash::default);
         let mut log = Log::new(state);
         entries.into_iter().zip(applied + 1..).for_each(|(entry, index)| log.append(convert::to_entry(index, &entry)));
         Some(Self {
@@ -165,6 +176,8 @@ impl Replica {
             elections,
             full_disks: FullDisks::default(),
             inquiries: RecoveryQueries::default(),
+            promises,
+            crash,
             leadership: None,
             plan,
             maintenance_count: 0,
@@ -326,6 +339,7 @@ impl Replica {
         if self.is_recovering() {
             self.inquire();
         }
+        self.tick_crash_wait();
         if let Some(leadership) = &mut self.leadership {
             leadership.tick_throttles(self.node.store(), self.config.window_bytes_max, now_ms);
             leadership.tick(&mut self.node, now_ms);
@@ -340,8 +354,9 @@ impl Replica {
     /// Handles a message of another replica.
     pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
         self.now_ms = now_ms;
-        // The sender of an inquiry may know this node by an old id.
-        let is_addressed = message.to == self.config.id || message.kind == RaftKind::Inquiry;
+        // A replica that has just started may know this node by an old id.
+        let is_addressed =
+            message.to == self.config.id || matches!(message.kind, RaftKind::Inquiry | RaftKind::PositionRequest);
         if self.is_damaged || !is_addressed || !self.screen(&message) || !self.accepts(&message) {
             return;
         }
@@ -349,6 +364,7 @@ impl Replica {
             RaftKind::Inquiry => return self.handle_inquiry(&message),
             RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
             RaftKind::Receipt => return self.handle_receipt(&message),
+            RaftKind::PositionRequest | RaftKind::PositionResponse => return self.handle_position(&message),
             _ => self.allowed_by_recovery(message),
         };
         let Some(message) = message else { return };
@@ -375,7 +391,11 @@ impl Replica {
                 self.is_receipt_due |= message.wants_receipt;
                 self.elections.heard_leader(from, ELECTION_TICKS);
             }
-            RaftKind::TimeoutNow => self.transfer_until_ms = stamp_ms,
+            RaftKind::TimeoutNow => {
+                self.transfer_until_ms = stamp_ms;
+                // A leader only hands over to a follower that has all of its entries.
+                self.crash = None;
+            }
             RaftKind::PreVote => {
                 return self.elections.pre_vote(&mut self.node, convert::to_raft(message), may_campaign);
             }
@@ -404,7 +424,8 @@ impl Replica {
             RaftKind::Append => !is_full,
             RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
             RaftKind::Snapshot => message.term >= self.term(),
-            RaftKind::TimeoutNow => self.may_campaign() && self.elections.wants_to_lead() && is_in_time(message.term),
+            RaftKind::TimeoutNow => self.is_electable() && self.elections.wants_to_lead() && is_in_time(message.term),
+            RaftKind::PreVote | RaftKind::Vote if message.has_crashed && self.is_waiting_after_crash() => false,
             RaftKind::Vote => {
                 self.elections.may_vote() || (message.is_leadership_transfer && is_in_time(message.term - 1))
             }
@@ -417,8 +438,13 @@ impl Replica {
         self.node.store().window_bytes.saturating_sub(self.config.window_bytes_max)
     }
 
-    /// Applies rule G6: the crate panics in an election during these flushes.
+    /// Returns whether this replica may start an election without being asked to.
     fn may_campaign(&self) -> bool {
+        self.is_electable() && !self.is_waiting_after_crash()
+    }
+
+    /// Applies rule G6: the crate panics in an election during these flushes.
+    fn is_electable(&self) -> bool {
         let is_alone = self.members().voters.len() == 1;
         let is_flushing = self.writes.is_installing() || (is_alone && !self.writes.is_flushed());
         self.node.raft.promotable()

@@ -20,13 +20,14 @@ pub(crate) mod startup_check;
 mod strangers;
 pub(crate) mod tombstones;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::replica::{Replica, ReplicaConfig, Role, TICK_MS, first_state};
+use ouzel_broker_core::replica::{CRASH_WAIT_MS, Replica, ReplicaConfig, Role, TICK_MS, first_state};
 use ouzel_broker_core::{MetadataImage, ReplicaSet};
 use ouzel_protocol::peer::{Caller, Message};
-use ouzel_protocol::{ErrorCode, SetId};
+use ouzel_protocol::{Durability, ErrorCode, SetId};
 use ouzel_runtime::{Inbox, Listener, TaskHandle, timeout_at};
 use ouzel_storage::{HistoryFile, StoredSet};
 
@@ -180,6 +181,7 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
             state.shard.spawn(async move { replica.end().await });
         }
         connect::forget_removed(&member, &image);
+        let early_sets = sets_that_acknowledge_early(&image);
         let is_here =
             |set: &ReplicaSet| set.nodes.contains(&state.node) && set.shard(state.links.len() as u16) == state.index;
         for (id, set) in image.sets().filter(|(_, set)| is_here(set)) {
@@ -190,7 +192,10 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
                 start_replica(&member, &image, (id, set), stored.remove(&id), machine);
             }
             let replica = state.replica(id).expect("it was started");
-            replica.event(|replica| replica.set_plan(image.plan(id), |node| image.is_in_maintenance(node)));
+            replica.event(|replica| {
+                replica.set_plan(image.plan(id), |node| image.is_in_maintenance(node));
+                replica.set_acknowledges_early(early_sets.contains(&id));
+            });
             for node in set.nodes.iter().copied().filter(|node| *node != state.node) {
                 let peer = Peer { node, shard: set.shard(image.members()[&node].registration.shards()) };
                 connect::keep_connected(&member, peer);
@@ -199,6 +204,12 @@ async fn follow_metadata(member: Rc<ShardPeers>, mut metadata: Option<Rc<dyn Mac
         }
         state.topics.until(|| state.topics.version() > image.version()).await;
     }
+}
+
+/// Returns the sets that have a partition at the durability level `replicated`.
+fn sets_that_acknowledge_early(image: &MetadataImage) -> BTreeSet<SetId> {
+    let topics = image.topics().filter(|topic| topic.config.rules().durability == Durability::Replicated);
+    topics.flat_map(|topic| topic.partitions.iter().filter_map(|partition| partition.set)).collect()
 }
 
 fn start_replica(
@@ -217,6 +228,13 @@ fn start_replica(
         stored.map_or_else(|| Some((first_state(member.id, &set.bootstrap_nodes), Vec::new())), StoredSet::into_log);
     let replica = log.and_then(|(stored, entries)| Replica::new(config, stored, entries, image.plan(id)));
     let replica = replica.expect("recovery leaves only sound logs");
+    if replica.is_waiting_after_crash() {
+        tracing::info!(
+            set = id.0,
+            wait_ms = CRASH_WAIT_MS,
+            "a replica is checking with the others for records that were acknowledged early before the crash"
+        );
+    }
     let (local, tasks) = tasks::start(&state.shard, &state.store, config, pools.share(), replica, machine);
     state.replicas.borrow_mut().insert(id, local);
     member.replica_tasks.borrow_mut().insert(id, tasks);

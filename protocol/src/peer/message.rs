@@ -66,6 +66,10 @@ choices! {
         12: InquiryResponse;
         /// Says that the sender has the leader's entries up to `index` in memory, and is writing them (rule G33).
         13: Receipt;
+        /// Asks where the receiver's log ends, because the sender has crashed (rule G35).
+        14: PositionRequest;
+        /// Has the same fields as an [`InquiryResponse`](Self::InquiryResponse), and so does the request.
+        15: PositionResponse;
     }
 
     /// The shard that handles a request, on the node that receives it.
@@ -161,6 +165,8 @@ structures! {
         is_full: bool;
         /// Set in an append that the follower should confirm with a [`RaftKind::Receipt`] before its fsync.
         wants_receipt: bool;
+        /// Set while the sender may be missing entries that were acknowledged early, because it crashed (rule G35).
+        has_crashed: bool;
         /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
         /// The messages of a leadership transfer have the time of its end.
         stamp_ms: u64;
@@ -209,6 +215,9 @@ structures! {
         metadata_version: MetadataVersion;
         /// Set while the replica may have lost writes: the highest entry that it knows it had (rule G17).
         recovery: Option<LogPosition>;
+        /// Set while entries that were acknowledged early may be missing from this disk. A replica that finds it set
+        /// when it starts has crashed (rule G35).
+        may_owe_entries: bool;
     }
 
     /// The end of a log. Of two logs, the one with the higher position is more up to date.

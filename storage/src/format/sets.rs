@@ -10,8 +10,8 @@
 //! In a checkpoint: u32 x (set u32, form of the state u8, `ReplicaState`, u32 x (index u64, term u64, change of members
 //! u8, length u32, body)).
 //!
-//! A state has its short form (1) unless it has a metadata version or is recovering (2). The short form ends before
-//! these two fields. Form 0 says that a set has no state.
+//! A state has its short form (1) unless it has a metadata version, is recovering or may owe entries (2). The short
+//! form ends before these three fields. Form 0 says that a set has no state.
 
 use std::collections::BTreeMap;
 
@@ -168,10 +168,10 @@ pub(crate) fn decode_write(header: &EntryHeader, payload: Vec<u8>) -> Result<(Se
 fn encode_state(state: &ReplicaState) -> (u8, Vec<u8>) {
     let mut bytes = Vec::new();
     state.encode(&mut bytes);
-    if state.metadata_version > MetadataVersion(0) || state.recovery.is_some() {
+    if state.metadata_version > MetadataVersion(0) || state.recovery.is_some() || state.may_owe_entries {
         return (LONG_FORM, bytes);
     }
-    bytes.truncate(bytes.len() - <(MetadataVersion, Option<LogPosition>)>::BYTES_MIN);
+    bytes.truncate(bytes.len() - <(MetadataVersion, Option<LogPosition>)>::BYTES_MIN - bool::BYTES_MIN);
     (SHORT_FORM, bytes)
 }
 

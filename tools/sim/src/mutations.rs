@@ -61,6 +61,7 @@ impl Simulator {
             | Mutation::MessagesNotScreened
             | Mutation::MajorityInMemory
             | Mutation::StopBeforeSync
+            | Mutation::NoWaitAfterCrash
             | Mutation::RandomElectionTimeout => Self::Replicas,
             Mutation::StagedBatchesKept
             | Mutation::OldMetadataLogTrusted

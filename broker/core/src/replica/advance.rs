@@ -37,6 +37,8 @@ impl Replica {
         }
         if !self.writes.is_installing() && !self.is_damaged {
             self.end_recovery_if_caught_up();
+            self.end_crash_if_caught_up();
+            self.store_may_owe_entries();
             let settled = self.applied().min(self.settled);
             self.node.advance_apply_to(settled);
             let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
@@ -115,11 +117,15 @@ impl Replica {
             self.writes.push_vote(&log.state);
         }
         if !ready.snapshot().is_empty() {
+            // The entry at the snapshot's index differs, or the crate would have kept the log. Whether the snapshot has
+            // the earlier ones is unknown.
+            self.promises.discard(log, ready.snapshot().get_metadata().index);
             log.install(ready.snapshot().get_metadata());
             self.settled = log.state.applied;
             self.writes.push_snapshot(&log.state);
         }
         for entry in ready.take_entries() {
+            self.promises.discard(log, entry.index);
             if entry.data.is_empty() {
                 // After a restart, this replica must know every change of members that is committed by now.
                 log.state.commit = committed.min(entry.index - 1);
@@ -153,6 +159,7 @@ impl Replica {
         message.everywhere = self.everywhere;
         message.is_full = self.is_full();
         message.wants_receipt = self.wants_receipt(&message);
+        message.has_crashed = self.crash.is_some();
         message.is_copying =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
         if let Some(leadership) = &mut self.leadership {

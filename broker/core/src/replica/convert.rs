@@ -5,9 +5,9 @@ use ouzel_protocol::{ReplicaId, SetId};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
 
-/// The crate never handles an inquiry or its response. They borrow types that it sends only for reads by index.
-/// Receipts bypass the crate altogether.
-const KINDS: [(RaftKind, MessageType); 12] = [
+/// The crate never handles inquiries, position requests or their responses. They borrow types that it sends only for
+/// reads by index, or only to itself. Receipts bypass the crate altogether.
+const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::Append, MessageType::MsgAppend),
     (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
     (RaftKind::Heartbeat, MessageType::MsgHeartbeat),
@@ -20,6 +20,8 @@ const KINDS: [(RaftKind, MessageType); 12] = [
     (RaftKind::TimeoutNow, MessageType::MsgTimeoutNow),
     (RaftKind::Inquiry, MessageType::MsgReadIndex),
     (RaftKind::InquiryResponse, MessageType::MsgReadIndexResp),
+    (RaftKind::PositionRequest, MessageType::MsgBeat),
+    (RaftKind::PositionResponse, MessageType::MsgCheckQuorum),
 ];
 
 pub(super) fn to_type(kind: RaftKind) -> MessageType {
@@ -63,6 +65,7 @@ pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
         is_copying: false,
         is_full: false,
         wants_receipt: false,
+        has_crashed: false,
         stamp_ms: 0,
         everywhere: 0,
         entries: message.entries.iter().map(from_entry).collect(),

@@ -3,18 +3,33 @@
 //! A follower normally confirms entries only after its fsync. If the leader asks, it also sends a *receipt* as soon as
 //! it has them in memory. Once every voter has an entry, any majority that elects a later leader includes a voter that
 //! still has it, unless that whole majority crashed before its writes finished. Raft never sees a receipt, so commits
-//! and elections work as they always do.
+//! work as they always do, and so do elections, apart from the wait in `crash_wait.rs`.
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{RaftKind, RaftMessage};
 
 use super::Replica;
+use super::promises::EarlyAckLoss;
 
 /// A leader stops acknowledging early while any voter has not synced an entry of this age. Idle followers only report
 /// their progress with every heartbeat, so this must be longer than two heartbeats.
 pub const UNSYNCED_MS_MAX: u64 = 250;
 
 impl Replica {
+    /// Sets whether the set has topics at the level `replicated`. Without them, nothing is acknowledged early.
+    pub fn set_acknowledges_early(&mut self, acknowledges_early: bool) {
+        if acknowledges_early && !self.promises.are_wanted {
+            // After a clean restart, the replica no longer knows which of its entries it has sent receipts for.
+            self.promises.last = self.last();
+        }
+        self.promises.are_wanted = acknowledges_early;
+    }
+
+    /// Takes the latest sign of a loss, which the caller should log.
+    pub fn take_early_ack_loss(&mut self) -> Option<EarlyAckLoss> {
+        self.promises.loss.take()
+    }
+
     /// Asks the followers for receipts for the entry that was just proposed. Call it before [`Self::advance`]. Does
     /// nothing while receipts could not lead to an early acknowledgement.
     pub fn request_receipts(&mut self) {
@@ -53,6 +68,7 @@ impl Replica {
         }
 
         self.writes.promise_flush();
+        self.promises.last = self.promises.last.max(response.index);
         Some(RaftMessage { kind: RaftKind::Receipt, ..response.clone() })
     }
 
@@ -73,6 +89,18 @@ impl Replica {
         if let Some(received) = received.filter(|received| *received > receipts.received) {
             receipts.received = received;
             self.writes.promise_flush();
+            self.promises.last = received;
+        }
+    }
+
+    /// Stores whether a crash could lose entries that were acknowledged early, so that the next start needs neither the
+    /// metadata nor the way the node stopped to decide whether to wait (rule G35). Writes become durable in order, so
+    /// the flag is only cleared on disk after all promised entries are there. Every entry must have its write.
+    pub(super) fn store_may_owe_entries(&mut self) {
+        let may_owe = self.crash.is_some() || (self.promises.are_wanted && !self.elections.is_retired);
+        if may_owe != self.node.store().state.may_owe_entries {
+            self.node.mut_store().state.may_owe_entries = may_owe;
+            self.writes.push_may_owe(&self.node.store().state);
         }
     }
 
@@ -90,8 +118,11 @@ impl Replica {
     }
 
     /// Returns whether this replica will sync the entries in its memory soon, and will vote by them until then.
+    /// If it crashes first, its next start must know that it may have broken a promise.
     fn can_promise(&self) -> bool {
         self.writes.is_vote_flushed()
+            && self.node.store().state.may_owe_entries
+            && self.writes.is_may_owe_flushed()
             && !self.writes.is_installing()
             && !self.is_recovering()
             && self.elections.is_fit

@@ -113,6 +113,8 @@ impl Replica {
         let mut blank = Self::new(self.config, state, Vec::new(), self.plan.clone()).expect("a blank state is sound");
         blank.writes = std::mem::take(&mut self.writes);
         blank.elections.is_retired = self.elections.is_retired;
+        blank.promises.are_wanted = self.promises.are_wanted;
+        blank.crash = self.crash.take();
         *self = blank;
     }
 
@@ -226,7 +228,7 @@ impl Replica {
         self.last_position().max(self.node.store().state.recovery.unwrap_or_default())
     }
 
-    fn last_position(&self) -> LogPosition {
+    pub(super) fn last_position(&self) -> LogPosition {
         LogPosition { term: self.node.raft.raft_log.last_term(), index: self.last() }
     }
 
@@ -241,7 +243,7 @@ impl Replica {
     }
 
     /// Queues a message among those of the crate, so that it waits for the same flushes (rule G1).
-    fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
+    pub(super) fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
         let LogPosition { term: log_term, index } = self.known();
         let message = Message {
             msg_type: convert::to_type(kind),

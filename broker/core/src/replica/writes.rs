@@ -21,6 +21,8 @@ pub(super) struct Writes {
     last: Mark,
     last_vote: Mark,
     last_snapshot: Mark,
+    /// The last write that has changed [`ReplicaState::may_owe_entries`].
+    last_may_owe: Mark,
     /// An early acknowledgement may rely on the writes up to this one.
     promised: Mark,
     flushed: Mark,
@@ -44,6 +46,10 @@ impl Writes {
 
     pub(super) fn push_snapshot(&mut self, state: &ReplicaState) {
         self.last_snapshot = self.push(Write::State { state: state.clone(), is_snapshot: true });
+    }
+
+    pub(super) fn push_may_owe(&mut self, state: &ReplicaState) {
+        self.last_may_owe = self.push(Write::State { state: state.clone(), is_snapshot: false });
     }
 
     /// Queues a state that replaces the whole log, and drops the messages of the old one.
@@ -141,6 +147,10 @@ impl Writes {
 
     pub(super) fn is_vote_flushed(&self) -> bool {
         self.flushed >= self.last_vote
+    }
+
+    pub(super) fn is_may_owe_flushed(&self) -> bool {
+        self.flushed >= self.last_may_owe
     }
 
     pub(super) fn is_installing(&self) -> bool {

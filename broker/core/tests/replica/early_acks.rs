@@ -11,8 +11,7 @@ const UNSYNCED_TICKS_MAX: usize = (UNSYNCED_MS_MAX / TICK_MS) as usize;
 
 /// Returns a set whose leader has heard from its followers, and whose disks have just stopped syncing.
 fn with_stalled_disks() -> Set {
-    let mut set = Set::of_three();
-    set.tick(2);
+    let mut set = Set::acknowledging_early(3);
     stall(&mut set);
     set
 }
@@ -84,8 +83,7 @@ fn a_receipt_from_an_earlier_term_does_not_count() {
 fn any_stalled_disk_ends_early_acknowledgement_until_it_has_caught_up() {
     for node in [A, B, C] {
         Mutation::EarlyAckDuringStall.assert_caught_by(|| {
-            let mut set = Set::of_three();
-            set.tick(2);
+            let mut set = Set::acknowledging_early(3);
             set.set_disk_state(node, DiskState::FlushStalled);
             let index = set.propose_early(A);
             assert_eq!(set[A].received(), index);
@@ -114,8 +112,7 @@ fn nothing_is_acknowledged_early_while_a_voter_is_down_recovering_stopping_or_be
         |set| set.start(ReplicaId::first(C).next(), Disk::default()),
     ];
     for fault in faults {
-        let mut set = Set::of_three();
-        set.tick(2);
+        let mut set = Set::acknowledging_early(3);
         fault(&mut set);
         stall(&mut set);
         let index = set.propose_early(A);

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use crate::set::{A, B, C, DiskState, Set};
 
 const STRANGER: NodeId = NodeId(77);
-const KINDS: [RaftKind; 13] = [
+const KINDS: [RaftKind; 15] = [
     RaftKind::Append,
     RaftKind::AppendResponse,
     RaftKind::Heartbeat,
@@ -25,6 +25,8 @@ const KINDS: [RaftKind; 13] = [
     RaftKind::Inquiry,
     RaftKind::InquiryResponse,
     RaftKind::Receipt,
+    RaftKind::PositionRequest,
+    RaftKind::PositionResponse,
 ];
 
 #[test]
@@ -113,6 +115,7 @@ fn forge(set: &Set, rng: &mut SmallRng) -> RaftMessage {
         reject_hint: near(last, rng),
         is_leadership_transfer: rng.random(),
         wants_receipt: rng.random(),
+        has_crashed: rng.random(),
         stamp_ms: near(1_000, rng),
         everywhere: near(last, rng),
         entries: (0..entry_count).map(|_| any_entry(term, rng)).collect(),

@@ -2,6 +2,7 @@
 //! the broker keeps outside of a replica have their scenarios in `tools/sim/src/cluster/scenarios.rs`.
 
 mod catch_up;
+mod crash_wait;
 mod differing;
 mod early_acks;
 mod fail_over;

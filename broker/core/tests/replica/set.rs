@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Index;
 
 use ouzel_broker_core::replica::{
-    Loss, Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state, state_after_loss,
+    EarlyAckLoss, Loss, Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state, state_after_loss,
 };
 use ouzel_protocol::peer::{LogEntry, LogPosition, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
@@ -49,6 +49,7 @@ pub(crate) struct Set {
     bootstrap_nodes: Vec<ReplicaId>,
     plan: Members,
     window_bytes_max: usize,
+    acknowledges_early: bool,
     now_ms: u64,
     is_lost: Box<dyn Fn(&RaftMessage) -> bool>,
     in_flight: VecDeque<RaftMessage>,
@@ -69,6 +70,14 @@ impl Set {
         Self::new(3, 3, 0)
     }
 
+    /// Returns a set with topics at the level `replicated`, whose leader `A` has heard from its followers.
+    pub(crate) fn acknowledging_early(voters: u32) -> Self {
+        let mut set = Self::bootstrapped_by(voters as usize, voters);
+        set.set_acknowledges_early(true);
+        set.tick(2);
+        set
+    }
+
     /// Returns a set that `A` leads. It wants `voters` voters, and begins with the first `bootstrap_nodes` of them.
     pub(crate) fn bootstrapped_by(bootstrap_nodes: usize, voters: u32) -> Self {
         Self::new(bootstrap_nodes, voters, WINDOW_BYTES_MAX)
@@ -81,6 +90,7 @@ impl Set {
             bootstrap_nodes: voters[..bootstrap_nodes].to_vec(),
             plan: Members { voters: voters.clone(), learners: Vec::new() },
             window_bytes_max,
+            acknowledges_early: false,
             now_ms: 0,
             is_lost: Box::new(|_| false),
             in_flight: VecDeque::new(),
@@ -105,7 +115,8 @@ impl Set {
         };
         let state = disk.state.clone().unwrap_or_else(|| first_state(id, &self.bootstrap_nodes));
         let entries = disk.entries.range(state.applied + 1..).map(|(_, entry)| entry.clone()).collect();
-        let replica = Replica::new(config, state, entries, self.plan.clone()).expect("the disk is sound");
+        let mut replica = Replica::new(config, state, entries, self.plan.clone()).expect("the disk is sound");
+        replica.set_acknowledges_early(self.acknowledges_early);
         let node = Node {
             replica,
             disk,
@@ -147,6 +158,17 @@ impl Set {
     /// Gives all replicas the plan, with these nodes in maintenance.
     pub(crate) fn set_maintenance(&mut self, nodes: &[NodeId]) {
         self.nodes.values_mut().for_each(|node| node.replica.set_plan(self.plan.clone(), |id| nodes.contains(&id)));
+    }
+
+    /// Tells all replicas whether the set has topics at the level `replicated`.
+    pub(crate) fn set_acknowledges_early(&mut self, acknowledges_early: bool) {
+        self.acknowledges_early = acknowledges_early;
+        self.nodes.values_mut().for_each(|node| node.replica.set_acknowledges_early(acknowledges_early));
+        self.settle();
+    }
+
+    pub(crate) fn take_early_ack_loss(&mut self, node: NodeId) -> Option<EarlyAckLoss> {
+        self.node(node).replica.take_early_ack_loss()
     }
 
     pub(crate) fn retire(&mut self, node: NodeId) {

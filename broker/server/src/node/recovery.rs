@@ -96,8 +96,8 @@ impl RecoverySummary {
         if matches!(self.after, PreviousShutdown::Crash | PreviousShutdown::Unknown) && self.early_ack_topics > 0 {
             tracing::warn!(
                 topics = self.early_ack_topics,
-                "this node crashed while it had topics with ouzel.durability=replicated: nothing is lost if the other \
-                 replicas kept running, but if a majority crashed together, the last acknowledged records may be lost"
+                "this node crashed while it had topics with ouzel.durability=replicated: nothing is lost if another \
+                 replica kept running and can be reached, but otherwise the last acknowledged records may be lost"
             );
         }
     }

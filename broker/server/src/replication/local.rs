@@ -5,7 +5,7 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
-use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, Replica, ReplicaConfig, Role};
+use ouzel_broker_core::replica::{ENTRY_BYTES_TARGET, EarlyAckLoss, Replica, ReplicaConfig, Role};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LogEntry, Message, Operation, Payload, RaftKind, RaftMessage, SetStatus, operations};
 use ouzel_protocol::{Durability, ErrorCode, MetadataVersion, NodeId, ReplicaId, SetId};
@@ -163,6 +163,7 @@ impl LocalReplica {
             return self.fail(&error);
         }
         self.log_recovery();
+        self.log_early_ack_loss();
         self.forget_old_readers();
         self.early_acks.trim(self.state().applied());
         if self.is_leader_delayed() {
@@ -209,6 +210,25 @@ impl LocalReplica {
             }
             (true, false) => tracing::info!(set, "a replica caught up after losing writes"),
             _ => {}
+        }
+    }
+
+    fn log_early_ack_loss(&self) {
+        let set = self.config.set.0;
+        let loss = self.replica.borrow_mut().take_early_ack_loss();
+        match loss {
+            Some(EarlyAckLoss::ElectedAfterWait) => tracing::warn!(
+                set,
+                "a crashed replica became the leader after it gave up waiting for the other replicas: records that \
+                 were acknowledged early (ouzel.durability=replicated) may be lost"
+            ),
+            Some(EarlyAckLoss::Discarded(entries)) => tracing::warn!(
+                set,
+                entries,
+                "a replica discarded entries that the new leader does not have: records that were acknowledged early \
+                 (ouzel.durability=replicated) may be lost"
+            ),
+            None => {}
         }
     }
 

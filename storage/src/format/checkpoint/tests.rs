@@ -120,6 +120,8 @@ fn version_5_has_replica_sets_behind_the_partitions() {
     checkpoint.partitions = sample().partitions;
     let state = ReplicaState { recovery: Some(Default::default()), ..Default::default() };
     checkpoint.sets.entry(SetId(0)).or_default().apply(Write::State { state, is_snapshot: false }, 0);
+    let state = ReplicaState { may_owe_entries: true, ..Default::default() };
+    checkpoint.sets.entry(SetId(1)).or_default().apply(Write::State { state, is_snapshot: false }, 0);
     assert_eq!(Checkpoint::decode(&checkpoint.encode().unwrap()).unwrap(), checkpoint);
 }
 

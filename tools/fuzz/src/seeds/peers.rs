@@ -76,6 +76,7 @@ fn messages() -> Vec<Message> {
             is_copying: false,
             is_full: false,
             wants_receipt: false,
+            has_crashed: false,
             stamp_ms: 77,
             everywhere: 3,
             entries,

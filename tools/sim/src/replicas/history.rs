@@ -46,6 +46,11 @@ impl History {
         self.acknowledged.values().copied().max().unwrap_or(0)
     }
 
+    /// Returns whether a replica has applied a proposal with this index and body.
+    pub(super) fn has_applied(&self, index: u64, body: &Payload) -> bool {
+        self.bodies.get(&index) == Some(body)
+    }
+
     /// Applies a proposal to the state machine of a process.
     pub(super) fn apply(&mut self, process: &mut Process, index: u64, body: &Payload) {
         if index > self.applied {

@@ -1,6 +1,9 @@
 //! The course of one schedule: proposals under a drawn subset of the faults, the recovery, and a last trial of the
 //! healthy set.
 
+use ouzel_broker_core::replica::Replica;
+use ouzel_protocol::peer::Payload;
+
 use super::faults::{self, Fault};
 use super::history::Counts;
 use super::node::Node;
@@ -28,8 +31,10 @@ pub(super) fn play(seed: u64, is_verbose: bool) -> (Counts, u64) {
         // The longest fault is a stop that begins late.
         world.run(4 * SECOND);
         commit_everywhere(&mut world);
-        match world.rng.below(3) {
+        match world.rng.below(5) {
             0 => roll_back_a_follower(&mut world),
+            3 => crash_a_majority(&mut world),
+            4 => stop_all(&mut world),
             kind => fail_over(&mut world, kind == 1),
         }
     }
@@ -114,6 +119,76 @@ fn fail_over(world: &mut World, is_refusing: bool) {
     let kill_gap_max = if world.nodes.len() < 5 { KILL_GAP_MAX } else { KILL_GAP_OF_FIVE_MAX };
     commit(world, if is_refusing { kill_gap_max } else { SILENCE_GAP_MAX });
     world.history.count("timed fail-overs");
+}
+
+/// Crashes all voters but one before they have synced an entry that was acknowledged early (rule G35). The survivor
+/// keeps running or stops cleanly, and is out of reach for a while. One of the others may crash a second time.
+fn crash_a_majority(world: &mut World) {
+    let leader = world.leader().expect("the set is whole");
+    let voters = &world.process(leader).replica.members().voters;
+    let mut victims: Vec<_> = voters.iter().map(|voter| voter.node().0 as usize).collect();
+    let survivor = victims.swap_remove(world.rng.index(victims.len()));
+    let Some((index, body)) = acknowledge_early(world, leader, &victims) else { return };
+
+    world.log(survivor, format_args!("fault: all other voters crash"));
+    let is_refusing = world.rng.chance(50);
+    for victim in &victims {
+        crash_for_a_while(world, *victim, is_refusing);
+    }
+    if world.rng.chance(30) {
+        stop(world, survivor);
+    }
+    let reachable_at = world.now + world.rng.below(4 * SECOND);
+    for victim in &victims {
+        world.links[survivor][*victim].down_until = reachable_at;
+        world.links[*victim][survivor].down_until = reachable_at;
+    }
+
+    world.run(SECOND);
+    if world.rng.chance(30) {
+        crash_for_a_while(world, victims[0], is_refusing);
+    }
+    commit_everywhere(world);
+    assert!(world.history.has_applied(index, &body), "entry {index} was lost, although node {survivor} had it");
+    world.history.count("crashed majorities with a survivor");
+}
+
+/// Stops all nodes in good order before they have synced an entry that was acknowledged early (rule G34).
+fn stop_all(world: &mut World) {
+    let leader = world.leader().expect("the set is whole");
+    let nodes: Vec<_> = (0..world.nodes.len()).collect();
+    let Some((index, body)) = acknowledge_early(world, leader, &nodes) else { return };
+
+    for node in nodes {
+        stop(world, node);
+    }
+    world.run(SECOND);
+    commit_everywhere(world);
+    assert!(world.history.has_applied(index, &body), "entry {index} was lost, although no node crashed");
+}
+
+/// Stalls the disks of `stalled`, and proposes a few entries. Returns the index and the body of the last one if it is
+/// acknowledged early.
+fn acknowledge_early(world: &mut World, leader: usize, stalled: &[usize]) -> Option<(u64, Payload)> {
+    let stalled_until = world.now + 50 * MS;
+    for node in stalled {
+        world.process(*node).disk_stalled_until = stalled_until;
+    }
+    (0..4).for_each(|_| world.propose(leader));
+    let (_, index, body) = world.process(leader).proposals.back()?.clone();
+    world.run(20 * MS);
+    (world.process(leader).replica.received() >= index).then_some((index, body))
+}
+
+fn stop(world: &mut World, node: usize) {
+    world.change(node, Replica::retire);
+    world.at(world.now, node, Event::Stop);
+}
+
+fn crash_for_a_while(world: &mut World, node: usize, is_refusing: bool) {
+    world.crash(node, is_refusing);
+    let starts_at = world.now + world.rng.below(SECOND);
+    world.at(starts_at, node, Event::Start);
 }
 
 /// Starts a follower from an old image of its disk (rule G7). A new leader knows of no loss, and refills the log.

@@ -156,6 +156,8 @@ impl World {
     fn start(&mut self, node: usize) {
         self.nodes[node].start(self.now, &self.membership.replica_set().bootstrap_nodes);
         self.log(node, format_args!("Start"));
+        let acknowledges_early = self.early_percent > 0;
+        self.process(node).replica.set_acknowledges_early(acknowledges_early);
         self.after_work(Work::Tick, node, Event::Tick);
         self.after_outage(node, Event::LearnPlan);
         self.advance(node);
@@ -270,6 +272,9 @@ impl World {
             Event::LearnPlan => {
                 *plan = self.membership.plan();
                 process.replica.set_plan(plan.clone(), |_| false);
+                // Nodes disagree about the durability level while a change is on its way.
+                let is_misinformed = !self.rng.is_calm && self.rng.chance(10);
+                process.replica.set_acknowledges_early(self.early_percent > 0 && !is_misinformed);
             }
         }
         self.advance(node);

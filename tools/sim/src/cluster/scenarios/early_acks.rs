@@ -1,13 +1,14 @@
 //! The durability level `replicated`, with disks that are stalled so that batches really are only in memory when the
-//! fault strikes (rules G33 and G34).
+//! fault strikes (rules G33 to G35).
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::native::{Api, ProducePartition, ProduceRequest, ProduceResponse};
 use ouzel_protocol::{Durability, ErrorCode};
 
-use super::{await_clients, await_leader, create_topic, partition, play, produce};
+use super::{await_clients, await_leader, create_topic, isolate, partition, play, play_with_shards, produce};
 use crate::cluster::clients::SharedLedger;
 use crate::cluster::connection::{Connection, encoded};
 use crate::cluster::ledger::Kind;
@@ -15,6 +16,11 @@ use crate::cluster::nodes::{Cluster, NODE_COUNT};
 use crate::cluster::{events, nemesis};
 
 const STALL: Duration = Duration::from_secs(2);
+/// A journal has up to four writes in flight, which may survive a power cut. The last of this many batches is still
+/// queued behind them, so it is certainly lost.
+const STALLED_BATCH_COUNT: u64 = 5;
+const DISCARDED: &str = "a replica discarded entries that the new leader does not have: records that were acknowledged \
+                         early (ouzel.durability=replicated) may be lost";
 
 #[test]
 fn a_batch_that_was_acknowledged_early_survives_the_power_loss_of_any_one_node() {
@@ -75,14 +81,60 @@ fn a_topic_with_the_default_level_is_neither_acknowledged_early_nor_kept_waiting
     });
 }
 
-/// This is the one case in which the level may lose records.
+/// Rule G35. The survivor is the leader or a follower, and is out of reach while the others restart.
+#[test]
+fn a_batch_that_was_acknowledged_early_survives_a_crashed_majority_on_the_remaining_node() {
+    for (step, shards) in [(0, 1), (1, 1), (2, 2)] {
+        Mutation::NoWaitAfterCrash.assert_caught_by(|| {
+            events::take();
+            play_with_shards([shards; NODE_COUNT], |cluster| {
+                crash_all_but_one(cluster, step);
+                cluster.world.run_for(Duration::from_secs(4));
+                cluster.world.heal_links();
+                cluster.settle();
+                assert_eq!(events::counted(DISCARDED), 0);
+            });
+        });
+    }
+}
+
+#[test]
+fn a_survivor_that_returns_too_late_warns_about_the_records_that_it_discards() {
+    play(|cluster| {
+        let (ledger, survivor) = crash_all_but_one(cluster, 1);
+        ledger.borrow_mut().is_void = true;
+        await_leader(cluster, &ledger, Some(survivor));
+        cluster.world.heal_links();
+        cluster.settle();
+        cluster.world.run_for(Duration::from_millis(100));
+        assert_eq!(events::counted(DISCARDED), 1);
+    });
+}
+
+#[test]
+fn after_an_orderly_stop_two_nodes_do_not_wait_for_the_third() {
+    play(|cluster| {
+        let (ledger, leader) = stall_all_disks(cluster);
+        acknowledge_early(cluster, &ledger, leader);
+        let set = partition(cluster, &ledger).set.expect("the partition has replicas");
+        nemesis::stop(cluster, 0..NODE_COUNT);
+
+        (1..NODE_COUNT).for_each(|node| cluster.start(node));
+        cluster.expect_within(Duration::from_secs(4), |cluster| {
+            let has_leader = (1..NODE_COUNT).any(|node| cluster.led(node).contains(&set));
+            (!has_leader).then(|| "the partition has no leader".to_owned())
+        });
+        cluster.start(0);
+    });
+}
+
+/// The level may lose records only if no replica that has them is left.
 #[test]
 fn after_all_nodes_lose_power_no_consumer_has_seen_a_lost_batch_and_its_producer_is_told() {
     play(|cluster| {
         let (ledger, leader) = stall_all_disks(cluster);
         let end = ledger.borrow().floor.end;
-        // The stalled write of the first batch may survive the power cut, but the second one is still queued.
-        for _ in 0..2 {
+        for _ in 0..STALLED_BATCH_COUNT {
             assert_eq!(send_once(cluster, &ledger, leader), (ErrorCode::None, Durability::Replicated));
         }
         let read = Rc::clone(&ledger);
@@ -99,7 +151,7 @@ fn after_all_nodes_lose_power_no_consumer_has_seen_a_lost_batch_and_its_producer
         let id = partition(cluster, &ledger).partition_id;
         let ends =
             Vec::from_iter(cluster.nodes.shards().into_iter().map(|shard| shard.store().end_offset(id).unwrap().0));
-        assert!(ends == [end; NODE_COUNT] || ends == [end + 1; NODE_COUNT], "{ends:?}");
+        assert!(ends == [ends[0]; NODE_COUNT] && (end..end + STALLED_BATCH_COUNT).contains(&ends[0]), "{ends:?}");
 
         // A new leader first waits for the missing batch, in case the producer is still going to retry it.
         let outcomes = (0..15).map(|_| {
@@ -126,6 +178,22 @@ fn stall_all_disks(cluster: &mut Cluster) -> (SharedLedger, usize) {
 
     cluster.machines.clone().into_iter().for_each(|machine| cluster.world.stall_disk(machine, STALL));
     (ledger, leader)
+}
+
+/// Acknowledges batches early, and then cuts the power of all nodes except the one that is `step` after the leader.
+/// They restart, but cannot reach that survivor. Returns the ledger and the survivor.
+fn crash_all_but_one(cluster: &mut Cluster, step: usize) -> (SharedLedger, usize) {
+    let (ledger, leader) = stall_all_disks(cluster);
+    (0..STALLED_BATCH_COUNT).for_each(|_| acknowledge_early(cluster, &ledger, leader));
+
+    let survivor = (leader + step) % NODE_COUNT;
+    isolate(cluster, survivor);
+    for victim in (0..NODE_COUNT).filter(|node| *node != survivor) {
+        cluster.world.cut_power(cluster.machines[victim]);
+        cluster.world.stall_disk(cluster.machines[victim], Duration::ZERO);
+        cluster.start(victim);
+    }
+    (ledger, survivor)
 }
 
 fn acknowledge_early(cluster: &mut Cluster, ledger: &SharedLedger, leader: usize) {
