@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ouzel_protocol::Durability;
 
 use crate::codecs::memory::CodecMemory;
+use crate::disk_watch::DiskWatch;
 use crate::format::SEGMENT_BYTES_LIMIT;
 use crate::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use crate::format::producers::{ABORTED_BYTES, PRODUCER_BYTES_MAX};
@@ -106,6 +107,8 @@ pub struct StoreConfig {
     pub codec_memory: Arc<CodecMemory>,
     /// The limit of the device. The shards of a node must have clones of one value.
     pub throttle: Arc<DeviceThrottle>,
+    /// The journal writes in flight on the device. The shards of a node must have clones of one value.
+    pub disk_watch: Arc<DiskWatch>,
     /// Budget of the disk operations that can wait (`background.rs`); `None` for no limit.
     pub background_bytes_per_second_max: Option<NonZeroU64>,
     /// Largest segment of any partition; at most [`SEGMENT_BYTES_LIMIT`].
@@ -177,6 +180,7 @@ impl StoreConfig {
             compaction_bytes_max: (memory_bytes_max / 4).min(COMPACTION_BYTES_MAX),
             codec_memory: CodecMemory::new(memory_bytes_max),
             throttle: Arc::default(),
+            disk_watch: Arc::default(),
             background_bytes_per_second_max: None,
             segment_bytes_max: SEGMENT_BYTES_LIMIT,
             segments_open_max: SEGMENTS_OPEN_DEFAULT,

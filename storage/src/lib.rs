@@ -27,6 +27,7 @@
 //! | `metadata_log/` | Stores the metadata log, without knowing its records. |
 //! | the other files | Settings, errors, metrics, the lifecycle, background I/O, the deletion of copies, helpers. |
 //! | `throttling/` | Finds the limit of a device that throttles, and paces the commits of all shards. |
+//! | `disk_watch` | Tells every shard how long the journal writes of the whole node have been waiting. |
 //! | `codecs/` | Inspects, unpacks and compresses records, in slices or on the worker threads of the runtime. |
 //! | `account_slots` | Shares slots for work between accounts. |
 //! | `format/` | Defines the files, one module for each format. |
@@ -42,6 +43,7 @@ pub mod config;
 mod copies;
 mod copy;
 mod core;
+mod disk_watch;
 mod error;
 pub mod format;
 mod journal;
@@ -73,6 +75,7 @@ pub use codecs::workspace::{UnpackedBatch, Workspace};
 pub use config::{PartitionConfig, ProducerLimits, StoreConfig};
 pub use copies::{Proof, delete_replica, list_replicas};
 pub use copy::CopiedStates;
+pub use disk_watch::DiskWatch;
 pub use error::{ProducerError, StorageError};
 pub use format::assignment_epoch::AssignmentEpoch;
 pub use format::sets::{BatchOrigin, StoredSet, StoredSets};

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{DigestResponse, ReplicaState, Write};
 use ouzel_protocol::{BatchHeader, Durability, LeaderEpoch, Offset, PartitionId, ProducerId, SetId};
+use ouzel_runtime::Instant;
 
 use crate::cleanup::compaction::{self, CompactionProgress};
 use crate::cleanup::delete::raise_log_start;
@@ -137,6 +138,11 @@ impl Store {
             partition.staged = Some((set, header.end_offset()));
         }
         Ok(StagedBatch { header, is_duplicate: first.is_some(), log_start: partition.log_start })
+    }
+
+    /// Returns when the oldest unfinished journal write or fsync of any shard on this disk began.
+    pub fn disk_busy_since(&self) -> Option<Instant> {
+        self.0.config.disk_watch.busy_since()
     }
 
     /// Forgets the offsets and producers of all staged batches of a set that are not applied (rule G5).

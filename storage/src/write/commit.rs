@@ -128,10 +128,16 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
     let mut quiet_since = core.shard.now();
+    let watched = core.config.disk_watch.add_writer();
 
     loop {
         let step = next_step(&core, &unsynced, quiet_since);
-        core.background.set_committing(matches!(step, Step::Commit | Step::Sync));
+        let is_committing = matches!(step, Step::Commit | Step::Sync);
+        core.background.set_committing(is_committing);
+        if is_committing {
+            watched.begin(core.shard.now());
+        }
+
         let result = match step {
             Step::Stop if flight.landed.get() < flight.built.get() => {
                 flight.moved.notified().await;
@@ -167,6 +173,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
             core.poison(error);
             break;
         }
+        watched.finish();
     }
 
     core.end();
@@ -178,6 +185,7 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     let journal = &core.journal;
     let mut unsynced = UnsyncedEntries::default();
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
+    let watched = core.config.disk_watch.add_writer();
 
     while core.lifecycle.is_running() {
         if flight.is_open.get()
@@ -185,8 +193,13 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
             && !journal.may_have_direct_writes()
             && journal.has_commit_capacity(&core.config)
         {
+            watched.begin(core.shard.now());
+            let result;
+            (result, image) = commit(&core, &flight, Writer::Overlap, image, &mut unsynced).await;
             // A failure has poisoned the log.
-            (_, image) = commit(&core, &flight, Writer::Overlap, image, &mut unsynced).await;
+            if result.is_ok() {
+                watched.finish();
+            }
         } else {
             journal.work.notified().await;
         }

@@ -46,6 +46,7 @@ impl Sizes {
             compaction_bytes_max: 0,
             codec_memory: StoreConfig::default().codec_memory,
             throttle: Default::default(),
+            disk_watch: Default::default(),
             background_bytes_per_second_max: None,
             segments_open_max: 64,
             syncs_apart_max: 64,

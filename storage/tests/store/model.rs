@@ -36,6 +36,7 @@ fn small_config() -> StoreConfig {
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         throttle: Default::default(),
+        disk_watch: Default::default(),
         background_bytes_per_second_max: None,
         segments_open_max: 4,
         syncs_apart_max: 2,

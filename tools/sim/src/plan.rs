@@ -75,6 +75,7 @@ impl RoundPlan {
             compaction_bytes_max: 0,
             codec_memory: StoreConfig::default().codec_memory,
             throttle: Default::default(),
+            disk_watch: Default::default(),
             background_bytes_per_second_max: None,
             segments_open_max: rng.random_range(2..=16),
             syncs_apart_max: [0, 2, usize::MAX][rng.random_range(0..3usize)],

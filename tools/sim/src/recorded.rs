@@ -186,6 +186,7 @@ fn plan() -> RoundPlan {
         compaction_bytes_max: 0,
         codec_memory: StoreConfig::default().codec_memory,
         throttle: Default::default(),
+        disk_watch: Default::default(),
         background_bytes_per_second_max: None,
         segments_open_max: 2,
         syncs_apart_max: 1,

@@ -11,8 +11,9 @@ use ouzel_protocol::peer::{RaftKind, RaftMessage};
 use super::Replica;
 use super::promises::EarlyAckLoss;
 
-/// A leader stops acknowledging early while any voter has not synced an entry of this age. Idle followers only report
-/// their progress with every heartbeat, so this must be longer than two heartbeats.
+/// A leader stops acknowledging early while any voter has not synced an entry of this age, or has any other write of
+/// this age waiting for its disk. Idle followers only report their progress with every heartbeat, so this must be
+/// longer than two heartbeats.
 pub const UNSYNCED_MS_MAX: u64 = 250;
 
 impl Replica {
@@ -39,6 +40,12 @@ impl Replica {
         {
             leadership.receipts.wanted = last;
         }
+    }
+
+    /// Notes when the oldest unfinished write on this node's disk began. A quiet set has no write of its own that would
+    /// reveal a stall. Call it with every tick.
+    pub fn set_disk_busy_since(&mut self, since_ms: Option<u64>) {
+        self.writes.disk_busy_since_ms = since_ms.filter(|_| !Mutation::EarlyAckDuringStall.is_active());
     }
 
     /// Returns the index up to which this leader may acknowledge the entries of its term early, because every voter has
@@ -120,7 +127,8 @@ impl Replica {
     /// Returns whether this replica will sync the entries in its memory soon, and will vote by them until then.
     /// If it crashes first, its next start must know that it may have broken a promise.
     fn can_promise(&self) -> bool {
-        self.writes.is_vote_flushed()
+        self.writes.disk_busy_since_ms.is_none_or(|since_ms| self.now_ms < since_ms + UNSYNCED_MS_MAX)
+            && self.writes.is_vote_flushed()
             && self.node.store().state.may_owe_entries
             && self.writes.is_may_owe_flushed()
             && !self.writes.is_installing()

@@ -28,6 +28,8 @@ pub(super) struct Writes {
     flushed: Mark,
     /// The caller has taken the writes of all entries up to this index.
     pub(super) begun: u64,
+    /// When the oldest unfinished write on this node's disk began, whichever set or shard it belongs to.
+    pub(super) disk_busy_since_ms: Option<u64>,
 }
 
 impl Writes {

@@ -101,6 +101,24 @@ fn any_stalled_disk_ends_early_acknowledgement_until_it_has_caught_up() {
 }
 
 #[test]
+fn a_quiet_set_stops_acknowledging_early_while_another_write_is_stuck_on_any_of_its_disks() {
+    for node in [A, B, C] {
+        Mutation::EarlyAckDuringStall.assert_caught_by(|| {
+            let mut set = Set::acknowledging_early(3);
+            set.set_other_write_stuck(node, true);
+            set.tick(UNSYNCED_TICKS_MAX);
+            stall(&mut set);
+            let index = set.propose_early(A);
+            assert!(set[A].received() < index);
+
+            set.set_other_write_stuck(node, false);
+            let index = set.propose_early(A);
+            assert_eq!(set[A].received(), index);
+        });
+    }
+}
+
+#[test]
 fn nothing_is_acknowledged_early_while_a_voter_is_down_recovering_stopping_or_being_replaced() {
     let faults: [fn(&mut Set); 4] = [
         |set| set.kill(C),

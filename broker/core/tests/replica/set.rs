@@ -176,6 +176,12 @@ impl Set {
         self.settle();
     }
 
+    /// Lets a write of another set get stuck on a node's disk, or finish.
+    pub(crate) fn set_other_write_stuck(&mut self, node: NodeId, is_stuck: bool) {
+        let since_ms = is_stuck.then_some(self.now_ms);
+        self.node(node).replica.set_disk_busy_since(since_ms);
+    }
+
     pub(crate) fn start_over(&mut self, node: NodeId) {
         self.node(node).replica.start_over();
         self.settle();

@@ -61,6 +61,8 @@ pub struct SimulatedShard(Rc<ShardState>);
 impl SimulatedNode {
     /// Begins a start with small sizes: `store` replaces those that follow from `config`, and snapshots come early.
     pub fn start(world: &mut World, machine: MachineId, config: &BrokerConfig, store: &StoreConfig) -> Rc<Self> {
+        // Each machine has a disk of its own.
+        let store = StoreConfig { disk_watch: Arc::default(), ..store.clone() };
         let shrink =
             |setup| ShardSetup { store: store.clone(), coordinator_tail_bytes: COORDINATOR_TAIL_BYTES, ..setup };
         Self::start_shards(world, machine, config, config.shard_setups().into_iter().map(shrink))

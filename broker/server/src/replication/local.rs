@@ -166,6 +166,8 @@ impl LocalReplica {
         self.log_early_ack_loss();
         self.forget_old_readers();
         self.early_acks.trim(self.state().applied());
+        let busy_since_ms = self.store.disk_busy_since().map(|since| since.as_nanos() / 1_000_000);
+        self.replica.borrow_mut().set_disk_busy_since(busy_since_ms);
         if self.is_leader_delayed() {
             return;
         }
