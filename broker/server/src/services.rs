@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub(crate) mod comparisons;
 pub(crate) mod coordinators;
 pub(crate) mod groups;
+pub(crate) mod losses;
 pub(crate) mod moves;
 pub(crate) mod queues;
 pub(crate) mod repair;
@@ -26,6 +27,7 @@ use self::backups::Backups;
 use self::comparisons::Comparisons;
 use self::coordinators::Mailboxes;
 use self::groups::Groups;
+use self::losses::Losses;
 use self::moves::Moves;
 use self::queues::Queues;
 use self::repair::Repair;
@@ -67,6 +69,7 @@ impl Services {
         let comparisons = Comparisons::start(state, member, tasks);
         let moves = Moves::start(state, member);
         let repair = Repair::start(state, member);
+        let losses = Losses::start(state, tasks);
 
         let tiers = Tiers::start(state, tasks);
         let backups = Backups::start(state, &tiers, tasks);
@@ -82,6 +85,7 @@ impl Services {
             connections,
             comparisons: &comparisons,
             repair: &repair,
+            losses: &losses,
             tiers: &tiers,
             backups: &backups,
             queues: &queues,

@@ -33,6 +33,7 @@ pub(crate) mod remains;
 pub(crate) mod report;
 mod requests_in_flight;
 pub(crate) mod rpc;
+pub(crate) mod sequence_gaps;
 pub(crate) mod set_aside;
 mod shard_transfers;
 pub(crate) mod short_logs;

@@ -2,12 +2,23 @@
 import contextlib
 import fcntl
 import os
+import re
 import time
 
-from harness import vdisk, wire
+import pytest
 
+from harness import vdisk, wire
+from harness.results import until
+
+TOPIC = "early"
 EARLY = [("ouzel.durability", "replicated")]
+LOST = "acknowledged records were lost in a crash"
 FREEZE, THAW = 0xC0045877, 0xC0045878
+OUT_OF_ORDER_SEQUENCE = 45
+
+
+def becomes(expected, look):
+    return until(expected, look, 60, 0.2) == expected
 
 
 def start_cluster(testbed, topics, shards=1):
@@ -31,6 +42,21 @@ def stalled(nodes):
         yield
 
 
+@contextlib.contextmanager
+def losing_writes(cluster):
+    """Stalls all disks during the block. Then all nodes lose power, and start again."""
+    with stalled(cluster.nodes):
+        yield
+        for node in cluster.nodes:
+            node.process.kill()
+            node.disk.send("cut")
+    for node in cluster.nodes:
+        node.end()
+        node.process = None
+        node.disk.send("power-on")
+    cluster.start()
+
+
 def leader_of(cluster, topic):
     return cluster.node(cluster.nodes[0].leaders(topic)[0])
 
@@ -39,6 +65,27 @@ def send(cluster, topic, producer=(-1, -1, -1), within_s=30):
     """Sends one record to the leader. Returns the error code, or None without a response."""
     with wire.Client(leader_of(cluster, topic).bootstrap, within_s) as client, contextlib.suppress(TimeoutError):
         return client.produce_to_each(topic, [0], wire.batch(b"record", producer=producer))[0][1]
+
+
+def new_producer(cluster):
+    with wire.Client(cluster.nodes[0].bootstrap) as client:
+        return client.init_producers([None])[0]["ProducerId"]
+
+
+def expect_gap(cluster, producer, sequence):
+    """Sends a batch until the leader has stopped waiting for the ones before it."""
+    assert becomes(OUT_OF_ORDER_SEQUENCE, lambda: send(cluster, TOPIC, (producer, 0, sequence)))
+
+
+def reports(cluster):
+    """Returns how often the status, the logs and the metrics report a loss."""
+    logs = ""
+    for node in cluster.nodes:
+        with open(node.log) as log:
+            logs += log.read()
+    metrics = "".join(node.get("/metrics")[1] for node in cluster.nodes)
+    partition_count = sum(map(int, re.findall(r"^ouzel_partitions_with_lost_records\S* (\d+)", metrics, re.MULTILINE)))
+    return cluster.nodes[0].ask("status", within_s=30)[1].count(LOST), logs.count(LOST), partition_count
 
 
 def test_a_quiet_topic_is_not_acknowledged_early_once_any_other_write_has_waited_for_the_disk(testbed):
@@ -61,3 +108,37 @@ def test_a_quiet_topic_is_not_acknowledged_early_once_any_other_write_has_waited
     time.sleep(1)
     with stalled(cluster.nodes):
         assert send(cluster, quiet[0], within_s=5) == 0, "disks that have caught up allow early acknowledgements again"
+
+
+@pytest.mark.slow
+def test_a_gap_is_only_reported_as_a_loss_if_a_crash_of_the_majority_explains_it(testbed):
+    cluster = start_cluster(testbed, [TOPIC])
+    honest, hostile = new_producer(cluster), new_producer(cluster)
+    assert [send(cluster, TOPIC, (producer, 0, 0)) for producer in (honest, hostile)] == [0, 0]
+    expect_gap(cluster, hostile, 50)
+
+    leader_of(cluster, TOPIC).end()
+    cluster.start()
+    cluster.wait_for_preferred_leaders()
+    expect_gap(cluster, hostile, 50)
+    time.sleep(2)
+    assert reports(cluster) == (0, 0, 0)
+
+    with losing_writes(cluster):
+        assert send(cluster, TOPIC, (honest, 0, 1)) == 0
+    cluster.wait_for_preferred_leaders()
+    assert send(cluster, TOPIC, (hostile, 0, 1)) == 0
+    expect_gap(cluster, hostile, 50)
+    time.sleep(2)
+    assert reports(cluster) == (0, 0, 0), "this producer has written since the crash"
+
+    for _ in range(5):
+        expect_gap(cluster, honest, 2)
+        time.sleep(0.5)
+    assert becomes((1, 1, 1), lambda: reports(cluster))
+    code, status = cluster.nodes[0].ask("status", within_s=30)
+    assert code == 0 and f"{LOST}: {TOPIC} partition 0 (a gap of 1 record)" in status
+
+    with wire.Client(cluster.nodes[0].bootstrap) as client:
+        client.delete_topics([TOPIC])
+    assert becomes((0, 1, 0), lambda: reports(cluster))

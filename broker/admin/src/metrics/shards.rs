@@ -52,6 +52,7 @@ static VALUES: &[(&Metric, Value)] = &[
     (&table::COMPACTED_BYTES, |shard| shard.stats.compacted_bytes.to_string()),
     (&table::COMPACTION_REMOVED, |shard| shard.stats.compaction_removed_bytes.to_string()),
     (&table::COMPARED_BYTES, |shard| shard.compared_bytes.to_string()),
+    (&table::PARTITIONS_WITH_LOSSES, |shard| shard.partitions_with_losses.to_string()),
     (&table::DIFFERING_PARTITIONS, |shard| shard.differing_partitions.to_string()),
     (&table::DIRTY_BYTES, |shard| shard.stats.dirty_bytes.to_string()),
     (&table::CACHE_BYTES, |shard| shard.stats.cache_bytes.to_string()),

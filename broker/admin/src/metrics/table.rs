@@ -196,6 +196,9 @@ metrics! {
     SEGMENT_SYNCS = Counter "ouzel_segment_syncs_total" ["shard"] "fdatasyncs of segments and their side files.";
     DIRTY_BYTES = Gauge "ouzel_dirty_bytes" ["shard"] "Appended bytes not yet written to a segment.";
     COMPARED_BYTES = Counter "ouzel_compared_bytes_total" ["shard"] "Stored bytes that were read to compare replicas.";
+    PARTITIONS_WITH_LOSSES = Gauge "ouzel_partitions_with_lost_records" ["shard"]
+        "Partitions in which a producer's sequence has shown, within the last day, that a crash lost acknowledged \
+         records (ouzel.durability=replicated or written).";
     DIFFERING_PARTITIONS = Gauge "ouzel_differing_partitions" ["shard"]
         "Partitions whose replica on this node differs from the other replicas.";
     COMPACTIONS = Counter "ouzel_compactions_total" ["shard"] "Completed partition compactions.";

@@ -74,6 +74,11 @@ pub struct RecoverySummary {
 }
 
 impl RecoverySummary {
+    /// Returns whether the previous run ended without a clean stop, as far as we know.
+    pub(crate) fn has_crashed(&self) -> bool {
+        matches!(self.after, PreviousShutdown::Crash | PreviousShutdown::Unknown)
+    }
+
     /// Logs how the previous run ended. `ouzel bench verify` reads the details that follow a crash.
     pub(crate) fn log(&self, incarnation: Incarnation) {
         tracing::debug!(incarnation = incarnation.0, summary = ?self, "recovery finished");
@@ -93,7 +98,7 @@ impl RecoverySummary {
                 "recovered after an unclean shutdown"
             ),
         }
-        if matches!(self.after, PreviousShutdown::Crash | PreviousShutdown::Unknown) && self.early_ack_topics > 0 {
+        if self.has_crashed() && self.early_ack_topics > 0 {
             tracing::warn!(
                 topics = self.early_ack_topics,
                 "this node crashed while it had topics with ouzel.durability=replicated: nothing is lost if another \

@@ -45,6 +45,7 @@ pub(crate) async fn bring_up(
         let node = StartedNode {
             image: Arc::clone(&image),
             incarnation,
+            has_crashed: summary.has_crashed(),
             shard_addresses: shard_addresses.clone(),
             addresses: Arc::clone(addresses),
             bucket_ledger: Arc::clone(&bucket_ledger),

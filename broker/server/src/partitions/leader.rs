@@ -9,7 +9,7 @@ use std::rc::Rc;
 use ouzel_broker_core::Partition;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{write_barrier, write_batch};
-use ouzel_protocol::{BatchHeader, Durability, ErrorCode, MetadataVersion, Offset, SetId};
+use ouzel_protocol::{BatchHeader, Durability, ErrorCode, MetadataVersion, Offset, ProducerStamp, Sequence, SetId};
 use ouzel_runtime::Instant;
 use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{PartitionHandle, ProducerError, Reservation, StorageError};
@@ -21,7 +21,9 @@ use crate::requests::error_map;
 use crate::requests::partition_requests::{
     AppendOutcome, AppendTimes, CheckedBatch, NO_STAMP, PartitionRef, TransactionProtocol,
 };
+use crate::shard::sequence_gaps::SequenceGap;
 use crate::shard::state::ShardState;
+use crate::shard::status;
 
 /// See the module.
 pub(crate) struct PartitionLeader {
@@ -201,7 +203,7 @@ impl PartitionLeader {
     ) -> Result<Placement, ErrorCode> {
         let epoch = self.partition.leader_epoch;
         let appended = state.store.append_to(reservation, &self.log, epoch, leader, batch.header, batch.bytes);
-        let appended = appended.map_err(|error| self.rejected(state, batch.header, &error))?;
+        let appended = appended.map_err(|error| self.rejected(state, leader, batch.header, &error))?;
 
         Ok(Placement {
             base_offset: appended.base_offset,
@@ -232,7 +234,7 @@ impl PartitionLeader {
         let durability = if batch.header.is_transactional() { Durability::Disk } else { batch.durability };
         let (staged, mut proposed) = replica.propose_at(durability, batch.bytes.len(), |body| {
             let staged = state.store.stage(set, &self.log, self.partition.leader_epoch, leader, batch.header);
-            let staged = staged.map_err(|error| self.rejected(state, batch.header, &error))?;
+            let staged = staged.map_err(|error| self.rejected(state, leader, batch.header, &error))?;
             if !staged.is_duplicate {
                 write_batch(self.partition.partition_id, &staged.header, batch.bytes, body);
             }
@@ -254,14 +256,47 @@ impl PartitionLeader {
     }
 
     /// Returns the error code for a batch that the log has rejected, and records any attempt to overtake a refused
-    /// batch.
-    fn rejected(&self, state: &ShardState, header: &BatchHeader, error: &StorageError) -> ErrorCode {
-        if let StorageError::Producer { reason: ProducerError::Overtakes, .. } = error
+    /// batch, or any gap in its producer's sequence.
+    fn rejected(
+        &self,
+        state: &ShardState,
+        leader: &LeaderState,
+        header: &BatchHeader,
+        error: &StorageError,
+    ) -> ErrorCode {
+        if let StorageError::Producer { reason, .. } = *error
             && let Some(stamp) = header.producer()
         {
-            state.partitions.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
+            match reason {
+                ProducerError::Overtakes => {
+                    state.partitions.refusals.borrow_mut().note_overtaken(self.at, stamp, state.shard.wall_ms());
+                }
+                ProducerError::OutOfOrder { expected } if !header.is_transactional() => {
+                    self.note_gap(state, leader, stamp, expected);
+                }
+                _ => {}
+            }
         }
         refused(state, error)
+    }
+
+    /// Passes on a gap in a producer's sequence if a crash could have caused it. That needs a durability level that
+    /// acknowledges before the fsync, and a producer whose last stored batch is older than this leader.
+    fn note_gap(&self, state: &ShardState, leader: &LeaderState, stamp: ProducerStamp, expected: Sequence) {
+        let (early_level, leading_since_ms) = match &self.replica {
+            Some(replica) => (Durability::Replicated, replica.leading_since_ms()),
+            None => (Durability::Written, state.shard.wall_ms() - status::uptime_ms(state).cast_signed()),
+        };
+        let level = state.topics.image().topic(self.at.topic_id).map(|topic| topic.config.rules().durability);
+        let producer = state.store.producer(self.partition.partition_id, stamp.id).ok().flatten();
+        let is_older = producer.is_some_and(|producer| producer.last_used_ms <= leading_since_ms);
+        let was_refused = leader.refused.is_some_and(|refused| refused.contains(expected));
+
+        if level == Some(early_level) && is_older && !was_refused && expected.is_at_most(stamp.base_sequence) {
+            let leader_epoch = self.partition.leader_epoch;
+            let gap = SequenceGap { leader_epoch, producer: stamp.id, expected, got: stamp.base_sequence };
+            state.partitions.sequence_gaps.add(self.at, gap);
+        }
     }
 }
 

@@ -280,4 +280,7 @@ calls! {
     /// Asks a shard for the locked jobs in the partitions that it leads.
     78: GetLocksReport {} -> Encoded<LocksReport>,
         Bulk, Any, Parked, SHARD_REPORT_WAIT;
+    /// Asks a node whether it has recently restarted after a crash.
+    79: HasCrashed {} -> bool,
+        Control, Any, Requests, Duration::from_secs(2);
 }

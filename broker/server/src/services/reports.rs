@@ -43,6 +43,7 @@ use crate::connection::connections::Connections;
 use crate::services::backups::Backups;
 use crate::services::comparisons::Comparisons;
 use crate::services::groups::Groups;
+use crate::services::losses::Losses;
 use crate::services::queues::Queues;
 use crate::services::repair::Repair;
 use crate::services::tiers::Tiers;
@@ -55,6 +56,7 @@ pub(crate) struct Sources<'a> {
     pub(crate) connections: &'a Rc<Connections>,
     pub(crate) comparisons: &'a Rc<Comparisons>,
     pub(crate) repair: &'a Rc<Repair>,
+    pub(crate) losses: &'a Rc<Losses>,
     pub(crate) tiers: &'a Rc<Tiers>,
     pub(crate) backups: &'a Rc<Backups>,
     pub(crate) queues: &'a Rc<Queues>,
@@ -70,6 +72,7 @@ impl Reporter {
             connections: Rc::clone(sources.connections),
             comparisons: Rc::clone(sources.comparisons),
             repair: Rc::clone(sources.repair),
+            losses: Rc::clone(sources.losses),
             tiers: Rc::clone(sources.tiers),
             backups: Rc::clone(sources.backups),
             queues: Rc::clone(sources.queues),

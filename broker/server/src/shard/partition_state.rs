@@ -14,12 +14,15 @@ use crate::shard::differing::DifferingReplicas;
 use crate::shard::participants::Participants;
 use crate::shard::pins::Pins;
 use crate::shard::refusals::Refusals;
+use crate::shard::sequence_gaps::SequenceGaps;
 use crate::shard::traffic::TrafficCounters;
 
 /// The in-memory state of produce, fetch, retention and compaction on one shard.
 pub(crate) struct PartitionState {
     /// The batches that were refused with a retriable error and have not been sent again yet.
     pub(crate) refusals: RefCell<Refusals>,
+    /// The gaps in producers' sequences that may be lost records.
+    pub(crate) sequence_gaps: SequenceGaps,
     /// The partitions of this shard that take part in transactions.
     pub(crate) participants: Participants,
     /// The bytes that each partition has received and sent in the current period.
@@ -40,6 +43,7 @@ impl PartitionState {
     pub(crate) fn new(producers_max: usize) -> Self {
         Self {
             refusals: RefCell::new(Refusals::new(producers_max / 2)),
+            sequence_gaps: SequenceGaps::default(),
             participants: Participants::default(),
             traffic: TrafficCounters::default(),
             differing: DifferingReplicas::default(),

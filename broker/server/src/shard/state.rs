@@ -76,6 +76,8 @@ pub(crate) struct ShardState {
     pub(crate) stopping: Event,
     /// Time at which this state was created.
     pub(crate) serving_since: Instant,
+    /// Whether the node's previous run ended without a clean stop.
+    pub(crate) has_crashed: bool,
     /// Counters since `serving_since`.
     pub(crate) metrics: Metrics,
     pub(crate) requests_in_flight: RequestsInFlight,
@@ -87,7 +89,7 @@ impl ShardState {
     /// Creates the state of a shard whose store is open.
     pub(crate) fn new(shard: &Shard, setup: &ShardSetup, store: Store, started: StartedNode) -> Rc<Self> {
         let ShardSetup { index, node, budget, .. } = *setup;
-        let StartedNode { image, incarnation, shard_addresses, addresses, bucket_ledger } = started;
+        let StartedNode { image, incarnation, has_crashed, shard_addresses, addresses, bucket_ledger } = started;
         store.share_excess(&setup.excess_lines);
         Rc::new(Self {
             shard: shard.clone(),
@@ -109,6 +111,7 @@ impl ShardState {
             connection_limits: ConnectionLimits::new(setup),
             stopping: Event::new(),
             serving_since: shard.now(),
+            has_crashed,
             metrics: Metrics::default(),
             requests_in_flight: RequestsInFlight::new(),
             lines: ConnectionLines::default(),
@@ -230,6 +233,8 @@ pub(crate) struct StartedNode {
     pub(crate) image: Arc<MetadataImage>,
     /// Number of this start.
     pub(crate) incarnation: Incarnation,
+    /// Whether the previous run ended without a clean stop.
+    pub(crate) has_crashed: bool,
     /// The senders to all shards, by index.
     pub(crate) shard_addresses: Vec<ShardAddress>,
     /// The listeners of the node.

@@ -46,6 +46,8 @@ pub struct ShardSnapshot {
     pub compared_bytes: u64,
     pub set_aside_bytes: u64,
     pub differing_partitions: usize,
+    /// The partitions in which the shard has recently found that acknowledged records were lost.
+    pub partitions_with_losses: usize,
     pub transactions: TransactionStats,
     pub bucket: Option<BucketSnapshot>,
     /// The age of the oldest ongoing transaction in the shard's partitions, including those that it only follows.
@@ -97,6 +99,7 @@ impl Reporter {
             set_aside_bytes: state.topics.set_aside.bytes(),
             compared_bytes: self.comparisons.read_bytes(),
             differing_partitions: self.comparisons.differing_count(),
+            partitions_with_losses: self.losses.partition_count(),
             connection_bytes: state.memory.connection_bytes() as u64,
             fetch_memory_wait_ms: state.memory.records.waits.total().as_millis() as u64,
             transactions: self.transactions.stats(),

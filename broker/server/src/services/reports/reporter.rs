@@ -13,6 +13,7 @@ use crate::peers::reports::{GroupsReport, LocksReport, QueuesReport, TopicsRepor
 use crate::services::backups::Backups;
 use crate::services::comparisons::Comparisons;
 use crate::services::groups::Groups;
+use crate::services::losses::Losses;
 use crate::services::queues::Queues;
 use crate::services::repair::Repair;
 use crate::services::tiers::Tiers;
@@ -24,6 +25,7 @@ pub(crate) struct Reporter {
     pub(super) state: Rc<ShardState>,
     pub(super) comparisons: Rc<Comparisons>,
     pub(super) repair: Rc<Repair>,
+    pub(super) losses: Rc<Losses>,
     pub(super) tiers: Rc<Tiers>,
     pub(super) backups: Rc<Backups>,
     pub(super) queues: Rc<Queues>,

@@ -51,6 +51,7 @@ pub(super) async fn report(reporter: Rc<Reporter>, call: GetShardReport, _: Call
 
     reporter.comparisons.report(&mut report);
     reporter.repair.report(&mut report);
+    reporter.losses.report(&mut report);
     reporter.queues.report(&mut report);
     reporter.backups.report(&mut report);
     reporter.tiers.report(&mut report);
