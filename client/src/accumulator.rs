@@ -2,6 +2,7 @@
 //! batches share a request, and what happens after the response. It keeps the order: a partition has one batch in
 //! flight, and its batches never overtake each other. Pure: no clock (`now` is an argument), no socket, no task.
 
+mod acknowledged;
 mod batch;
 mod identity;
 mod last_error;
@@ -14,6 +15,8 @@ use std::time::Instant;
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
 use ouzel_protocol::{BatchBuilder, PartitionIndex};
 
+use acknowledged::Acknowledged;
+pub(crate) use acknowledged::AcknowledgedEnd;
 pub(crate) use batch::{Batch, Dispatch, InFlightBatch};
 use identity::{Identities, SequenceCounter};
 
@@ -58,6 +61,7 @@ struct Queue {
     /// The result of the batch in flight, for [`Accumulator::outstanding`].
     away: Option<Arc<Completion>>,
     numbering: SequenceCounter,
+    acknowledged: Acknowledged,
     /// Cleared when a batch is acknowledged. Boxed, because most partitions never have one.
     last_error: Option<Box<LastError>>,
 }
@@ -114,6 +118,8 @@ pub(crate) struct Accumulator {
     batches: usize,
     freed_bytes: usize,
     first_error: Option<ClientError>,
+    /// A loss that the next record fails with, so that programs that never flush hear of it too.
+    unreported_loss: Option<ClientError>,
     /// The reason why the present transaction cannot commit. No further batch of that transaction is sent.
     transaction_error: Option<ClientError>,
     statistics: ProducerStatistics,
@@ -148,6 +154,7 @@ impl Accumulator {
             batches: 0,
             freed_bytes: 0,
             first_error: None,
+            unreported_loss: None,
             transaction_error: None,
             statistics: ProducerStatistics::default(),
             closed: false,
@@ -199,6 +206,9 @@ impl Accumulator {
         }
         if let Some(error) = &self.transaction_error {
             return Err(error.clone());
+        }
+        if let Some(error) = self.unreported_loss.take() {
+            return Err(error);
         }
         let Some(&topic) = self.by_name.get(&*record.topic) else {
             return Ok(PushOutcome::UnknownTopic);

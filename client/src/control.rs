@@ -18,6 +18,7 @@ use crate::error::ClientError;
 pub(crate) mod version {
     /// Can look up the record with the highest timestamp.
     pub(crate) const LIST_OFFSETS: i16 = 7;
+    pub(crate) const OFFSET_FOR_LEADER_EPOCH: i16 = 4;
     /// Alters and lists reassignments.
     pub(crate) const REASSIGNMENTS: i16 = 0;
     /// Finds topics by id.
@@ -191,6 +192,7 @@ mod tests {
     fn a_broker_of_the_same_version_offers_every_request_of_this_client() {
         for (api, version) in [
             (ApiKey::ListOffsets, version::LIST_OFFSETS),
+            (ApiKey::OffsetForLeaderEpoch, version::OFFSET_FOR_LEADER_EPOCH),
             (ApiKey::AlterPartitionReassignments, version::REASSIGNMENTS),
             (ApiKey::ListPartitionReassignments, version::REASSIGNMENTS),
             (ApiKey::Metadata, version::METADATA),

@@ -110,6 +110,13 @@ pub enum ClientError {
     /// partition's most recent error, except that an attempt without a response does not replace an earlier error.
     #[error("topic {topic} partition {partition}: not delivered within {after:?}; last error: {last}")]
     DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
+    /// The broker has lost records that it had acknowledged to this producer, which a crash can cause at the durability
+    /// levels `replicated` and `written`. They were the producer's last ones before the offset `end`, but it cannot
+    /// tell how many, and it does not send them again. The producer can continue.
+    #[error(
+        "topic {topic} partition {partition}: the broker lost records that it had acknowledged before offset {end}"
+    )]
+    RecordsLost { topic: String, partition: PartitionIndex, end: Offset },
     /// The broker has not confirmed the outcome of a job: its lock has expired, or its connection or its leader has
     /// changed. The outcome may or may not be stored. The worker can continue.
     #[error("topic {topic} partition {partition} offset {offset}: the job may be delivered again: {code}")]

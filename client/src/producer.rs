@@ -3,6 +3,7 @@
 
 mod handle;
 mod sink;
+mod verification;
 
 use std::sync::Arc;
 
@@ -29,6 +30,12 @@ use sink::SinkState;
 ///
 /// After the last clone is dropped, the remaining records are still sent in the background. [`close`](Self::close)
 /// waits for them.
+///
+/// # Lost records
+/// At the durability levels `replicated` and `written`, a crash of the brokers can lose records that were already
+/// acknowledged. When a later batch reveals that, the batch is still delivered, but the next `send` or `enqueue` fails
+/// with [`ClientError::RecordsLost`] without taking its record, and so does the next `flush`. The producer's last
+/// batches are checked by [`verify`](Self::verify) and [`close`](Self::close).
 ///
 /// # As a `Sink`
 /// `feed`, `send_all` and `forward` act like [`enqueue`](Self::enqueue). The failure of any record is the error of the
@@ -86,7 +93,7 @@ impl Producer {
     ///
     /// # Errors
     /// If the topic or partition does not exist, the record is too large, no broker could be asked about the topic, or
-    /// the producer is closed.
+    /// the producer is closed. Also once after earlier [records were lost](Self#lost-records).
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         self.sink.before_enqueue().await;
         self.handle.enqueue(record).await
@@ -110,14 +117,33 @@ impl Producer {
         self.handle.shared.accumulator.lock().statistics()
     }
 
-    /// Refuses further records from all clones, and flushes.
+    /// Flushes, and then checks that the brokers still have the records that they acknowledged before the fsync. At the
+    /// default durability level there are no such records, so this is just a flush.
     ///
     /// # Errors
-    /// As for [`flush`](Self::flush).
+    /// As for [`flush`](Self::flush), or [`ClientError::RecordsLost`]. If a partition could not be checked within the
+    /// operation timeout, the error says why, and its records may well be intact.
+    pub async fn verify(&self) -> Result<(), ClientError> {
+        self.flush().await?;
+        verification::verify(&self.handle.shared).await
+    }
+
+    /// Refuses further records from all clones, flushes, and [verifies](Self::verify) the records.
+    ///
+    /// # Errors
+    /// As for [`flush`](Self::flush), or [`ClientError::RecordsLost`]. A partition that cannot be checked is only
+    /// logged, because its records were acknowledged.
     pub async fn close(self) -> Result<(), ClientError> {
         self.sink.until_taken().await;
         self.handle.shared.close();
-        self.flush().await
+        self.flush().await?;
+        match verification::verify(&self.handle.shared).await {
+            Err(error) if !matches!(error, ClientError::RecordsLost { .. }) => {
+                tracing::warn!(%error, "could not verify the records that were acknowledged before their fsync");
+                Ok(())
+            }
+            verified => verified,
+        }
     }
 
     /// Makes all further records a part of the transaction with this identity. Earlier records must be settled.

@@ -24,6 +24,8 @@ pub struct ProducerStatistics {
     /// The reason why records are sent again, such as a full disk or an unreachable broker. `None` after the next
     /// acknowledgement.
     pub obstacle: Option<ClientError>,
+    /// The latest [`ClientError::RecordsLost`] that a later batch has revealed. It is never cleared.
+    pub loss: Option<ClientError>,
 }
 
 /// The counts of a consumer since its start, and the state of its partitions.

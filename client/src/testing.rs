@@ -146,8 +146,8 @@ pub(crate) enum Fault {
     CloseAfter,
     /// Never responds.
     Ignore,
-    /// Forgets every producer, then responds as usual.
-    ForgetProducers,
+    /// Responds as if it had lost the producer's last batches.
+    LoseLastBatches,
 }
 
 #[derive(Default)]
@@ -480,7 +480,7 @@ fn produce(request: &ProduceRequest, shard: u16, state: &mut State, fault: Optio
         let mut base_offset = Offset::ZERO;
         if error.is_none() {
             let log = state.logs.get_mut(&(partition_request.topic_id, partition_request.partition)).unwrap();
-            match log.judge(&header, matches!(fault, Some(Fault::ForgetProducers))) {
+            match log.judge(&header, matches!(fault, Some(Fault::LoseLastBatches))) {
                 Ok(Some(first)) => base_offset = first,
                 Ok(None) => base_offset = append(log, &header, &partition_request.batch),
                 Err(code) => error = code,

@@ -3,6 +3,7 @@ import contextlib
 import fcntl
 import os
 import re
+import subprocess
 import time
 
 import pytest
@@ -88,6 +89,22 @@ def reports(cluster):
     return cluster.nodes[0].ask("status", within_s=30)[1].count(LOST), logs.count(LOST), partition_count
 
 
+@contextlib.contextmanager
+def producing(cluster):
+    """Runs `ouzel produce`, which prints a line for each acknowledgement."""
+    command = [cluster.binary, "produce", TOPIC, "--verbose", "--bootstrap", cluster.native]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, bufsize=1) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def produce_line(process):
+    process.stdin.write("line\n")
+    assert "offset" in process.stdout.readline()
+
+
 def test_a_quiet_topic_is_not_acknowledged_early_once_any_other_write_has_waited_for_the_disk(testbed):
     topics = [f"topic-{number}" for number in range(6)]
     cluster = start_cluster(testbed, topics, shards=2)
@@ -142,3 +159,55 @@ def test_a_gap_is_only_reported_as_a_loss_if_a_crash_of_the_majority_explains_it
     with wire.Client(cluster.nodes[0].bootstrap) as client:
         client.delete_topics([TOPIC])
     assert becomes((0, 1, 0), lambda: reports(cluster))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("has_earlier_line", "has_later_line"), [(True, True), (False, True), (True, False)],
+                         ids=["a gap", "an unknown producer", "the last line"])
+def test_ouzel_produce_fails_if_an_acknowledged_line_is_lost(testbed, has_earlier_line, has_later_line):
+    cluster = start_cluster(testbed, [TOPIC])
+    with producing(cluster) as process:
+        if has_earlier_line:
+            produce_line(process)
+        time.sleep(2)
+        with losing_writes(cluster):
+            produce_line(process)
+        _, errors = process.communicate("line\n" if has_later_line else "", timeout=60)
+    assert process.returncode == 1 and "the broker lost records that it had acknowledged" in errors, errors
+
+
+@pytest.mark.slow
+def test_ouzel_produce_succeeds_after_a_crash_that_lost_nothing(testbed):
+    cluster = start_cluster(testbed, [TOPIC])
+    with producing(cluster) as process:
+        time.sleep(2)
+        with stalled(cluster.nodes):
+            produce_line(process)
+        time.sleep(2)
+        with losing_writes(cluster):
+            pass
+        produce_line(process)
+        _, errors = process.communicate(timeout=60)
+    assert process.returncode == 0 and "sent 2 records" in errors and "warning" not in errors, errors
+    assert reports(cluster) == (0, 0, 0)
+
+
+@pytest.mark.parametrize("has_later_line", [True, False])
+def test_a_single_node_reports_the_written_records_that_a_power_cut_has_lost(testbed, has_later_line):
+    cluster = testbed.cluster(1, disks=[testbed.disk()], shards=1, settings=vdisk.SETTINGS)
+    [node] = cluster.nodes
+    node.run("topic", "create", TOPIC, "--partitions", 1)
+    with producing(cluster) as process:
+        produce_line(process)
+        node.run("topic", "alter", TOPIC, "--config", "ouzel.durability=written", "--config", "ouzel.flush.interval.ms=10000")
+        time.sleep(2)
+        produce_line(process)
+        node.disk.send("cut lose-all")
+        node.end()
+        node.process = None
+        node.disk.send("power-on")
+        cluster.start()
+        _, errors = process.communicate("line\n" if has_later_line else "", timeout=60)
+    assert process.returncode == 1 and "the broker lost records that it had acknowledged" in errors, errors
+    if has_later_line:
+        assert becomes((1, 1, 1), lambda: reports(cluster))

@@ -1,11 +1,12 @@
 //! The outcomes of requests: a batch is settled, retried or given up, and a producer id is assigned or refused. Pure.
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, ProducerIdentity};
+use ouzel_protocol::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, ProducerIdentity};
 
 use super::last_error::{LastError, is_unanswered};
-use super::{Accumulator, Batch, InFlightBatch, QueueKey, QueueState, SPARE_BUILDERS};
+use super::{Accumulator, AcknowledgedEnd, Batch, InFlightBatch, QueueKey, QueueState, SPARE_BUILDERS};
 use crate::delivery::BatchAck;
 use crate::error::ClientError;
 
@@ -18,6 +19,7 @@ impl Accumulator {
         now: Instant,
         jitter: f64,
     ) {
+        self.check_for_loss(&sending, &result);
         let InFlightBatch { key, mut batch, .. } = sending;
         self.queue(key).away = None;
         self.queue(key).state = QueueState::Idle;
@@ -58,6 +60,41 @@ impl Accumulator {
                 self.ready_if_waiting(key);
             }
         }
+    }
+
+    /// Reports a loss if the result of a batch shows that the partition is missing records that it has acknowledged.
+    fn check_for_loss(&mut self, sending: &InFlightBatch, result: &Result<BatchAck, ClientError>) {
+        // A gap in a transaction fails that transaction.
+        if self.identities.is_transactional {
+            return;
+        }
+        let acknowledged = &mut self.queue(sending.key).acknowledged;
+        let lost_end = match result {
+            Ok(ack) => acknowledged.note(sending.topic_id, *ack, sending.batch.records),
+            // Only one batch is in flight, and a failed one ends its epoch, so the gap is in acknowledged batches. A
+            // broker that has merely forgotten the producer accepts any sequence.
+            Err(error) if error.code() == Some(ErrorCode::OutOfOrderSequence) => {
+                acknowledged.take_end(sending.topic_id)
+            }
+            Err(_) => None,
+        };
+        let Some(end) = lost_end else { return };
+
+        let error = ClientError::RecordsLost { topic: sending.topic.to_string(), partition: sending.partition, end };
+        self.first_error.get_or_insert_with(|| error.clone());
+        self.statistics.loss = Some(error.clone());
+        self.unreported_loss = Some(error);
+    }
+
+    /// Returns the acknowledgements that came before the fsync, with their topics and partitions.
+    pub(crate) fn early_acks(&self) -> Vec<(Arc<str>, PartitionIndex, AcknowledgedEnd)> {
+        let mut acks = Vec::new();
+        for topic in &self.topics {
+            for (partition, queue) in (0..).map(PartitionIndex).zip(&topic.queues) {
+                acks.extend(queue.acknowledged.early().map(|end| (Arc::clone(&topic.name), partition, end)));
+            }
+        }
+        acks
     }
 
     /// Records a failed attempt, and returns the error that now best explains why the batch is not delivered.

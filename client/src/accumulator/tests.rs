@@ -164,7 +164,7 @@ fn a_partition_has_one_batch_in_flight_and_a_retry_is_not_overtaken() {
         let dispatch = ready.remove(0);
         let mut sending = dispatch.batches.into_iter().next().unwrap();
         sent.push(first_value(&mut sending.batch));
-        let result = if attempt % 2 == 0 { overloaded() } else { ack(0) };
+        let result = if attempt % 2 == 0 { overloaded() } else { ack(attempt / 2) };
         accumulator.returned(sending, result, now, 1.0);
         accumulator.request_done(&dispatch.owner);
         if attempt % 2 == 0 {
@@ -290,6 +290,7 @@ proptest! {
         let mut appended: [Vec<u32>; 3] = Default::default();
         let mut finish = |accumulator: &mut Accumulator, dispatch: Dispatch, good: bool, now| {
             for mut sending in dispatch.batches {
+                let end = appended[sending.partition.0 as usize].len() as u64;
                 if good {
                     let bytes = sending.batch.build().unwrap();
                     let decoded = ouzel_protocol::DecodedBatch::decode(&bytes, &Default::default()).unwrap();
@@ -298,7 +299,7 @@ proptest! {
                     });
                     appended[sending.partition.0 as usize].extend(numbers);
                 }
-                accumulator.returned(sending, if good { ack(0) } else { overloaded() }, now, 1.0);
+                accumulator.returned(sending, if good { ack(end) } else { overloaded() }, now, 1.0);
             }
             accumulator.request_done(&dispatch.owner);
         };
@@ -377,8 +378,41 @@ fn retries_keep_their_stamp_and_a_lost_sequence_restarts_in_a_higher_epoch() {
     }
     accumulator.close();
     assert!(accumulator.is_done());
-    let failed = accumulator.take_error().and_then(|error| error.code());
-    assert_eq!(failed, Some(ErrorCode::MessageTooLarge), "nothing else failed");
+    assert_eq!(accumulator.statistics().failed, 1, "only the batch that was too large has failed");
+}
+
+#[test]
+fn only_a_gap_or_a_reused_offset_in_the_same_topic_is_reported_as_a_loss() {
+    let gap = || refused(ErrorCode::OutOfOrderSequence);
+    for (case, topic_id, results, lost_end) in [
+        ("a gap", 1, vec![gap(), ack(3)], Some(6)),
+        ("a reused offset", 1, vec![ack(5)], Some(6)),
+        ("the next offset", 1, vec![ack(6)], None),
+        ("a failover", 1, vec![refused(ErrorCode::NotLeader), refused(ErrorCode::NotEnoughReplicas), ack(9)], None),
+        ("a forgotten producer", 1, vec![refused(ErrorCode::UnknownProducerId), ack(6)], None),
+        ("a recreated topic", 2, vec![ack(0)], None),
+        ("a restored topic", 2, vec![gap(), ack(3)], None),
+    ] {
+        let mut now = Instant::now();
+        let mut accumulator = accumulator(config(), 1);
+        for value in [b"1", b"2"] {
+            push(&mut accumulator, 0, value, now);
+            accumulator.close_all();
+        }
+        for (topic_id, result) in [(1, ack(5))].into_iter().chain(results.into_iter().map(|one| (topic_id, one))) {
+            accumulator.advance(now);
+            let Dispatch { owner, mut batches, .. } = accumulator.take_ready(now).remove(0);
+            accumulator.returned(InFlightBatch { topic_id: TopicId(topic_id), ..batches.remove(0) }, result, now, 1.0);
+            accumulator.request_done(&owner);
+            now = accumulator.next_deadline().unwrap_or(now);
+        }
+
+        let reported = accumulator.take_error().map(|error| match error {
+            ClientError::RecordsLost { end, .. } => end.0,
+            error => panic!("{case}: {error}"),
+        });
+        assert_eq!((reported, accumulator.statistics().acknowledged), (lost_end, 2), "{case}");
+    }
 }
 
 #[test]

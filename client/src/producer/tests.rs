@@ -98,14 +98,17 @@ async fn a_batch_whose_response_was_lost_is_in_the_log_once_with_idempotence_and
 }
 
 #[tokio::test]
-async fn a_broker_that_forgot_the_producer_gets_later_batches_in_a_higher_epoch() {
+async fn a_gap_in_the_sequence_is_reported_as_a_loss_and_the_producer_continues_in_a_higher_epoch() {
     let broker = MiniBroker::start(&[("t", 1)]);
     let (client, producer) = producer(&broker, quick()).await;
     for value in [b"a", b"b"] {
         producer.send(Record::to("t").value(value)).await.unwrap();
     }
-    broker.misbehave([Fault::ForgetProducers]);
+    broker.misbehave([Fault::LoseLastBatches]);
     assert_eq!(producer.send(Record::to("t").value(b"c")).await.unwrap().offset, Offset(2));
+    for error in [producer.send(Record::to("t").value(b"x")).await.unwrap_err(), producer.flush().await.unwrap_err()] {
+        assert!(matches!(error, ClientError::RecordsLost { end: Offset(2), .. }), "{error}");
+    }
     assert_eq!(producer.send(Record::to("t").value(b"d")).await.unwrap().offset, Offset(3));
     assert_eq!(values(&client, "t", 4).await[0], [b"a", b"b", b"c", b"d"]);
     assert_eq!(broker.requests("InitProducerId"), 1, "the producer raises its epoch itself");

@@ -111,6 +111,7 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usiz
     let outcome = tokio::select! {
         biased;
         Some(refusal) = refused.recv() => Err(refusal),
+        loss = until_loss(&producer) => Ok(Err(loss.into())),
         sent = send_records(args, &producer, count, &bar, refusals, deliveries) => Ok(sent),
         () = tell_of_obstacles(&producer, &bar, json) => unreachable!("it looks for ever"),
     };
@@ -119,8 +120,13 @@ async fn deliver(args: &ProduceArgs, producer: Sink<'_>, count: u32, limit: usiz
         Ok(Ok(sent)) => match printing.await? {
             Err(error) if !is_broken_pipe(&error) => return Err(error),
             // A reader of the offsets that has gone away must not abort a transaction.
-            _ => return Ok(sent),
+            _ => return verify(args, &producer, json).await.map(|()| sent),
         },
+        Ok(Err(error)) if matches!(error.downcast_ref(), Some(ClientError::RecordsLost { .. })) => {
+            // An error of this flush only repeats the loss.
+            let _ = timeout(SETTLE_MAX, producer.flush()).await;
+            lost(args, &producer, error.downcast_ref().expect("matched above"))
+        }
         // The last flush may fail before the refused line is known.
         Ok(Err(error)) => match timeout(SETTLE_MAX, refused.recv()).await {
             Ok(Some(refusal)) => stopped_at(args, refusal, limit, producer).await,
@@ -275,6 +281,43 @@ async fn stopped_at(
     };
     let counts = format!("; {}s acknowledged: {}, refused: {}", unit_of(args), status.acknowledged, status.failed);
     anyhow!("{} was refused: {reason}{}", name_of(args, number), unless_aborted(args, counts))
+}
+
+/// Waits until a batch reveals that earlier records were lost, which may happen while no input is arriving.
+async fn until_loss(producer: &Sink<'_>) -> ClientError {
+    loop {
+        if let Some(loss) = producer.statistics().loss {
+            return loss;
+        }
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Checks that a crash has not lost the last records, if they were acknowledged before their fsync.
+async fn verify(args: &ProduceArgs, producer: &Sink<'_>, json: bool) -> Result<()> {
+    const UNVERIFIED: &str = "all records were acknowledged, but some only before their fsync, and the broker cannot \
+                              confirm that it still has them";
+    let Sink::Plain(plain) = producer else { return Ok(()) };
+    match plain.verify().await {
+        Ok(()) => Ok(()),
+        Err(loss @ ClientError::RecordsLost { .. }) => Err(lost(args, producer, &loss)),
+        // The cluster is running, so its disks are probably just stalled, which the topic has chosen not to wait for.
+        Err(ClientError::Partition { topic, partition, .. }) => {
+            let line = format!("{UNVERIFIED}: topic {topic} partition {partition} is not readable");
+            print_note(&if json { json!({ "warning": line }).to_string() } else { format!("warning: {line}") });
+            Ok(())
+        }
+        Err(error) => Err(error).context(UNVERIFIED),
+    }
+}
+
+/// Returns the error for a loss of acknowledged records.
+fn lost(args: &ProduceArgs, producer: &Sink<'_>, loss: &ClientError) -> anyhow::Error {
+    let acknowledged = counted(producer.statistics().acknowledged, unit_of(args));
+    anyhow!(
+        "{loss}; it acknowledged {acknowledged} in all, so check which are missing and send them again; a crash can do \
+         this unless the topic has ouzel.durability=disk"
+    )
 }
 
 /// Returns an error's words about the records that were sent. Returns none for a transaction, which the error aborts.
