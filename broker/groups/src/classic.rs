@@ -17,6 +17,7 @@ mod join;
 mod leave;
 mod member;
 mod rebalance;
+mod restored_topic;
 mod sync;
 mod topic_set;
 mod votes;
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ouzel_broker_core::coordination::{MonotonicMs, Now, Waiter, WallMs};
+use ouzel_protocol::TopicId;
 use ouzel_protocol::kafka::consumer_protocol::PROTOCOL_TYPE;
 
 use super::config::GroupConfig;
@@ -130,6 +132,8 @@ pub struct ClassicGroup {
     metadata_bytes: usize,
     /// Topics that members subscribe to, if they can be known.
     subscribed: Option<TopicSet>,
+    /// The restored topics that the current rebalance is taking away from the members.
+    revoked: Vec<TopicId>,
     /// Time at which the group wakes. No deadline is earlier, and the first one may be much later.
     wake_at: MonotonicMs,
     /// State in the last record of the group; `None` if the log has no record of it.
@@ -154,6 +158,7 @@ impl ClassicGroup {
             unsynced_count: 0,
             metadata_bytes: 0,
             subscribed: None,
+            revoked: Vec::new(),
             wake_at: MonotonicMs::NEVER,
             stored: None,
         }
@@ -415,6 +420,9 @@ impl ClassicGroup {
     }
 
     fn enter(&mut self, phase: Phase, now: Now) {
+        if !matches!(phase, Phase::Preparing { .. }) {
+            self.revoked = Vec::new();
+        }
         self.phase = phase;
         self.since = Some(now.wall);
         self.arm(self.phase_deadline());

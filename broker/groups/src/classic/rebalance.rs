@@ -3,10 +3,9 @@
 //! Lives on the shard that owns the group.
 
 use ouzel_broker_core::coordination::MonotonicMs;
-use ouzel_protocol::kafka::ConsumerProtocolAssignment;
 
 use super::member::Member;
-use super::{ClassicGroup, ClassicPhase, Context, InitialDelay, Phase};
+use super::{ClassicGroup, Context, InitialDelay, Phase};
 use crate::effects::{Effects, JoinOutcome, Response};
 use crate::error::GroupError;
 use crate::ids::MemberId;
@@ -20,27 +19,6 @@ impl ClassicGroup {
         } else {
             self.prepare_rebalance(ctx, effects);
         }
-    }
-
-    /// Begins a rebalance if the group is stable and a member has partitions of this topic.
-    pub(crate) fn rebalance_if_assigned(&mut self, ctx: Context<'_>, topic: &str, effects: &mut Effects) {
-        if self.phase() == ClassicPhase::Stable && self.is_assigned(topic) {
-            self.prepare_rebalance(ctx, effects);
-        }
-    }
-
-    /// Returns whether a member may have partitions of a topic. In a rebalance, any of them may still have its old ones.
-    pub(crate) fn may_hold(&self, topic: &str) -> bool {
-        let is_settled = matches!(self.phase(), ClassicPhase::Stable | ClassicPhase::Empty) && self.unsynced_count == 0;
-        if is_settled { self.is_assigned(topic) } else { self.is_subscribed_to(topic) }
-    }
-
-    fn is_assigned(&self, topic: &str) -> bool {
-        let assignments =
-            self.members.values().flat_map(|member| ConsumerProtocolAssignment::decode(&member.assignment));
-        let mut assigned =
-            assignments.flat_map(|(_, assignment)| Vec::from_iter(assignment.assigned_partitions.iter()));
-        self.uses_consumer_protocol() && assigned.any(|row| row.topic == topic && !row.partitions.is_empty())
     }
 
     /// Begins a rebalance: all members must rejoin.

@@ -4,6 +4,7 @@
 //! of them can read it or commit an offset in it yet.
 
 use ouzel_broker_core::coordination::Now;
+use ouzel_protocol::TopicId;
 use ouzel_protocol::native::RestoreGroupRequest;
 
 use super::committing::check_metadata;
@@ -32,7 +33,15 @@ impl GroupCoordinator {
         } else {
             (Ok(()), Effects::new())
         };
-        (outcome.map(|()| self.has_old_assignment(&request.group, name.as_str())), effects)
+        (outcome.map(|()| self.has_old_assignment(now, &request.group, name.as_str())), effects)
+    }
+
+    /// Returns the restored topics for which a group takes no commits until its rebalance is over.
+    pub fn revoked_topics(&self, group_id: &str) -> &[TopicId] {
+        match self.groups.get(group_id).map(|group| &group.kind) {
+            Some(GroupKind::Classic(group)) => group.revoked(),
+            _ => &[],
+        }
     }
 
     /// Returns the name of the request's topic.
@@ -78,10 +87,8 @@ impl GroupCoordinator {
         self.charge_group(group_id, false);
         let outcome = self.restore_offsets(now, name, request, &mut effects);
 
-        // A classic group's leader starts a rebalance once it misses the topic, which takes minutes unless it happens
-        // to be reading that topic itself.
         if let Some(GroupKind::Classic(group)) = self.groups.get_mut(group_id).map(|group| &mut group.kind) {
-            group.rebalance_if_assigned(Context { now, config: &self.config }, name.as_str(), &mut effects);
+            group.revoke(Context { now, config: &self.config }, name.as_str(), request.topic_id, &mut effects);
         }
         self.settle_members(group_id);
         (outcome, effects)
@@ -118,9 +125,9 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn has_old_assignment(&self, group_id: &str, name: &str) -> bool {
+    fn has_old_assignment(&self, now: Now, group_id: &str, name: &str) -> bool {
         match self.groups.get(group_id).map(|group| &group.kind) {
-            Some(GroupKind::Classic(group)) => group.may_hold(name),
+            Some(GroupKind::Classic(group)) => group.may_hold(now.monotonic, name),
             Some(GroupKind::Consumer(group)) => group.holds_deleted_topic(&*self.topics),
             // The workers of a queue have no positions of their own.
             Some(GroupKind::Share(_)) | None => false,

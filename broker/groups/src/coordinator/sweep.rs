@@ -7,7 +7,8 @@ use std::ops::Bound;
 use ouzel_broker_core::coordination::{MonotonicMs, Now};
 use ouzel_protocol::TopicId;
 
-use super::GroupCoordinator;
+use super::{GroupCoordinator, GroupKind};
+use crate::classic::Context;
 use crate::effects::Effects;
 use crate::ids::{GroupId, TopicName};
 use crate::limits::{SWEEP_COUNT_MAX, SWEEP_OFFSETS_MAX, SWEEP_TOMBSTONES_MAX};
@@ -39,6 +40,8 @@ enum SweepTarget {
     Topic { topic: TopicName, topic_id: Option<TopicId> },
     /// Offsets of topics that do not exist any more.
     Unknown,
+    /// No offsets. The search makes classic groups rebalance for a topic whose restore has just finished.
+    Restored { topic: TopicName },
 }
 
 impl GroupCoordinator {
@@ -64,6 +67,12 @@ impl GroupCoordinator {
     /// [`GroupCoordinator::set_topics`] must have been called.
     pub fn drop_unknown_topics(&mut self) {
         self.sweeps.push_back(Sweep::new(SweepTarget::Unknown));
+    }
+
+    /// Offers a topic whose restore has just finished to the classic groups that subscribe to it, during the next ticks.
+    /// The other kinds of groups find it with their next heartbeat.
+    pub fn offer_restored_topic(&mut self, topic: &str) {
+        self.sweeps.push_back(Sweep::new(SweepTarget::Restored { topic: topic.into() }));
     }
 
     pub(super) fn sweep(&mut self, now: Now, effects: &mut Effects) {
@@ -124,12 +133,19 @@ impl GroupCoordinator {
             return SweepStep { gone_count: 0, looked: 0, until: None, is_done: true };
         }
         let group = self.groups.get_mut(group_id).expect("it was found");
+        if let SweepTarget::Restored { topic } = target {
+            if let GroupKind::Classic(group) = &mut group.kind {
+                group.offer(Context { now, config: &self.config }, topic.as_str(), effects);
+                self.settle_members(group_id.as_str());
+            }
+            return SweepStep { gone_count: 0, looked: 0, until: None, is_done: true };
+        }
         if let Some(share) = group.as_share().filter(|share| share.partition_count() > 0) {
             let looked = share.partition_count();
             let is_gone = |id| match target {
                 SweepTarget::Topic { topic_id, .. } => *topic_id == Some(id),
                 SweepTarget::Unknown => self.topics.name(id).is_none(),
-                SweepTarget::Expired => false,
+                SweepTarget::Expired | SweepTarget::Restored { .. } => false,
             };
             share.remove_topics(is_gone, effects);
             let gone_count = looked - share.partition_count();
@@ -142,6 +158,7 @@ impl GroupCoordinator {
             SweepTarget::Unknown => {
                 group.offsets.remove_unknown(|topic_id| self.topics.name(topic_id).is_some(), slice)
             }
+            SweepTarget::Restored { .. } => unreachable!("that search removes nothing"),
             SweepTarget::Expired => {
                 let start = group.retention_start();
                 let retention_ms = self.config.offsets_retention_ms;

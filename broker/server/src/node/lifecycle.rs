@@ -480,6 +480,8 @@ async fn serve_publish_queue(
         let before = state.topics.image();
         let gone = changed.iter().filter(|topic_id| image.topic(**topic_id).is_none());
         let gone: Vec<_> = gone.filter_map(|topic_id| before.topic(*topic_id)).collect();
+        let visible = changed.iter().filter(|topic_id| image.topic(**topic_id).is_some_and(|now| !now.is_restoring()));
+        let restored = Vec::from_iter(visible.filter_map(|id| before.topic(*id)).filter(|then| then.is_restoring()));
         let changes_access = !Arc::ptr_eq(before.access(), image.access());
         if changes_access {
             state.security.follow(image.access());
@@ -491,6 +493,7 @@ async fn serve_publish_queue(
         }
         state.follow_image();
         services.metadata_changed(&gone);
+        restored.iter().for_each(|topic| services.groups.offer_restored_topic(&topic.name));
         gone.iter().for_each(|topic| state.metrics.forget_topic(topic.topic_id));
         drop(response.send(shortfalls));
     }

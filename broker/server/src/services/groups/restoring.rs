@@ -34,6 +34,14 @@ impl Groups {
         Ok(self.state.rpc().call(Target::LeaderOf(coordinator), call).await?)
     }
 
+    /// Tells the coordinators of this shard that the restore of a topic has finished.
+    pub(crate) fn offer_restored_topic(self: &Rc<Self>, name: &str) {
+        for coordinator in self.existing() {
+            // If the coordinator is still loading, the groups find the topic with their next metadata refresh.
+            let _ = coordinator.direct(|groups, _| groups.offer_restored_topic(name));
+        }
+    }
+
     pub(super) async fn restore_here(self: Rc<Self>, call: RestoreGroup, _: Caller) -> CallResult<bool> {
         let state = &self.state;
         let RestoreGroup { coordinator, holder, request } = call;

@@ -8,13 +8,13 @@ use ouzel_broker_core::{MetadataImage, Topic};
 use ouzel_groups::{
     Caller, DeleteTopicOffsets, Generation, GroupError, OffsetCommitRequest as CommitRequest, Response, TopicOutcomes,
 };
-use ouzel_protocol::PartitionIndex;
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::kafka::{
     KafkaError, OffsetCommitPartitionResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopicResponse,
     OffsetDeletePartitionResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteTopicResponse, TopicRef,
 };
+use ouzel_protocol::{PartitionIndex, TopicId};
 use ouzel_runtime::{pace, remote_oneshot};
 
 use super::commit_plan::CommitPlan;
@@ -72,11 +72,25 @@ impl CheckedTopics {
         Ok(known)
     }
 
-    /// Tells Kafka's clients about an unknown topic id as if they had named the topic. At UNKNOWN_TOPIC_ID, Java's
-    /// consumer retries its commit for five minutes before it gives up a deleted topic, and reads nothing meanwhile.
-    fn commit_error(&self, error: KafkaError) -> KafkaError {
-        let would_stall = error == KafkaError::UNKNOWN_TOPIC_ID && self.protocol != WireProtocol::Native;
-        if would_stall { KafkaError::UNKNOWN_TOPIC_OR_PARTITION } else { error }
+    /// Does the same for OffsetCommit, with the errors that let Java's consumer give up a deleted topic. At any other,
+    /// it retries its last commit for five minutes, and reads nothing meanwhile. `revoked` has the restored topics that
+    /// a rebalance is taking away from a classic group (rule K19).
+    fn admit_commit<'i>(
+        &self,
+        position: usize,
+        image: &'i MetadataImage,
+        topic: TopicRef<'_>,
+        revoked: &[TopicId],
+    ) -> Result<&'i Topic, KafkaError> {
+        if self.allowed[position] && names::resolve(image, topic).is_ok_and(|known| revoked.contains(&known.topic_id)) {
+            return Err(KafkaError::REBALANCE_IN_PROGRESS);
+        }
+        match self.admit(position, image, topic) {
+            Err(KafkaError::UNKNOWN_TOPIC_ID) if self.protocol != WireProtocol::Native => {
+                Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
+            }
+            admitted => admitted,
+        }
     }
 }
 
@@ -142,10 +156,10 @@ async fn commit_here(
     let request: OffsetCommitRequest<'_> = frame.message_paced().await?;
     let image = coordinator.state().topics.image();
     let topics_by = TopicNaming::of(frame.version, IDS_FROM);
+    let revoked = coordinator.look(|groups| groups.revoked_topics(request.group_id).to_vec()).unwrap_or_default();
     let mut plan = CommitPlan::default();
     for (position, topic) in request.topics.iter().enumerate() {
-        let known = checked.admit(position, &image, topics_by.topic(topic.name, topic.topic_id));
-        let known = known.map_err(|error| checked.commit_error(error));
+        let known = checked.admit_commit(position, &image, topics_by.topic(topic.name, topic.topic_id), &revoked);
         topic.partitions.iter().for_each_paced(|partition| plan.add(known, &partition)).await;
         pace_at(position).await;
     }
