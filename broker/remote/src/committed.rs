@@ -67,14 +67,18 @@ pub async fn read_committed<Sink: BatchSink>(
     read.read_chunks().await?;
     read.read_pieces().await?;
 
-    // Some clients cannot get past a gap at the end of a log, but all of them skip a marker.
     if read.end < offsets.end {
-        let (mut header, batch) = Marker::FILLER.to_batch(LeaderEpoch(0), backup.header.label.time_ms);
-        header.base_offset = Offset(offsets.end.0 - 1);
-        read.run.extend(header.to_bytes().iter().chain(&batch[BATCH_HEADER_BYTES..]));
-        read.flush().await?;
+        read.sink.write(filler(offsets.end, backup.header.label.time_ms)).await?;
     }
     Ok(())
+}
+
+/// Returns a batch without records that ends at `end`, which must not be 0. Some clients cannot get past a gap at the
+/// end of a log, but all of them skip this marker.
+pub fn filler(end: Offset, timestamp: i64) -> Vec<u8> {
+    let (mut header, batch) = Marker::FILLER.to_batch(LeaderEpoch(0), timestamp);
+    header.base_offset = Offset(end.0 - 1);
+    [&header.to_bytes(), &batch[BATCH_HEADER_BYTES..]].concat()
 }
 
 /// Describes the loss of a transaction that was open where an unreadable piece begins.

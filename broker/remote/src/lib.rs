@@ -59,7 +59,7 @@ pub use chunk::manifest::{Manifest, Span};
 pub use chunk::reader::ChunkReader;
 pub use chunk::walk::ManifestWalk;
 pub use chunk::writer::{CHUNK_BYTES_MAX, Chunk, ChunkWriter};
-pub use committed::{BatchSink, doubtful_transaction, read_committed};
+pub use committed::{BatchSink, doubtful_transaction, filler, read_committed};
 pub use coverage::{GapFinder, find_gaps};
 pub use deletion::proof::TierTable;
 pub use deletion::{BackupNeeds, BackupRetention, Mark, SweepCounts, SweepError, Sweeper};

@@ -10,6 +10,7 @@ from harness.connections import Native, native_id, native_text
 from harness.queues import ORDER, RELEASE, Queue
 from harness.transactions import errors
 from harness.transactions.client import OF_GROUP, Client, only
+from harness.transactions.producer import Producer
 from tests.backups.sites import TOPIC, missing
 
 LEADER_NOT_AVAILABLE = 5
@@ -158,6 +159,38 @@ def test_replace_keeps_the_records_of_a_recreated_topic_and_continues_above_them
     production.broker.kill()
     production.broker.start()
     assert len(client.values(report["kept_as"])) == 150
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_a_transaction_that_is_open_in_a_replaced_topic_still_ends(production, client, protocol):
+    *_, number = production.back_up()
+    producer = Producer(client, protocol).init()
+    producer.send(TOPIC, ("open", "x"))
+    kept = restore(production, TOPIC, "--replace", "--backup", number)["kept_as"]
+
+    producer.end(True)
+    assert client.settled(kept, offset=103) == ["x"]
+    production.back_up()
+
+
+def test_partitions_that_were_added_after_the_backup_come_back_without_reusing_offsets(production, client):
+    client.commit("billing", TOPIC, 40)
+    production.back_up()
+    production.broker.run("topic", "alter", TOPIC, "--partitions", 3)
+    client.wait_for_partitions(TOPIC, 3)
+    assert client.produce(TOPIC, wire.batch(b"a", b"b"), partition=1) == (errors.NONE, 0)
+    client.delete(TOPIC)
+
+    assert [(gap["start"], gap["end"]) for gap in restore(production, TOPIC)["gaps"]] == [(103, 103), (0, 2), (0, 0)]
+    assert [client.committed("billing", TOPIC, partition)[1] for partition in range(3)] == [40, 2, 0]
+    assert client.produce(TOPIC, wire.batch(b"c"), partition=1) == (errors.NONE, 2)
+
+
+def test_the_restore_of_a_deleted_queue_points_to_its_dead_letters(production, client):
+    production.broker.run("queue", "create", "mail")
+    production.back_up()
+    production.broker.run("queue", "delete", "mail", "--yes")
+    assert "`ouzel backup restore --topic dlq.mail`" in production.restore_topic("mail")
 
 
 def test_a_restore_ignores_a_size_limit_that_was_lowered_later(production, client):

@@ -11,6 +11,7 @@ structures! {
     /// restored from the same source, that restore continues.
     BeginRestoreRequest = "begin restore request" {
         name: String;
+        /// The topic gets more if the original had more when it was deleted.
         partitions: u32;
         /// 0 stands for the default.
         replication_factor: u16;

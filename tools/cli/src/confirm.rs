@@ -39,7 +39,7 @@ impl ConfirmArgs {
         json: bool,
     ) -> Result<()> {
         if warn_of_losses(admin, scope, changes, json).await? {
-            self.prompt(admin, broker, json).await?.confirm("Deleted data cannot be recovered. Continue?")?;
+            self.prompt(admin, broker, json).await?.confirm("Only a backup can bring deleted data back. Continue?")?;
         }
         Ok(())
     }

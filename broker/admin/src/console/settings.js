@@ -34,7 +34,7 @@ export async function saveSettings(segments, configs) {
   } catch (refusal) {
     if (refusal.status !== 409 || refusal.blockers.length === 0) throw refusal;
     const losses = refusal.blockers.map((loss) => sentence(loss)).join("\n");
-    if (!confirm(`${losses}\n\nDeleted data cannot be recovered. Change the setting anyway?`)) throw new Error("Nothing was changed.");
+    if (!confirm(`${losses}\n\nOnly a backup can bring deleted data back. Change the setting anyway?`)) throw new Error("Nothing was changed.");
     return change("PATCH", segments, { configs, accept_loss: true });
   }
 }

@@ -34,6 +34,13 @@ impl MetadataImage {
         self.deleted.iter().rev().any(|deleted| deleted.topic_id == topic_id)
     }
 
+    /// Returns the number of partitions that a topic has, or had when it was deleted.
+    pub fn last_partition_count(&self, topic_id: TopicId) -> Option<u32> {
+        let deleted =
+            || self.deleted.iter().rfind(|deleted| deleted.topic_id == topic_id).map(|found| found.ends.len());
+        self.topic(topic_id).map(|topic| topic.partitions.len()).or_else(deleted).map(|count| count as u32)
+    }
+
     /// Returns, for each partition of `topic`, the highest end offset in any deleted topic with its name. Only topics
     /// from `original_id` on count, if that is given. An offset is `None` unless all of them are known.
     pub fn deleted_ends(&self, topic: &Topic, original_id: Option<TopicId>) -> Vec<Option<Offset>> {

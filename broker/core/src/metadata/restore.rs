@@ -126,7 +126,8 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Gives the topic that a restore replaces another name and id. Its partitions and records stay where they are.
+    /// Gives the topic that a restore replaces another name and id. Its records stay where they are, until
+    /// someone deletes it.
     pub(super) fn make_way(&mut self, name: &str, start: &RestoreStart) -> Result<(), MetadataError> {
         let Some(ReplacedTopic { topic_id, kept_name }) = &start.plan.replaces else { return Ok(()) };
         let Some(old) = self.topic_named(name).filter(|topic| topic.topic_id == *topic_id).cloned() else {
@@ -142,8 +143,13 @@ impl MetadataImage {
             return Err(MetadataError::TopicIdTaken { topic_id: start.kept_id });
         }
 
+        // A retention that is too short may be the very mistake that the restore undoes.
+        let mut config = old.config.clone();
+        config.set("retention.ms", Some("-1"))?;
+        config.set("retention.bytes", Some("-1"))?;
+
         self.remove_topic(&old);
-        self.insert_topic(Topic { topic_id: start.kept_id, name: kept_name.clone(), ..Topic::clone(&old) });
+        self.insert_topic(Topic { topic_id: start.kept_id, name: kept_name.clone(), config, ..Topic::clone(&old) });
         Ok(())
     }
 }

@@ -70,7 +70,8 @@ pub(crate) struct Participants {
 }
 
 impl Participants {
-    /// Returns the participant of a partition that this shard leads. In a new leader epoch, it has no verification.
+    /// Returns the participant of a partition that this shard leads. In a new leader epoch, it has no verification,
+    /// and neither has it after a restore has moved the partition to another topic id.
     pub(crate) fn of(
         &self,
         at: PartitionRef,
@@ -81,7 +82,7 @@ impl Participants {
         let Partition { partition_id: id, leader_epoch, .. } = *partition;
         let mut all = self.all.borrow_mut();
         let earlier = all.get(&(id, producer));
-        if let Some(present) = earlier.filter(|present| present.leader_epoch == leader_epoch) {
+        if let Some(present) = earlier.filter(|present| present.leader_epoch == leader_epoch && present.at == at) {
             return Rc::clone(present);
         }
         let kept = earlier.filter(|_| Mutation::EnrolmentSurvivesTerm.is_active());

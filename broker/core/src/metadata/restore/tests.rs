@@ -102,6 +102,7 @@ fn a_replaced_topic_keeps_its_partitions_under_another_name_and_id() {
     let kept = image.topic_named("old").unwrap();
     let restored = image.topic_named("orders").unwrap();
     assert_eq!((kept.topic_id, &kept.partitions, image.topic(RECREATED)), (KEPT, &partitions, None));
+    assert_eq!(kept.config.rules().retention_ms, None);
     assert!(restored.is_restoring() && restored.partitions[0].leader_epoch > partitions[0].leader_epoch);
 }
 

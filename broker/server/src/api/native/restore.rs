@@ -46,6 +46,12 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, request: Request) 
 async fn begin(connection: &NativeConnection, request: BeginRestoreRequest) -> CallResult<BeginRestoreResponse> {
     let state = &connection.state;
     let BeginRestoreRequest { name, partitions, replication_factor, configs, plan, original_id } = request;
+    refresh(state).await;
+
+    // Keys must go to the same partitions as before, including those that were added after the backup.
+    let original_count = original_id.and_then(|topic_id| state.topics.image().last_partition_count(topic_id));
+    let partitions = partitions.max(original_count.unwrap_or(0));
+
     let new_id = || TopicId(state.shard.random().max(1));
     let command = Command::BeginRestore {
         name: name.clone(),

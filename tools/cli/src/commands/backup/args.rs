@@ -140,7 +140,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, conflicts_with_all = ["data_dir", "groups"])]
     pub(crate) no_groups: bool,
     /// How long running consumers have to give up their old partitions before the topic becomes visible
-    #[arg(long, value_name = "DURATION", value_parser = parse_ms, default_value = "1m", conflicts_with = "data_dir")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_ms, default_value = "30s", conflicts_with = "data_dir")]
     pub(crate) wait_for_groups: u64,
     /// Override a setting of the restored topic, such as retention.ms=-1 (can be repeated)
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair, conflicts_with = "data_dir")]

@@ -81,12 +81,14 @@ impl TopicRestore<'_> {
         let begun = self.begin().await?;
         let name = self.name;
         let unfinished = || format!("topic {name} is incomplete and unavailable; run the command again to continue");
-        if let Some(warning) = self.retention_warning().await.with_context(unfinished)? {
+        let retention = self.retention_warning().await.with_context(unfinished)?;
+        for warning in retention.into_iter().chain(self.partitioning_warning(&begun)) {
             if !self.json {
-                print_warning(warning);
+                print_warning(&warning);
             }
-            warnings.push(warning.to_owned());
+            warnings.push(warning);
         }
+
         let restored = self.complete(&begun, groups, losses).await.with_context(unfinished)?;
         self.report(&begun, restored, warnings)
     }
@@ -151,9 +153,13 @@ impl TopicRestore<'_> {
             original_id: (name == original.name).then_some(original.topic_id),
         };
         let begun = admin.begin_restore(&request).await.with_context(|| format!("cannot restore topic {name}"))?;
+        ensure!(begun.deleted_ends.len() >= original.partitions.len(), "topic {name} has too few partitions");
 
         if let Some(replaced) = choice.plan.replaces.as_ref().filter(|_| !self.json) {
-            print_note(&format!("the records that {name} had until now are in topic {}", replaced.kept_name));
+            print_note(&format!(
+                "the records that {name} had until now stay in topic {} until you delete it",
+                replaced.kept_name
+            ));
         }
         if choice.is_resumed && !args.config.is_empty() {
             let configs = args.config.iter().cloned().map(|(key, value)| (key, Some(value)));
@@ -163,14 +169,24 @@ impl TopicRestore<'_> {
     }
 
     /// Checks the retention that the topic has now, which may come from the cluster's defaults or from `--config`.
-    async fn retention_warning(&self) -> Result<Option<&'static str>> {
+    async fn retention_warning(&self) -> Result<Option<String>> {
         let configs = self.admin.describe_topic(self.name).await?.configs;
         let relevant = configs.iter().filter(|(key, ..)| ["cleanup.policy", "retention.ms"].contains(&key.as_str()));
         let config = TopicConfig::from_entries(relevant.map(|(key, value, _)| (key.as_str(), value.as_str())))?;
 
         let warning = "retention will soon delete the oldest records again; to keep them, restore the topic once more \
                        with --replace, --backup and --config retention.ms=-1";
-        Ok(has_expired(&self.choice.backup, self.original, config.rules()).then_some(warning))
+        Ok(has_expired(&self.choice.backup, self.original, config.rules()).then(|| warning.to_owned()))
+    }
+
+    /// Warns if running producers may know the topic with another number of partitions.
+    fn partitioning_warning(&self, begun: &BeginRestoreResponse) -> Option<String> {
+        let count = self.choice.replaced_partition_count.filter(|count| *count != begun.deleted_ends.len())?;
+        Some(format!(
+            "the replaced topic has {}, and producers may go on using that number until they refresh their metadata, \
+             usually within five minutes; restart them if the order of their keys matters",
+            counted(count, "partition")
+        ))
     }
 
     /// Fills the hidden topic, and makes it visible.

@@ -22,6 +22,8 @@ pub(super) struct Choice {
     pub(super) plan: RestorePlan,
     /// Whether this continues an interrupted restore.
     pub(super) is_resumed: bool,
+    /// The number of partitions in the topic that is replaced.
+    pub(super) replaced_partition_count: Option<usize>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -64,7 +66,8 @@ pub(super) async fn choose(
 
     let replaces = replaced.map(|topic| ReplacedTopic { topic_id: topic.topic_id, kept_name: kept_name(&topic.name) });
     let plan = RestorePlan { source: origin, accepts_loss: args.accept_loss, replaces };
-    Ok(Choice { listed, backup, plan, is_resumed: interrupted.is_some(), warnings })
+    let replaced_partition_count = replaced.map(|topic| topic.partitions.len());
+    Ok(Choice { listed, backup, plan, is_resumed: interrupted.is_some(), replaced_partition_count, warnings })
 }
 
 /// Returns the newest selected backup that has the topic, or the one that an interrupted restore has used.
@@ -112,11 +115,13 @@ fn check_resumable(name: &str, earlier: &RestoreStatus, origin: &str, args: &Res
     Ok(Some(warning.to_owned()))
 }
 
-/// Returns the name under which a replaced topic is kept, such as `orders-replaced-20270102-085413`.
+/// Returns the name under which a replaced topic is kept, such as `replaced-20270102-085413-orders`. With a suffix
+/// instead, a consumer of the pattern `orders.*` would read all of its records again.
 fn kept_name(name: &str) -> String {
     let digits: String = rfc_3339(now_ms()).chars().filter(char::is_ascii_digit).collect();
-    let suffix = format!("-replaced-{}-{}", &digits[..8], &digits[8..14]);
-    format!("{}{suffix}", &name[..name.len().min(TOPIC_NAME_BYTES_MAX - suffix.len())])
+    let mut kept = format!("replaced-{}-{}-{name}", &digits[..8], &digits[8..14]);
+    kept.truncate(TOPIC_NAME_BYTES_MAX);
+    kept
 }
 
 /// Warns if the name belonged to another topic before, because a client may have recreated the one that was deleted.

@@ -25,9 +25,9 @@ pub(super) fn plan(backup: &Backup, topic: &Topic, deleted_ends: &[Option<Offset
     let age_ms = now_ms.abs_diff(backup.header.label.time_ms).saturating_add(CLOCK_SKEW_MS_MAX);
     let estimate = age_ms.saturating_mul(RECORDS_PER_MS_MAX).min(ESTIMATE_MAX);
 
-    let gaps = topic.indexed().map(|(partition, stored)| {
-        let start = backup.partitions[&stored.partition_id].end;
-        let proven = deleted_ends.get(partition.0 as usize).copied().flatten();
+    let gaps = (0..).map(PartitionIndex).zip(deleted_ends).map(|(partition, proven)| {
+        // The backup does not have the partitions that were added after it.
+        let start = topic.partition(partition).map_or(Offset::ZERO, |one| backup.partitions[&one.partition_id].end);
         OffsetGap { partition, start, end: proven.unwrap_or(start + estimate).max(start) }
     });
     gaps.collect()
@@ -52,8 +52,10 @@ pub(super) fn describe(gaps: &[OffsetGap], deleted_ends: &[Option<Offset>]) -> V
         return vec!["there is no gap: new records follow the restored ones".to_owned()];
     }
 
-    let is_estimate = |partition: PartitionIndex| matches!(deleted_ends.get(partition.0 as usize), None | Some(None));
-    let mut lines = vec!["new records follow a gap, so that they reuse no offset from after the backup:".to_owned()];
+    let is_estimate = |partition: PartitionIndex| deleted_ends[partition.0 as usize].is_none();
+    let mut lines = vec![
+        "any records from after the backup were not restored, and new ones do not reuse their offsets:".to_owned(),
+    ];
     for OffsetGap { partition, start, end } in gaps.iter().take(PRINTED_COUNT_MAX) {
         let reason = if is_estimate(*partition) { ", because its last offset is unknown" } else { "" };
         let size = counted(end.0 - start.0, "offset");

@@ -1,6 +1,6 @@
 //! Restores the positions of consumer groups and the state of queues, while the topic is still hidden (rule K19).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -61,11 +61,13 @@ impl GroupRestore<'_> {
             progress.show(format!("restored {} groups", restored.names.len()));
         }
 
+        restored.warnings.extend(self.missing_dead_letter_topics(&restored.names).await);
+
         let late = self.await_members(&restored.names, wait, progress).await?;
         if !late.is_empty() {
             restored.warnings.push(format!(
-                "members of {} have not given up their old partitions in time, and may read the topic again from the \
-                 position that they have in memory; if they do, stop them and reset the group",
+                "members of {} have not given up their old partitions in time; if they have been reading a recreated \
+                 topic, they continue from their position there, and may process restored records again",
                 named(&late)
             ));
         }
@@ -93,10 +95,10 @@ impl GroupRestore<'_> {
         // Some clients commit nothing in an empty partition. They would look up its end later, and could miss a record.
         let is_committed = |partition| offsets.binary_search_by_key(&partition, |offset| offset.partition).is_ok();
         let mut empty = Vec::new();
-        for (partition, stored) in self.original.indexed() {
-            let log = &self.backup.partitions[&stored.partition_id];
-            if log.start == log.end && !is_committed(partition) {
-                empty.push(RestoredOffset { partition, offset: log.end, metadata: String::new() });
+        for &OffsetGap { partition, start, .. } in self.gaps {
+            let log = self.original.partition(partition).map(|stored| &self.backup.partitions[&stored.partition_id]);
+            if log.is_none_or(|log| log.start == log.end) && !is_committed(partition) {
+                empty.push(RestoredOffset { partition, offset: start, metadata: String::new() });
             }
         }
         offsets.extend(empty);
@@ -129,6 +131,23 @@ impl GroupRestore<'_> {
         self.admin.alter_group(name, &settings).await
     }
 
+    /// Warns about the dead-letter topics of these queues that the backup has, but the cluster does not.
+    async fn missing_dead_letter_topics(&self, names: &[String]) -> Vec<String> {
+        let image = &self.backup.image;
+        let topics = names.iter().filter_map(|name| image.group_rules(name).dead_letters.as_ref());
+        let topics = BTreeSet::from_iter(topics.map(|rules| &*rules.topic));
+
+        let mut warnings = Vec::new();
+        for topic in topics.into_iter().filter(|topic| image.topic_named(topic).is_some()) {
+            if let Err(ClientError::UnknownTopic { .. }) = self.admin.partition_count(topic).await {
+                warnings.push(format!(
+                    "the dead-letter topic {topic} is gone too; get it back with `ouzel backup restore --topic {topic}`"
+                ));
+            }
+        }
+        warnings
+    }
+
     /// Waits until no member holds partitions of an earlier topic. Returns the groups in which one still may.
     async fn await_members(
         &self,
@@ -148,7 +167,12 @@ impl GroupRestore<'_> {
             if waiting.is_empty() || begun.elapsed() >= wait {
                 return Ok(waiting);
             }
-            progress.pause(format!("waiting for the members of {} to rebalance", printable(&named(&waiting)))).await;
+
+            let left_s = wait.saturating_sub(begun.elapsed()).as_secs();
+            let groups = printable(&named(&waiting)).to_string();
+            progress
+                .pause(format!("the topic stays hidden until the members of {groups} rebalance, for up to {left_s} s"))
+                .await;
         }
     }
 

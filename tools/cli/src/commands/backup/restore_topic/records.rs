@@ -14,7 +14,7 @@ use ouzel_client::Admin;
 use ouzel_protocol::native::{ImportRequest, ImportResponse, OffsetGap};
 use ouzel_protocol::units::{counted, human_bytes};
 use ouzel_protocol::{Offset, PartitionId, TopicId, batches};
-use ouzel_remote::{Backup, BatchSink, BucketError, Faults, read_committed};
+use ouzel_remote::{Backup, BatchSink, BucketError, Faults, filler, read_committed};
 
 use crate::commands::backup::source::Source;
 use crate::progress::Progress;
@@ -39,8 +39,8 @@ pub(super) struct TopicImport<'a> {
 /// The import of one partition.
 struct PartitionImport<'a> {
     topic: &'a TopicImport<'a>,
-    /// The partition's id in the backup.
-    id: PartitionId,
+    /// The partition's id in the backup, or `None` if it was added later.
+    id: Option<PartitionId>,
     gap: &'a mut OffsetGap,
     /// The end of the log, as we last saw it.
     end: Offset,
@@ -60,8 +60,9 @@ impl TopicImport<'_> {
     /// the accepted losses.
     pub(super) async fn run(&self, original: &Topic, gaps: &mut [OffsetGap]) -> Result<Vec<String>> {
         // One partition that fails does not stop the others.
-        let imports = original.partitions.iter().zip(gaps).map(|(partition, gap)| {
-            PartitionImport { topic: self, id: partition.partition_id, gap, end: Offset::ZERO }.run()
+        let imports = gaps.iter_mut().map(|gap| {
+            let id = original.partition(gap.partition).map(|partition| partition.partition_id);
+            PartitionImport { topic: self, id, gap, end: Offset::ZERO }.run()
         });
         let results: Vec<_> = stream::iter(imports).buffer_unordered(PARTITION_COUNT_MAX).collect().await;
 
@@ -81,23 +82,34 @@ impl TopicImport<'_> {
 
 impl PartitionImport<'_> {
     async fn run(mut self) -> Result<(), Stop> {
-        let TopicImport { source, backup, .. } = *self.topic;
         self.import(Bytes::new(), Offset::ZERO).await?;
-        read_committed(&source.bucket, backup, self.id, self.end..self.gap.end, &mut self).await?;
+        match self.id {
+            Some(id) => self.import_records(id).await?,
+            None if self.end < self.gap.end => {
+                self.write(filler(self.gap.end, self.topic.backup.header.label.time_ms)).await?;
+            }
+            None => {}
+        }
+        self.gap.end = self.end;
+        Ok(())
+    }
+
+    async fn import_records(&mut self, id: PartitionId) -> Result<(), Stop> {
+        let TopicImport { source, backup, .. } = *self.topic;
+        read_committed(&source.bucket, backup, id, self.end..self.gap.end, self).await?;
         if self.is_stopped() {
             return Err(Stop::Loss);
         }
 
-        let start = backup.partitions[&self.id].start;
+        let start = backup.partitions[&id].start;
         while start > Offset::ZERO && !self.import(Bytes::new(), start).await? {}
-        self.gap.end = self.end;
         Ok(())
     }
 
     /// Returns whether records are missing that the operator may still put back, so that the log must not go past them.
     /// The read goes on all the same, to list every loss.
     fn is_stopped(&self) -> bool {
-        !self.topic.accept_loss && self.topic.losses.borrow().contains(self.id)
+        !self.topic.accept_loss && self.id.is_some_and(|id| self.topic.losses.borrow().contains(id))
     }
 
     /// Sends one request, and notes where the log ends. Returns false if it did not end where we thought.
@@ -150,7 +162,8 @@ impl BatchSink for PartitionImport<'_> {
     }
 
     fn lose(&mut self, description: String) {
-        self.topic.losses.borrow_mut().add(self.id, description);
+        let id = self.id.expect("only the partitions of the backup are read");
+        self.topic.losses.borrow_mut().add(id, description);
     }
 }
 
