@@ -66,6 +66,10 @@ KNOWN = [
     Known("A new group whose first commit is rejected", "kept until the next periodic cleanup", "not created",
           "Rejected requests cannot use up the memory for groups.",
           [code("OffsetDelete~", 69, 0)]),
+    Known("A commit with an unknown topic ID", "`UNKNOWN_TOPIC_ID`", "`UNKNOWN_TOPIC_OR_PARTITION`",
+          "After its topic is deleted, Java's KIP-848 consumer would retry the commit for five minutes, and read "
+          "nothing meanwhile.",
+          [code(r"OffsetCommit TopicId=\w+", 3, 100)]),
     Known("A group's partition in `__consumer_offsets`", "`abs(hash) % 50`", "`(hash & 0x7fffffff) % 50`",
           "Changing the hash would separate stored groups from their offsets. Clients look up the coordinator anyway.",
           ["DescribeTransactions~: TransactionStates.Topics.Partitions is (" + "|".join(f"{one}, not {(2**31 - one) % 50}" for one in range(50)) + ")"]),
