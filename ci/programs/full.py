@@ -154,6 +154,7 @@ STALLING = [
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("shards", 150, "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata"),
+    nemesis("topic-restore", 240, "--seed 1 --scenario topic-restore"),
     nemesis("planted", 80, "--planted"),
     nemesis("procedures", 300, "--seed 1 --minutes 1 --serial --faults full,kill,wipe --procedures all"),
     nemesis("secure", 280, "--seed 1 --minutes 0 --serial --nodes 5 --secure "

@@ -48,6 +48,9 @@ With --upgrade, one node gets ouzel-next before each fault, and at last the clus
 With --transactions, Java, librdkafka, franz-go and the native client also commit and abort, read with read_committed,
 and copy a topic exactly once. Their processes are killed, or paused and replaced. Partitions move as with --moves.
 
+The scenario topic-restore has its own load and faults. It restores a deleted topic, replaces one that the clients have
+created again, and kills a node before a deletion and during a restore.
+
 A seed repeats the faults, but not the timing. Needs root and loop devices. The disks are in memory: a run of five minutes
 takes about 1.5 GiB. The last line is `N passed, N failed, N skipped`. See docs/internals/nemesis.md.
 """
@@ -77,6 +80,7 @@ SCENARIOS = {"overlaps": "the faults above, several at a time (default)",
              "serial": "the faults above, one at a time",
              "slow-links": "links of 100 Mbit/s, and producers that offer twice that",
              "silent-leader": "measures how long clients wait for a leader that is cut off; takes 7 minutes",
+             "topic-restore": "deletes and restores topics while their producers, consumers and workers keep running",
              "planted": "breaks each rule on purpose, and passes if the checks notice"}
 WITH_FAULTS = ("overlaps", "serial")
 PROGRAMS = ["nft:nftables", "ip:iproute2", "tc:iproute2", "setpriv:util-linux", "faketime:faketime", "java:default-jdk-headless", "mvn:maven"]
@@ -124,7 +128,9 @@ def arguments():
     asked.upgrade |= bool(asked.upgrade_from)
     asked.scenario = asked.scenario or ("serial" if asked.moves or asked.early_acks or asked.upgrade or asked.transactions else "overlaps")
     asked.transactions |= asked.scenario == "overlaps"
-    asked.has_bucket &= asked.scenario in WITH_FAULTS
+    if asked.scenario == "topic-restore" and (asked.secure or not asked.has_bucket):
+        parser.error("the scenario topic-restore needs a bucket, and does not work with --secure")
+    asked.has_bucket &= asked.scenario in (*WITH_FAULTS, "topic-restore")
     if not asked.has_bucket and bucket.FAULTS.keys() & (asked.faults or []):
         parser.error("this run has no bucket that could fail")
     possible = [kind for kind in faults.FAULTS if asked.has_bucket or kind not in bucket.FAULTS]

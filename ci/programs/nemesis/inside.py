@@ -16,6 +16,7 @@ from programs.nemesis.overlaps import run as overlaps
 from programs.nemesis.runbooks.operator import Operator
 from programs.nemesis.soak import meter
 from programs.nemesis.soak import run as soak
+from programs.nemesis.topic_restore import run as topic_restore
 from programs.nemesis.transactions import run as transactions
 
 # The disks are sparse. They take only the memory of their files.
@@ -33,7 +34,10 @@ def main():
         meter.disable_huge_pages()
     memory = machines.isolate(directory)
     # The bucket of a soak takes the records of an hour, so it is on a real disk. The nodes' disks must not grow.
-    objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS) if job.soak else bucket.Bucket(memory)
+    if job.soak:
+        objects = bucket.Bucket(directory, soak.BUCKET_SETTINGS)
+    else:
+        objects = bucket.Bucket(memory, topic_restore.BUCKET_SETTINGS if job.scenario == "topic-restore" else {})
     cluster = machines.Cluster(job.binary, directory, job.nodes,
                                memory=memory, bucket=job.has_bucket and objects, chance=random.Random(job.seed),
                                disk_bytes=DISK_BYTES + (0 if job.soak else int(job.minutes * DISK_BYTES_PER_MINUTE)),
@@ -64,6 +68,8 @@ def play(job, cluster, directory):
     if job.scenario == "silent-leader":
         return silent_leader.play(cluster, install.Installed(), directory)
     parts = cluster, install.Installed(), directory, job.seed
+    if job.scenario == "topic-restore":
+        return topic_restore.play(*parts)
     if job.scenario == "overlaps":
         kind = soak.Run if job.soak else mistakes.Run if kinds.MISTAKES.keys() & job.faults else overlaps.Run
         one = kind(*parts, job.transactor, job.stream, job.aged)

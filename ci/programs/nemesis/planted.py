@@ -14,6 +14,7 @@ from programs.nemesis.overlaps import planted as overlaps
 from programs.nemesis.queues import planted as queues
 from programs.nemesis.runbooks import planted as planted_runbooks
 from programs.nemesis.soak import trends
+from programs.nemesis.topic_restore import planted as topic_restore
 from programs.nemesis.transactions import planted as transactions
 
 # The check, the planted fault, and words of the violation that it must cause.
@@ -139,7 +140,8 @@ def judged(outcome):
         checks[f"slow-links, {check}"] = "caught"
         if [found for found, _ in slow_links.violations(*measurements)] != [check]:
             missed.append(Violation(f"slow-links, {check}", "not caught"))
-    for check, fact, reason in [*transactions.verdicts(), *overlaps.verdicts(), *backups.verdicts(), *queues.verdicts(), *trends.verdicts()]:
+    parts = transactions, overlaps, backups, queues, trends, topic_restore
+    for check, fact, reason in (verdict for part in parts for verdict in part.verdicts()):
         checks[check] = fact
         if reason:
             missed.append(Violation(check, reason))
