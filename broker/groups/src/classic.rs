@@ -132,7 +132,7 @@ pub struct ClassicGroup {
     metadata_bytes: usize,
     /// Topics that members subscribe to, if they can be known.
     subscribed: Option<TopicSet>,
-    /// The restored topics that the current rebalance is taking away from the members.
+    /// The restored topics that have been taken away from the members, until they are assigned again.
     revoked: Vec<TopicId>,
     /// Time at which the group wakes. No deadline is earlier, and the first one may be much later.
     wake_at: MonotonicMs,
@@ -420,7 +420,7 @@ impl ClassicGroup {
     }
 
     fn enter(&mut self, phase: Phase, now: Now) {
-        if !matches!(phase, Phase::Preparing { .. }) {
+        if phase == Phase::Empty {
             self.revoked = Vec::new();
         }
         self.phase = phase;

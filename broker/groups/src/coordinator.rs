@@ -300,7 +300,9 @@ impl GroupCoordinator {
         let ctx = Context { now, config: &self.config };
         match self.groups.get_mut(group_id).map(|group| &mut group.kind) {
             None | Some(GroupKind::Share(_)) => effects.respond(waiter, Response::Sync(Err(unknown_to(group_id)))),
-            Some(GroupKind::Classic(group)) => group.sync(ctx, &self.room, waiter, request, &mut effects),
+            Some(GroupKind::Classic(group)) => {
+                group.sync(ctx, &*self.topics, &self.room, waiter, request, &mut effects)
+            }
             Some(GroupKind::Consumer(group)) => {
                 let outcome = group.sync_classic(now, &*self.topics, &request);
                 effects.respond(waiter, Response::Sync(outcome));

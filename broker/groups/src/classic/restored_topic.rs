@@ -11,28 +11,37 @@ use ouzel_protocol::kafka::{ConsumerProtocolAssignment, ConsumerProtocolSubscrip
 use super::member::Member;
 use super::{ClassicGroup, Context, Phase};
 use crate::effects::Effects;
+use crate::topics::Topics;
 
 /// A member that has missed two heartbeats at the usual interval of 3 s is not reading. librdkafka falls silent like
 /// that when it has given up its partitions, and none of its topics is available.
 const SILENCE_MS: u32 = 7_000;
 
 impl ClassicGroup {
-    /// Takes the partitions of an earlier topic with this name away from the members.
+    /// Takes the partitions of an earlier topic with this name away from the members. A second call does nothing.
     pub(crate) fn revoke(&mut self, ctx: Context<'_>, name: &str, topic_id: TopicId, effects: &mut Effects) {
-        match self.phase {
-            Phase::Stable { .. } if self.is_assigned(name) => self.prepare_rebalance(ctx, effects),
-            Phase::Completing { .. } if self.is_subscribed_to(name) => self.prepare_rebalance(ctx, effects),
-            _ => {}
+        if self.revoked.contains(&topic_id) || !(self.is_subscribed_to(name) || self.is_assigned(name)) {
+            return;
         }
-        if matches!(self.phase, Phase::Preparing { .. }) && !self.revoked.contains(&topic_id) {
-            self.revoked.push(topic_id);
+        self.revoked.push(topic_id);
+        if matches!(self.phase, Phase::Stable { .. }) && self.is_assigned(name) {
+            self.prepare_rebalance(ctx, effects);
         }
     }
 
-    /// Returns the restored topics that the current rebalance is taking away. Members commit as they rejoin, which must
-    /// not overwrite the restored offsets.
+    /// Returns the restored topics that have been taken away from the members, until they are assigned again. Members
+    /// commit as they give them up, which must not overwrite the restored offsets.
     pub fn revoked(&self) -> &[TopicId] {
         &self.revoked
+    }
+
+    /// Removes the revoked topics that are still hidden from a new assignment. Java's leader assigns from its cached
+    /// metadata, and librdkafka's cooperative one lets members keep the partitions that it knows nothing about.
+    pub(super) fn withhold_revoked(&mut self, topics: &dyn Topics) {
+        self.revoked.retain(|topic_id| topics.restoring(*topic_id).is_some());
+        for (name, _) in self.revoked.iter().filter_map(|topic_id| topics.restoring(*topic_id)) {
+            self.members.values_mut().for_each(|member| member.unassign(name));
+        }
     }
 
     /// Returns whether a member may still be reading partitions of a topic from a position in its memory.
@@ -66,8 +75,22 @@ impl Member {
         if self.joining.is_some() {
             return self.owns(name);
         }
+        // One that has kept partitions, but was not assigned them again, gives them up and then joins once more.
         let silent_ms = u64::from(self.session_timeout_ms).saturating_sub(now.until(self.session_deadline));
-        silent_ms < u64::from(SILENCE_MS) && self.is_assigned(name)
+        silent_ms < u64::from(SILENCE_MS) && (self.is_assigned(name) || self.owns(name))
+    }
+
+    fn unassign(&mut self, name: &str) {
+        let Ok((version, mut assignment)) = ConsumerProtocolAssignment::decode(&self.assignment) else { return };
+        if assignment.assigned_partitions.iter().all(|row| row.topic != name) {
+            return;
+        }
+
+        assignment.assigned_partitions =
+            assignment.assigned_partitions.iter().filter(|row| row.topic != name).collect();
+        let mut bytes = Vec::new();
+        assignment.encode(version, &mut bytes).expect("it was decoded from the same version");
+        self.assignment = bytes.into();
     }
 
     fn is_assigned(&self, name: &str) -> bool {

@@ -11,6 +11,7 @@ use crate::error::GroupError;
 use crate::limits::GROUP_ASSIGNMENT_BYTES_MAX;
 use crate::request::{Caller, SyncRequest};
 use crate::room::MemoryHeadroom;
+use crate::topics::Topics;
 
 impl ClassicGroup {
     /// Handles a sync: responds at once, or when the leader has assigned. All waiting members get their responses when
@@ -18,6 +19,7 @@ impl ClassicGroup {
     pub(crate) fn sync(
         &mut self,
         ctx: Context<'_>,
+        topics: &dyn Topics,
         room: &MemoryHeadroom,
         waiter: Waiter,
         request: SyncRequest<'_>,
@@ -38,7 +40,7 @@ impl ClassicGroup {
                     effects.respond(older, Response::Sync(Err(GroupError::RebalanceInProgress)));
                 }
                 if self.is_leader(member_id) {
-                    self.assign(ctx, &request.assignments, effects);
+                    self.assign(ctx, topics, &request.assignments, effects);
                 }
             }
             Phase::Stable { .. } => {
@@ -81,7 +83,13 @@ impl ClassicGroup {
 
     /// Stores the assignment, writes the generation and responds to all waiting members. Members that the leader does
     /// not name get nothing.
-    fn assign(&mut self, ctx: Context<'_>, assignments: &[(&str, Arc<[u8]>)], effects: &mut Effects) {
+    fn assign(
+        &mut self,
+        ctx: Context<'_>,
+        topics: &dyn Topics,
+        assignments: &[(&str, Arc<[u8]>)],
+        effects: &mut Effects,
+    ) {
         let nothing: Arc<[u8]> = Arc::from([]);
         for member in self.members.values_mut() {
             member.assignment = Arc::clone(&nothing);
@@ -92,6 +100,8 @@ impl ClassicGroup {
                 member.assignment = Arc::clone(part);
             }
         }
+        self.withhold_revoked(topics);
+
         let deadline = if self.unsynced_count == 0 { MonotonicMs::NEVER } else { self.phase_deadline() };
         self.enter(Phase::Stable { deadline }, ctx.now);
         self.store(effects);

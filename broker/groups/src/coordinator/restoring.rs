@@ -26,17 +26,15 @@ impl GroupCoordinator {
             Err(error) => return (Err(error), Effects::new()),
         };
 
-        let (outcome, effects) = if !request.shares.is_empty() {
-            self.restore_share_group(now, request)
-        } else if !request.offsets.is_empty() {
+        let (outcome, effects) = if request.shares.is_empty() {
             self.restore_consumer_group(now, &name, request)
         } else {
-            (Ok(()), Effects::new())
+            self.restore_share_group(now, request)
         };
         (outcome.map(|()| self.has_old_assignment(now, &request.group, name.as_str())), effects)
     }
 
-    /// Returns the restored topics for which a group takes no commits until its rebalance is over.
+    /// Returns the restored topics for which a group takes no commits until it has assigned them again.
     pub fn revoked_topics(&self, group_id: &str) -> &[TopicId] {
         match self.groups.get(group_id).map(|group| &group.kind) {
             Some(GroupKind::Classic(group)) => group.revoked(),
@@ -85,8 +83,10 @@ impl GroupCoordinator {
         let group_id = request.group.as_str();
         let mut effects = Effects::new();
         self.charge_group(group_id, false);
-        let outcome = self.restore_offsets(now, name, request, &mut effects);
+        let outcome =
+            if request.offsets.is_empty() { Ok(()) } else { self.restore_offsets(now, name, request, &mut effects) };
 
+        // A poll does this too, because the group may have moved to another coordinator meanwhile.
         if let Some(GroupKind::Classic(group)) = self.groups.get_mut(group_id).map(|group| &mut group.kind) {
             group.revoke(Context { now, config: &self.config }, name.as_str(), request.topic_id, &mut effects);
         }

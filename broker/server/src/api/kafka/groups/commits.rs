@@ -74,7 +74,7 @@ impl CheckedTopics {
 
     /// Does the same for OffsetCommit, with the errors that let Java's consumer give up a deleted topic. At any other,
     /// it retries its last commit for five minutes, and reads nothing meanwhile. `revoked` has the restored topics that
-    /// a rebalance is taking away from a classic group (rule K19).
+    /// a classic group has not assigned again yet (rule K19).
     fn admit_commit<'i>(
         &self,
         position: usize,
