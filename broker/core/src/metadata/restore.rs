@@ -5,10 +5,12 @@
 
 use std::sync::Arc;
 
+use ouzel_protocol::access::{AclBinding, PatternType, Permission, ResourceType};
 use ouzel_protocol::native::{OffsetGap, ReplacedTopic, RestorePlan, RestoreStatus};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, check_topic_name, structures};
 
 use super::{MetadataImage, Record, Topic, internal};
+use crate::access::AccessChange;
 use crate::error::MetadataError;
 use crate::limits;
 use crate::state_kind::heap_bytes;
@@ -148,8 +150,21 @@ impl MetadataImage {
         config.set("retention.ms", Some("-1"))?;
         config.set("retention.bytes", Some("-1"))?;
 
+        self.copy_denials(name, kept_name)?;
         self.remove_topic(&old);
         self.insert_topic(Topic { topic_id: start.kept_id, name: kept_name.clone(), config, ..Topic::clone(&old) });
+        Ok(())
+    }
+
+    /// Denies under a topic's new name what was denied under its old one, so that no wildcard ACL exposes it.
+    fn copy_denials(&mut self, name: &str, kept_name: &str) -> Result<(), MetadataError> {
+        let access = Arc::clone(&self.access);
+        let denials =
+            access.acls().filter(|acl| (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny));
+        for denial in denials.filter(|acl| acl.covers(name) && !acl.covers(kept_name)) {
+            let acl = AclBinding { pattern_type: PatternType::Literal, name: kept_name.to_owned(), ..denial.clone() };
+            Arc::make_mut(&mut self.access).apply(&AccessChange::AddAcl { acl })?;
+        }
         Ok(())
     }
 }

@@ -65,7 +65,7 @@ fn remedy(error: &ClientError) -> Option<&'static str> {
                 "change --transaction-timeout, or raise transaction.max.timeout.ms with `ouzel cluster config`"
             }
             ErrorCode::MissingKey => "add --key or --key-separator",
-            ErrorCode::TopicRestoring => "if the restore was interrupted, run the same command again",
+            ErrorCode::TopicRestoring => "if the restore was interrupted, run `ouzel backup restore` again",
             ErrorCode::InvalidTimestamp => "check the clocks on this host and the broker",
             ErrorCode::DiskFull => "free some space, or delete a topic",
             ErrorCode::StorageError => "see the broker's log",

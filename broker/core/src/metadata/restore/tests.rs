@@ -107,6 +107,22 @@ fn a_replaced_topic_keeps_its_partitions_under_another_name_and_id() {
 }
 
 #[test]
+fn a_replaced_topic_stays_denied_under_its_new_name() {
+    let mut image = node_with_a_bucket();
+    change(&mut image, create("orders", RECREATED, 1)).unwrap();
+    let allowed = AclBinding::allow("User:eve", Operation::Read, ResourceType::Topic, "ord");
+    let denied = AclBinding { pattern_type: PatternType::Prefixed, permission: Permission::Deny, ..allowed.clone() };
+    let unrelated = AclBinding { name: "other".to_owned(), ..denied.clone() };
+    for acl in [AclBinding { name: "orders".to_owned(), ..allowed }, denied.clone(), unrelated] {
+        change(&mut image, Command::AlterAccess { change: AccessChange::AddAcl { acl } }).unwrap();
+    }
+
+    change(&mut image, begin("7", false, Some((RECREATED, "old")))).unwrap();
+    let copied = Vec::from_iter(image.access.acls().filter(|acl| acl.covers("old")));
+    assert_eq!(copied, [&AclBinding { pattern_type: PatternType::Literal, name: "old".to_owned(), ..denied }]);
+}
+
+#[test]
 fn the_end_of_a_partition_is_only_proven_once_every_later_namesake_has_reported_it() {
     let mut image = node_with_a_bucket();
     change(&mut image, create("orders", ORIGINAL, 2)).unwrap();

@@ -244,7 +244,8 @@ impl TopicRestore<'_> {
 
         groups.warnings.iter().for_each(|warning| print_warning(warning));
         losses.iter().try_for_each(|loss| print_line(&format!("lost: {loss}")))?;
-        print_line(&format!("restored {} ({}) to {}", counted(record_count, "record"), human_bytes(bytes), self.name))?;
+        let records = counted(record_count, if self.choice.is_resumed { "more record" } else { "record" });
+        print_line(&format!("restored {records} ({}) to {}", human_bytes(bytes), self.name))?;
         if !groups.names.is_empty() {
             print_line(&format!("restored the positions of {}", printable(&groups::named(&groups.names))))?;
         }

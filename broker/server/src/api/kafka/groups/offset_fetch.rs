@@ -55,6 +55,8 @@ struct RequestedTopic {
     name: String,
     topic_id: TopicId,
     indexes: Vec<i32>,
+    /// Set if the client may not describe the topic.
+    is_denied: bool,
 }
 
 /// The client that fetches offsets. Only members of groups whose broker assigns partitions send an id and an epoch.
@@ -126,7 +128,12 @@ async fn requested_topics(topics: Option<&Array<'_, OffsetFetchTopic<'_>>>) -> V
             }
             let indexes: Vec<_> = rest.by_ref().take(TOPIC_PARTITION_COUNT_MAX as usize).collect();
             row_count += 1 + indexes.len();
-            piece.push(RequestedTopic { name: topic.name.to_owned(), topic_id: topic.topic_id, indexes });
+            piece.push(RequestedTopic {
+                name: topic.name.to_owned(),
+                topic_id: topic.topic_id,
+                indexes,
+                is_denied: false,
+            });
         }
     }
     pieces.push(Some(piece));
@@ -164,12 +171,17 @@ async fn fetch_piece(
     group_id: &str,
     asker: OffsetRequester,
     topics_by: TopicNaming,
-    requested: RequestedTopics,
+    mut requested: RequestedTopics,
 ) -> Result<(Vec<FetchedTopic>, KafkaError), OverBudget> {
     if connection.gate.authorizer().check(Operation::Describe, Resource::group(group_id)).is_err() {
         return Ok(outcome(Err(KafkaError::GROUP_AUTHORIZATION_FAILED), &requested));
     }
     let is_for_all = requested.is_none();
+    for topic in requested.iter_mut().flatten() {
+        topic.is_denied =
+            names::is_denied(connection, Operation::Describe, topics_by.topic(&topic.name, topic.topic_id));
+    }
+
     let (mut topics, error) = read_offsets(connection, permit, group_id, asker, topics_by, requested).await?;
     if is_for_all {
         let seen = topics.into_iter().filter_paced(|topic| connection.gate.authorizer().sees_topic(&topic.name));
@@ -204,7 +216,8 @@ async fn read_offsets(
             return Ok((Err(errors::of_group(&error)), 0));
         }
         // A consumer that found no offset now would start over once the topic is back (rule K17).
-        let mut named = wanted.iter().flatten().map(|topic| topics_by.topic(&topic.name, topic.topic_id));
+        let visible = wanted.iter().flatten().filter(|topic| !topic.is_denied);
+        let mut named = visible.map(|topic| topics_by.topic(&topic.name, topic.topic_id));
         if named.any(|topic| names::resolve(image, topic).is_ok_and(|topic| topic.is_restoring())) {
             return Ok((Err(KafkaError::COORDINATOR_LOAD_IN_PROGRESS), 0));
         }
@@ -266,7 +279,7 @@ fn fetched(
         offsets?.fetch(name, topic_id, partition)
     };
     if let Some(requested) = requested {
-        let topic = |RequestedTopic { name, topic_id, indexes }: &RequestedTopic| {
+        let topic = |RequestedTopic { name, topic_id, indexes, .. }: &RequestedTopic| {
             let known = names::resolve(image, topics_by.topic(name, *topic_id)).ok();
             let is_unknown = topics_by == TopicNaming::Id && known.is_none();
             let name = known.map_or(name, |known| &known.name).clone();

@@ -54,7 +54,8 @@ pub(super) async fn choose(
     let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
     ensure!(!topic.is_internal(), "{original} is an internal topic, which can only be restored with the whole cluster");
     warnings.extend(self::warnings(&backup, topic));
-    if interrupted.is_none() && args.options.backup.is_none() {
+    // The earlier namesake of a restored topic is the one from which it was restored.
+    if interrupted.is_none() && args.options.backup.is_none() && topic.restore.is_none() {
         warnings.extend(earlier_namesake(source, &listed, topic).await?);
     }
 

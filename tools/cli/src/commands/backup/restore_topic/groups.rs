@@ -43,13 +43,28 @@ impl GroupRestore<'_> {
     /// Restores the groups, and then gives their members up to `wait` to drop the positions that they have in memory.
     pub(super) async fn run(
         &self,
-        groups: BTreeMap<String, GroupPositions>,
+        mut groups: BTreeMap<String, GroupPositions>,
         wait: Duration,
         progress: &mut Progress,
     ) -> Result<RestoredGroups, ClientError> {
+        let mut restored = RestoredGroups::default();
+        let mut unpositioned = Vec::new();
+        for (name, positions) in &mut groups {
+            self.move_past_gaps(&mut positions.offsets);
+            if (1..self.gaps.len()).contains(&positions.offsets.len()) {
+                unpositioned.push(name.clone());
+            }
+        }
+        if !unpositioned.is_empty() {
+            restored.warnings.push(format!(
+                "the backup has no position of {} in some partitions; auto.offset.reset decides where to begin there, \
+                 so with `latest` the first new records may be skipped",
+                named(&unpositioned)
+            ));
+        }
+
         let outcomes = groups.into_iter().map(async |(name, positions)| (self.restore(&name, positions).await, name));
         let mut outcomes = stream::iter(outcomes).buffered(GROUP_COUNT_MAX);
-        let mut restored = RestoredGroups::default();
         while let Some((outcome, name)) = outcomes.next().await {
             match outcome {
                 Ok(()) => restored.names.push(name),
@@ -75,7 +90,7 @@ impl GroupRestore<'_> {
     }
 
     async fn restore(&self, name: &str, positions: GroupPositions) -> Result<(), ClientError> {
-        for offsets in self.offsets_after_gaps(positions.offsets).chunks(OFFSET_COUNT_MAX) {
+        for offsets in positions.offsets.chunks(OFFSET_COUNT_MAX) {
             self.admin.restore_group(&RestoreGroupRequest { offsets: offsets.to_vec(), ..self.request(name) }).await?;
         }
         // The state of one partition can take megabytes.
@@ -87,9 +102,9 @@ impl GroupRestore<'_> {
     }
 
     /// Moves the offsets that have reached the end of the backup past the gap, so that it does not count as lag.
-    fn offsets_after_gaps(&self, mut offsets: Vec<RestoredOffset>) -> Vec<RestoredOffset> {
+    fn move_past_gaps(&self, offsets: &mut Vec<RestoredOffset>) {
         if offsets.is_empty() {
-            return offsets;
+            return;
         }
 
         // Some clients commit nothing in an empty partition. They would look up its end later, and could miss a record.
@@ -103,13 +118,12 @@ impl GroupRestore<'_> {
         }
         offsets.extend(empty);
 
-        for restored in &mut offsets {
+        for restored in offsets {
             let gap = self.gaps[restored.partition.0 as usize];
             if restored.offset >= gap.start {
                 restored.offset = gap.end;
             }
         }
-        offsets
     }
 
     /// Does the same for a queue, whose unfinished jobs stay as they are.
