@@ -55,8 +55,8 @@ pub struct PartitionDescription {
 }
 
 impl TopicDescription {
-    /// Returns whether the topic is being restored from a backup. Until that has finished, requests for its records fail
-    /// with the retriable error `TopicRestoring`.
+    /// Returns whether the topic is being restored from a backup. Until that has finished, requests for its records
+    /// fail with the retriable error `TopicRestoring`.
     pub fn is_restoring(&self) -> bool {
         self.restore.as_ref().is_some_and(|restore| !restore.is_finished)
     }

@@ -122,7 +122,7 @@ impl Replay<'_> {
         self.topic.partition(partition).map(|_| (group.to_owned(), partition))
     }
 
-    /// Returns `None` for a commit in an earlier topic with the same name, and for a negative one, which is no position.
+    /// Returns `None` for a commit in an earlier topic with the same name, and for a negative offset.
     fn restored_offset(&self, partition: PartitionIndex, commit: &OffsetCommitValue<'_>) -> Option<RestoredOffset> {
         if ![TopicId(0), self.topic.topic_id].contains(&commit.topic_id) {
             return None;

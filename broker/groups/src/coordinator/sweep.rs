@@ -69,8 +69,8 @@ impl GroupCoordinator {
         self.sweeps.push_back(Sweep::new(SweepTarget::Unknown));
     }
 
-    /// Offers a topic whose restore has just finished to the classic groups that subscribe to it, during the next ticks.
-    /// The other kinds of groups find it with their next heartbeat.
+    /// Offers a topic whose restore has just finished to the classic groups that subscribe to it, during the next
+    /// ticks. The other kinds of groups find it with their next heartbeat.
     pub fn offer_restored_topic(&mut self, topic: &str) {
         self.sweeps.push_back(Sweep::new(SweepTarget::Restored { topic: topic.into() }));
     }

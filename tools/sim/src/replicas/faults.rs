@@ -127,8 +127,8 @@ fn can_lose_a_disk(world: &mut World) -> bool {
         && !world.nodes.iter().any(Node::is_recovering)
 }
 
-/// Returns whether a node would be the only recovering one, among at least three voters that they all know. None of them
-/// may have lost its disk: with two such losses of three, a set must wait for its operator (`docs/guides/repair.md`).
+/// Returns whether a node would be the only recovering one, among at least three voters that they all know. None of
+/// them may have lost its disk: with two such losses of three, a set waits for its operator (`docs/guides/repair.md`).
 fn can_forget(world: &mut World, node: usize) -> bool {
     let voters = world.process(node).replica.members().voters.clone();
     let have_disks = voters.iter().all(|voter| world.membership.id(voter.node().0 as usize) == *voter);

@@ -1,3 +1,4 @@
+use ouzel_protocol::access::Operation;
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Incarnation, NodeId};
 
