@@ -4,7 +4,8 @@ import re
 # The limits of state machines. Each count in them bounds a table, unless it is in NO_TABLES.
 LIMIT_FILES = ("broker/core/src/limits.rs", "broker/groups/src/limits.rs", "broker/transactions/src/limits.rs")
 # These bound one request, one record or one slice of work.
-NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "MOVE_COUNT_MAX", "PROTOCOL_COUNT_MAX", "RETURN_COUNT_MAX", "TIER_CHANGE_COUNT_MAX"}
+NO_TABLES = {"CONFIG_ENTRY_COUNT_MAX", "ENTRY_RECORD_COUNT_MAX", "FINAL_OFFSET_COUNT_MAX", "MOVE_COUNT_MAX", "PROTOCOL_COUNT_MAX",
+             "RETURN_COUNT_MAX", "TIER_CHANGE_COUNT_MAX"}
 TEST_LINK = r"\[(\w+)\]\(\.\./\.\./(\S+?)\)"
 
 

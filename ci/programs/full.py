@@ -120,6 +120,7 @@ WAITING = [
     on_release("backup-rounds", 90, "ci/pytest ci/tests/backups/test_rounds.py -m slow"),
     on_release("restore", 90, "ci/pytest ci/tests/backups/test_restore.py ci/tests/backups/test_disaster.py -m 'slow or full'"),
     on_release("restore-parts", 90, "ci/pytest ci/tests/backups/test_losses.py ci/tests/backups/test_topics.py -m slow"),
+    on_release("restore-topic", 90, "ci/pytest ci/tests/backups/test_topic_restore_state.py -m slow"),
     on_release("formats", 60, "ci/pytest ci/tests/formats"),
     on_release("bucket", 200, "ci/pytest ci/tests/bucket -m 'slow or full'"),
     on_release("tiers", 120, f"ci/pytest ci/tests/tiers -m 'slow or full' -k 'not {TIER_MUTATION}'"),

@@ -1,4 +1,4 @@
-//! The requests with which `ouzel backup restore --topic` restores a topic. They need the permission to alter the
+//! The requests with which `ouzel backup restore` restores a topic. They need the permission to alter the
 //! cluster. All of them can be repeated, so they are retried until the operation timeout while their errors may pass.
 
 use bytes::Bytes;

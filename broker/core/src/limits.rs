@@ -51,7 +51,8 @@ pub const MOVE_COUNT_MAX: usize = 4_096;
 /// Largest number of changes of tiers in one command or record.
 pub const TIER_CHANGE_COUNT_MAX: usize = 1_024;
 /// Largest number of gaps that a restored topic remembers. Each partition needs one.
-pub const GAP_COUNT_MAX: usize = TOPIC_PARTITION_COUNT_MAX as usize;
+pub const GAP_COUNT_MAX: usize = 10_000;
+const _: () = assert!(GAP_COUNT_MAX >= TOPIC_PARTITION_COUNT_MAX as usize);
 /// Largest number of deleted topics whose final offsets the metadata keeps.
 pub const DELETED_TOPIC_COUNT_MAX: usize = 2_048;
 /// Largest number of partitions in those topics.

@@ -56,7 +56,7 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
         }
     }
     if let Some(names) = named(topics.iter().filter(|topic| topic.is_restoring).map(|topic| &topic.name)) {
-        let advice = "clients cannot use them until `ouzel backup restore --topic` has finished; if it was \
+        let advice = "clients cannot use them until `ouzel backup restore` has finished; if it was \
                       interrupted, run it again, or delete the topic to give up";
         findings.warning(format!("topics being restored: {names}"), advice);
     }

@@ -5,28 +5,11 @@
 
 use std::sync::Arc;
 
-use ouzel_protocol::{Offset, PartitionIndex, TopicId, structures};
+use ouzel_protocol::{Offset, TopicId};
 
+use super::restore_state::{DeletedTopic, FinalOffset};
 use super::{MetadataImage, Topic};
-use crate::limits::{DELETED_PARTITION_COUNT_MAX, DELETED_TOPIC_COUNT_MAX, FINAL_OFFSET_COUNT_MAX};
-
-structures! {
-    /// A topic that was deleted or replaced.
-    DeletedTopic, list DELETED_TOPIC_COUNT_MAX {
-        topic_id: TopicId;
-        name: String;
-        /// The end offset of each partition, once its leader has reported it.
-        ends: Vec<Option<Offset>>;
-    }
-
-    /// The offset after the last record that a partition of a deleted topic has ever had.
-    #[derive(Copy)]
-    FinalOffset, list FINAL_OFFSET_COUNT_MAX {
-        topic_id: TopicId;
-        partition: PartitionIndex;
-        end: Offset;
-    }
-}
+use crate::limits::{DELETED_PARTITION_COUNT_MAX, DELETED_TOPIC_COUNT_MAX};
 
 impl MetadataImage {
     /// Returns whether the image keeps the final offsets of a deleted topic.

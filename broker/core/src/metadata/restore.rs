@@ -7,43 +7,12 @@ use std::sync::Arc;
 
 use ouzel_protocol::access::{AclBinding, PatternType, Permission, ResourceType};
 use ouzel_protocol::native::{OffsetGap, ReplacedTopic, RestorePlan, RestoreStatus};
-use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, check_topic_name, structures};
+use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, check_topic_name};
 
-use super::{MetadataImage, Record, Topic, internal};
+use super::{MetadataImage, Record, Restore, RestoreStart, Topic, internal};
 use crate::access::AccessChange;
 use crate::error::MetadataError;
 use crate::limits;
-use crate::state_kind::heap_bytes;
-
-structures! {
-    /// The restore that has created a topic.
-    Restore {
-        status: RestoreStatus;
-        /// The lowest leader epoch of any record that was produced after the restore. 0 until that has finished.
-        first_epoch: LeaderEpoch;
-        /// The offsets that this restore and earlier ones have skipped, ordered by partition and offset.
-        gaps: Vec<OffsetGap>;
-    }
-
-    /// The part of a topic's creation that makes it a restore.
-    RestoreStart {
-        plan: RestorePlan;
-        /// The new id of the replaced topic. Its old one ends, so that clients see what they would after a deletion.
-        kept_id: TopicId;
-    }
-}
-
-impl Restore {
-    pub(super) fn begun(plan: &RestorePlan) -> Self {
-        let status = RestoreStatus { source: plan.source.clone(), accepts_loss: plan.accepts_loss, is_finished: false };
-        Self { status, first_epoch: LeaderEpoch(0), gaps: Vec::new() }
-    }
-
-    /// Returns the memory that this takes, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        heap_bytes(size_of::<Self>()) + heap_bytes(self.status.source.len()) + size_of_val(&*self.gaps)
-    }
-}
 
 impl Topic {
     /// Returns whether the topic is being restored, so that only imports may touch its partitions.

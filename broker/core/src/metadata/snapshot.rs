@@ -15,8 +15,8 @@ use ouzel_protocol::{
     ClusterId, FeatureLevel, LeaderEpoch, MetadataVersion, NodeId, PartitionId, ReplicaId, SetId, TopicId, structures,
 };
 
-use super::deleted_topics::DeletedTopic;
 use super::record::{PLACEMENT_COUNT_MAX, check_name};
+use super::restore_state::DeletedTopic;
 use super::{
     BatchLimits, Member, MetadataImage, Move, NodeState, NodeTraits, OwnerId, Partition, ReplicaSet, Tier, Topic, level,
 };
