@@ -98,13 +98,13 @@ fn the_bytes_of_members_and_sets_are_the_golden_ones() {
     run(&mut image, command);
     assert_golden(&Record::SetsCreated { sets: image.sets.to_vec() }.encode(), &format!("0200 0a {sets}"));
     let before_members = "00".repeat(34);
-    let after_sets = "00".repeat(53);
+    let after_sets = "00".repeat(57);
     assert_golden(
         &image.encode_snapshot(),
         &format!("0900 0c00 0100000000000000 {before_members} 01000000 {member} {sets} {after_sets}"),
     );
     let created = cluster(3).propose(create(1, 1, 3)).unwrap().encode();
-    assert_golden(&created[created.len() - 19..], "0000000000000000 0000 00 01 01000000 00 0000");
+    assert_golden(&created[created.len() - 20..], "0000000000000000 0000 00 01 01000000 00 0000 00");
 }
 
 #[test]

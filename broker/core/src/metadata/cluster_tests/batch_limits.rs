@@ -33,7 +33,7 @@ fn the_limits_have_their_golden_bytes() {
     assert_golden(&image.propose(report(0, 4, 2)).unwrap().encode(), "0200 0b 00000000 00004000 00002000");
     run(&mut image, report(0, 4, 2));
     let snapshot = image.encode_snapshot();
-    // The empty parts after the limits take 49 bytes.
-    let end = snapshot.len() - 49;
+    // The empty parts after the limits take 53 bytes.
+    let end = snapshot.len() - 53;
     assert_golden(&snapshot[end - 16..end], "01000000 00000000 00004000 00002000");
 }
