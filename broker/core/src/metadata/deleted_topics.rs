@@ -1,10 +1,12 @@
 //! The offsets at which recently deleted topics have ended, so that a restore can continue exactly there (rule K18).
 //!
 //! A deletion never waits for this. It adds an entry without offsets, and the leader of each partition then reports its
-//! own. Only a cluster with a bucket keeps these entries, and the oldest ones make room for new ones.
+//! own. Only a cluster with a bucket keeps these entries, and the holder with the most makes room for new ones.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Offset, TopicId};
 
 use super::restore_state::{DeletedTopic, FinalOffset};
@@ -50,16 +52,15 @@ impl MetadataImage {
         }
 
         let all = Arc::make_mut(&mut self.deleted);
-        let ends = vec![None; topic.partitions.len()];
-        all.push(Arc::new(DeletedTopic { topic_id: topic.topic_id, name: topic.name.clone(), ends }));
-
-        let mut partition_count = 0;
-        let kept = all.iter().rev().take(DELETED_TOPIC_COUNT_MAX).take_while(|deleted| {
-            partition_count += deleted.ends.len();
-            partition_count <= DELETED_PARTITION_COUNT_MAX
-        });
-        let forgotten_count = all.len() - kept.count();
-        all.drain(..forgotten_count);
+        all.push(Arc::new(DeletedTopic {
+            topic_id: topic.topic_id,
+            name: topic.name.clone(),
+            holder: topic.holder.clone(),
+            ends: vec![None; topic.partitions.len()],
+        }));
+        while is_over_limit(all) {
+            forget_one(all);
+        }
     }
 
     /// Stores final offsets. Those of topics that have been forgotten meanwhile are ignored.
@@ -77,4 +78,26 @@ impl MetadataImage {
             }
         }
     }
+}
+
+fn is_over_limit(all: &[Arc<DeletedTopic>]) -> bool {
+    let partition_count: usize = all.iter().map(|deleted| deleted.ends.len()).sum();
+    all.len() > DELETED_TOPIC_COUNT_MAX || partition_count > DELETED_PARTITION_COUNT_MAX
+}
+
+/// Forgets the oldest topic of the holder who takes up the most room, so that nobody can push out the topics of others.
+/// Earlier topics with its name go too, because [`MetadataImage::deleted_ends`] needs every later namesake of an entry.
+fn forget_one(all: &mut Vec<Arc<DeletedTopic>>) {
+    // An entry counts as this many partitions, which gives both limits the same weight.
+    const ENTRY_WEIGHT: usize = DELETED_PARTITION_COUNT_MAX / DELETED_TOPIC_COUNT_MAX;
+
+    let mut weights = BTreeMap::<&Holder, usize>::new();
+    for deleted in all.iter() {
+        *weights.entry(&deleted.holder).or_default() += ENTRY_WEIGHT + deleted.ends.len();
+    }
+    let (largest, _) = weights.into_iter().max_by_key(|(_, weight)| *weight).expect("the list is over its limit");
+    let oldest = all.iter().position(|deleted| deleted.holder == *largest).expect("that holder has an entry");
+
+    let forgotten = all.remove(oldest);
+    all.extract_if(..oldest, |earlier| earlier.name == forgotten.name).for_each(drop);
 }

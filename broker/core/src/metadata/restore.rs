@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ouzel_protocol::access::{AclBinding, PatternType, Permission, ResourceType};
+use ouzel_protocol::access::{AclBinding, Operation, Permission, ResourceType, USER_PREFIX, WILDCARD};
 use ouzel_protocol::native::{OffsetGap, ReplacedTopic, RestorePlan, RestoreStatus};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, check_topic_name};
 
@@ -119,21 +119,24 @@ impl MetadataImage {
         config.set("retention.ms", Some("-1"))?;
         config.set("retention.bytes", Some("-1"))?;
 
-        self.copy_denials(name, kept_name)?;
+        self.deny_to_everyone(kept_name)?;
         self.remove_topic(&old);
         self.insert_topic(Topic { topic_id: start.kept_id, name: kept_name.clone(), config, ..Topic::clone(&old) });
         Ok(())
     }
 
-    /// Denies under a topic's new name what was denied under its old one, so that no wildcard ACL exposes it.
-    fn copy_denials(&mut self, name: &str, kept_name: &str) -> Result<(), MetadataError> {
-        let access = Arc::clone(&self.access);
-        let denials =
-            access.acls().filter(|acl| (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny));
-        for denial in denials.filter(|acl| acl.covers(name) && !acl.covers(kept_name)) {
-            let acl = AclBinding { pattern_type: PatternType::Literal, name: kept_name.to_owned(), ..denial.clone() };
-            Arc::make_mut(&mut self.access).apply(&AccessChange::AddAcl { acl })?;
+    /// Closes a topic to everyone but superusers. ACLs go by name, so the new name of a replaced topic could otherwise
+    /// match someone's prefix or wildcard, or be open to all because it has no ACL.
+    fn deny_to_everyone(&mut self, name: &str) -> Result<(), MetadataError> {
+        // Without any ACL, all names have the same permissions.
+        if self.access.acl_count() == 0 {
+            return Ok(());
         }
+
+        let everyone = format!("{USER_PREFIX}{WILDCARD}");
+        let allowed = AclBinding::allow(&everyone, Operation::All, ResourceType::Topic, name);
+        let acl = AclBinding { permission: Permission::Deny, ..allowed };
+        Arc::make_mut(&mut self.access).apply(&AccessChange::AddAcl { acl })?;
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! The values that the metadata stores for topic restores. `restore` and `deleted_topics` change them.
 
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{OffsetGap, RestorePlan, RestoreStatus};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, structures};
 
@@ -27,6 +28,7 @@ structures! {
     DeletedTopic, list DELETED_TOPIC_COUNT_MAX {
         topic_id: TopicId;
         name: String;
+        holder: Holder;
         /// The end offset of each partition, once its leader has reported it.
         ends: Vec<Option<Offset>>;
     }

@@ -1,8 +1,10 @@
-use ouzel_protocol::access::Operation;
+use std::net::Ipv4Addr;
+
 use ouzel_protocol::holders::Holder;
 use ouzel_protocol::{Incarnation, NodeId};
 
 use super::*;
+use crate::access::{Resource, Subject};
 use crate::metadata::OwnerId;
 use crate::{Command, FinalOffset};
 
@@ -108,19 +110,15 @@ fn a_replaced_topic_keeps_its_partitions_under_another_name_and_id() {
 }
 
 #[test]
-fn a_replaced_topic_stays_denied_under_its_new_name() {
+fn the_new_name_of_a_replaced_topic_lets_nobody_in() {
     let mut image = node_with_a_bucket();
     change(&mut image, create("orders", RECREATED, 1)).unwrap();
-    let allowed = AclBinding::allow("User:eve", Operation::Read, ResourceType::Topic, "ord");
-    let denied = AclBinding { pattern_type: PatternType::Prefixed, permission: Permission::Deny, ..allowed.clone() };
-    let unrelated = AclBinding { name: "other".to_owned(), ..denied.clone() };
-    for acl in [AclBinding { name: "orders".to_owned(), ..allowed }, denied.clone(), unrelated] {
-        change(&mut image, Command::AlterAccess { change: AccessChange::AddAcl { acl } }).unwrap();
-    }
+    let acl = AclBinding::allow("User:eve", Operation::Read, ResourceType::Topic, "old");
+    change(&mut image, Command::AlterAccess { change: AccessChange::AddAcl { acl } }).unwrap();
 
     change(&mut image, begin("7", false, Some((RECREATED, "old")))).unwrap();
-    let copied = Vec::from_iter(image.access.acls().filter(|acl| acl.covers("old")));
-    assert_eq!(copied, [&AclBinding { pattern_type: PatternType::Literal, name: "old".to_owned(), ..denied }]);
+    let eve = Subject { principal: "User:eve", host: Ipv4Addr::LOCALHOST.into() };
+    assert!(!image.access.allows(eve, Operation::Read, Resource::topic("old")));
 }
 
 #[test]
@@ -151,4 +149,24 @@ fn the_oldest_deleted_topics_are_forgotten() {
         }
     }
     assert_eq!(topic_ids.map(|topic_id| image.remembers_deleted(topic_id)), [false, true, true, true]);
+}
+
+#[test]
+fn a_user_who_deletes_many_topics_only_makes_the_cluster_forget_its_own() {
+    let mut image = node_with_a_bucket();
+    let mut create_and_delete = |name: &str, id, partitions, user| {
+        let (name, topic_id, holder) = (name.to_owned(), TopicId(id), Holder::user(user));
+        let create =
+            Command::CreateTopic { name, topic_id, partitions, replication_factor: 1, configs: vec![], holder };
+        for command in [create, Command::DeleteTopicById { topic_id }] {
+            image.apply(&image.propose(command).unwrap()).unwrap();
+        }
+    };
+    create_and_delete("orders", 1, 3, "shop");
+    create_and_delete("payments", 2, 3, "shop");
+    create_and_delete("payments", 3, 1, "eve");
+    (4..8).for_each(|id| create_and_delete("wide", id, 10_000, "eve"));
+
+    // Without the end of its later namesake, that of `payments` would prove nothing.
+    assert_eq!([1, 2, 3, 7].map(|id| image.remembers_deleted(TopicId(id))), [true, false, false, true]);
 }
