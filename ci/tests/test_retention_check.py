@@ -103,6 +103,13 @@ def test_the_value_of_one_node_and_the_short_name_of_a_default_ask_too(broker):
     assert ALL in on_terminal(broker, ["cluster", "config", "retention.bytes=1"], "n", status=1)
 
 
+def test_records_from_the_future_count_because_they_age_from_their_append(broker):
+    broker.run("topic", "create", "orders", "--partitions", 1)
+    record = {"value": "x", "timestamp": int(time.time() * 1000) + 3_000_000}
+    broker.run("produce", "orders", "--format", "json", lines=json.dumps(record) + "\n")
+    assert patch(broker, "orders", {"retention.ms": "1m"})[0] == 409
+
+
 def test_switching_tiering_off_asks(testbed):
     broker = testbed.ouzel(settings=quick_settings(testbed))
     topic = TieredTopic(broker)

@@ -69,6 +69,11 @@ pub(super) async fn list(
 ) -> HandlerResult<api::Records> {
     let view = admin.calls().view().await?;
     let topic = view.image.topic_named(&name).ok_or_else(|| HttpError::no_topic(&name))?;
+    if topic.is_restoring() {
+        let why = "it is being restored; try again once that has finished";
+        return Err(HttpError::unavailable(format!("topic {name} cannot be read yet"), why));
+    }
+
     let mut from = query.from;
     let registry = admin.registry.as_ref().filter(|_| query.decodes);
     let mut gathered = RecordPage::new(query, registry);

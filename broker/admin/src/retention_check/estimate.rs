@@ -69,13 +69,7 @@ impl Cause {
             Self::Compaction { age_ms } | Self::Age { age_ms } if age_ms <= SOON_MS => {
                 partitions.map(|partition| partition.end_offset).collect()
             }
-            Self::Compaction { age_ms } | Self::Age { age_ms } => {
-                let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-                let since_ms = now_ms.saturating_sub(u128::from(age_ms - SOON_MS));
-                let since = OffsetSpec::Timestamp(i64::try_from(since_ms).unwrap_or(i64::MAX));
-                let wanted = Vec::from_iter(partitions.map(|partition| (partition.index, since)));
-                admin.list_offsets(&topic.name, &wanted).await?
-            }
+            Self::Compaction { age_ms } | Self::Age { age_ms } => first_younger(admin, topic, age_ms - SOON_MS).await?,
             Self::TieringOff => partitions.map(|partition| partition.remote_end.unwrap_or_default()).collect(),
             Self::Size { bytes } => partitions.map(|partition| first_within(partition, bytes)).collect(),
         })
@@ -137,6 +131,25 @@ fn retention(rules: &TopicRules) -> (Option<u64>, Option<u64>) {
 /// Returns the new limit if it is lower than the old one. `None` means unlimited.
 fn lowered(old: Option<u64>, new: Option<u64>) -> Option<u64> {
     new.filter(|new| old.is_none_or(|old| *new < old))
+}
+
+/// Returns the first offset of each partition whose record is younger than `age_ms`.
+///
+/// A record with a timestamp in the future ages from its append, which we cannot see. If the search ends at such a
+/// record, we know nothing about the age of the rest, and count all of it as older.
+async fn first_younger(admin: &Admin, topic: &TopicDescription, age_ms: u64) -> Result<Vec<Offset>, ClientError> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let now_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
+    let young = first_since(admin, topic, now_ms.saturating_sub_unsigned(age_ms).max(0)).await?;
+    let future = first_since(admin, topic, now_ms.saturating_add_unsigned(SOON_MS)).await?;
+
+    let found = topic.partitions.iter().zip(young).zip(future);
+    Ok(found.map(|((partition, young), future)| if young == future { partition.end_offset } else { young }).collect())
+}
+
+async fn first_since(admin: &Admin, topic: &TopicDescription, since_ms: i64) -> Result<Vec<Offset>, ClientError> {
+    let wanted = topic.partitions.iter().map(|partition| (partition.index, OffsetSpec::Timestamp(since_ms)));
+    admin.list_offsets(&topic.name, &Vec::from_iter(wanted)).await
 }
 
 /// Returns the first of the newest records that fit into `bytes_max`, assuming that all records have the same size.
