@@ -9,11 +9,14 @@ use std::sync::Arc;
 
 use crate::access::USER_PREFIX;
 use crate::native::{DecodeError, Field, Reader, write_text};
+use crate::records::Record;
 
 /// Holders that a table names in reports and metrics.
 pub const SHOWN_HOLDER_COUNT_MAX: usize = 10;
 /// In a client id of the token's user, the text before the holder for whom the console sends a request.
 pub const ON_BEHALF_MARK: &str = " as ";
+/// The key of the header that names the holder of a coordinator's record. Kafka's tools ignore it.
+pub const HOLDER_HEADER: &str = "holder";
 
 /// The client to which an entry of a table is charged: its principal, or its address if it is not authenticated. A
 /// clone allocates nothing.
@@ -67,6 +70,13 @@ impl Holder {
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or_default()
     }
+}
+
+/// Returns the name of the holder that is stored with a coordinator's record, or an empty string if there is none.
+#[must_use]
+pub fn stored_holder<'a>(record: &Record<'a>) -> &'a str {
+    let header = record.headers.clone().find(|header| header.key == HOLDER_HEADER.as_bytes());
+    header.and_then(|header| str::from_utf8(header.value?).ok()).unwrap_or_default()
 }
 
 impl fmt::Display for Holder {

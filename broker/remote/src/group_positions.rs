@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ouzel_broker_core::Topic;
 use ouzel_broker_core::metadata::internal::OFFSETS_TOPIC;
+use ouzel_protocol::holders::{Holder, stored_holder};
 use ouzel_protocol::kafka::{OffsetCommitValue, StoredGroupRecord};
 use ouzel_protocol::native::RestoredOffset;
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
@@ -19,6 +20,8 @@ use crate::verification::Faults;
 /// The positions of one group in a topic, ordered by partition. A group has only one of the two kinds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupPositions {
+    /// The client that had used the group last.
+    pub holder: Holder,
     /// The committed offsets of a consumer group.
     pub offsets: Vec<RestoredOffset>,
     /// The state of a share group.
@@ -33,6 +36,7 @@ struct Replay<'a> {
     topic: &'a Topic,
     id: PartitionId,
     losses: &'a mut Faults,
+    holders: BTreeMap<String, Holder>,
     offsets: BTreeMap<Key, RestoredOffset>,
     shares: BTreeMap<Key, StoredShare>,
     pages: BTreeMap<Key, BTreeMap<u16, Vec<UnfinishedRun>>>,
@@ -51,8 +55,15 @@ pub async fn read_group_positions(
     let mut groups = BTreeMap::<String, GroupPositions>::new();
     let Some(offsets_topic) = backup.image.topic_named(OFFSETS_TOPIC) else { return Ok(groups) };
     for id in offsets_topic.partitions.iter().map(|partition| partition.partition_id) {
-        let mut replay =
-            Replay { topic, id, losses, offsets: BTreeMap::new(), shares: BTreeMap::new(), pages: BTreeMap::new() };
+        let mut replay = Replay {
+            topic,
+            id,
+            losses,
+            holders: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            shares: BTreeMap::new(),
+            pages: BTreeMap::new(),
+        };
         // There is no log to fill here, so the batches need not reach any offset.
         read_committed(bucket, backup, id, Offset::ZERO..Offset::ZERO, &mut replay).await?;
 
@@ -62,6 +73,9 @@ pub async fn read_group_positions(
         for (key, main) in replay.shares {
             let state = with_pages(main, replay.pages.remove(&key).unwrap_or_default());
             groups.entry(key.0).or_default().shares.push((key.1, state));
+        }
+        for (group, holder) in replay.holders {
+            groups.entry(group).and_modify(|positions| positions.holder = holder);
         }
     }
     Ok(groups)
@@ -90,22 +104,24 @@ impl Replay<'_> {
             let record = record?;
             // A coordinator also skips the records that it does not understand.
             if let Some(Ok(Some(stored))) = record.key.map(|key| StoredGroupRecord::decode(key, record.value)) {
-                self.apply(stored);
+                self.apply(stored, stored_holder(&record));
             }
         }
         Ok(())
     }
 
-    fn apply(&mut self, record: StoredGroupRecord<'_>) {
+    fn apply(&mut self, record: StoredGroupRecord<'_>, holder: &str) {
         let topic = self.topic;
         match record {
             StoredGroupRecord::OffsetCommit(key, value) if key.topic == topic.name => {
                 let Some(key) = self.key(key.group, key.partition) else { return };
                 let offset = value.and_then(|value| self.restored_offset(key.1, &value));
+                self.holders.insert(key.0.clone(), Holder::named(holder));
                 replace(&mut self.offsets, key, offset);
             }
             StoredGroupRecord::SharePartition(key, value) if key.topic_id == topic.topic_id => {
                 let Some(key) = self.key(key.group_id, key.partition) else { return };
+                self.holders.insert(key.0.clone(), Holder::named(holder));
                 replace(&mut self.shares, key, value.and_then(|value| value.to_stored()));
             }
             StoredGroupRecord::SharePage(page, value) if page.topic_id == topic.topic_id => {

@@ -193,6 +193,15 @@ def test_the_restore_of_a_deleted_queue_points_to_its_dead_letters(production, c
     assert "`ouzel backup restore --topic dlq.mail`" in production.restore_topic("mail")
 
 
+def test_a_fresh_backup_of_old_records_warns_that_retention_will_delete_them_again(production):
+    production.broker.run("topic", "create", "old", "--config", "cleanup.policy=compact")
+    production.broker.run("produce", "old", "--format", "json", lines='{"key": "k", "value": "v", "timestamp": 1000}\n')
+    production.back_up()
+    assert "retention will soon delete" not in production.restore_topic("old", "--as", "kept")
+    flags = ["--as", "doomed", "--config", "cleanup.policy=delete", "--config", "retention.ms=1d"]
+    assert "retention will soon delete" in production.restore_topic("old", *flags)
+
+
 def test_a_restore_ignores_a_size_limit_that_was_lowered_later(production, client):
     production.client.configure(TOPIC, "max.message.bytes", "100")
     production.back_up()
@@ -226,6 +235,8 @@ def test_no_request_of_an_ordinary_client_reaches_an_unfinished_topic(production
                                  ("OffsetForLeaderEpoch", 4, {"Topics": rows}), ("DeleteRecords", 2, {"Topics": rows})]:
         assert errors_of(api, version, **fields) == {errors.NOT_LEADER_OR_FOLLOWER}, api
 
+    assert production.broker.get(f"/api/v1/topics/{TOPIC}/partitions/0/records")[0] == 503
+
     client.coordinator("billing", OF_GROUP)()
     assert errors_of("OffsetCommit", 8, GroupId="billing", Topics=rows) == {errors.UNKNOWN_TOPIC_OR_PARTITION}
     assert errors_of("OffsetFetch", 7, GroupId="billing", Topics=rows) == {COORDINATOR_LOAD_IN_PROGRESS}
@@ -256,7 +267,7 @@ def test_an_import_only_appends_where_it_expects_the_log_to_end(production, clie
     assert [send(6), send(6, 1 << 33)] == [(True, 6), (True, (1 << 33) + 1)]
     assert send(103, 103, topic=native_id(client.topic_ids[TOPIC])) == errors.POLICY_VIOLATION
 
-    position = topic_id + native_text("billing") + struct.pack("<IIQ", 1, 0, 5) + native_text("") + bytes(4)
+    position = topic_id + native_text("billing") + native_text("") + struct.pack("<IIQ", 1, 0, 5) + native_text("") + bytes(4)
     assert connection.native(RESTORE_GROUP, position) == (errors.NONE, b"\0")
     assert connection.native(FINISH_RESTORE, topic_id + bytes(4))[0] == errors.NONE
     assert client.values("raw") == ["0", "5", str(1 << 33)]

@@ -410,6 +410,6 @@ NATIVE = {
     "Purge": lambda _: [("pipelined", native_text("User:nobody") + b"\0", 100)],
     "Import": native_import,
     "BeginRestore": lambda _: [("pipelined", native_text("") + bytes(15), 100)],
-    "RestoreGroup": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + native_text("nobody") + bytes(8), 100)],
+    "RestoreGroup": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + native_text("nobody") + bytes(10), 100)],
     "FinishRestore": lambda scope: [("pipelined", native_id(scope.topic_ids["native"]) + bytes(4), 100)],
 }

@@ -93,3 +93,32 @@ def test_a_user_with_all_memory_for_topics_leaves_room_also_after_a_restart(depl
     assert "topic_memory, and User:tenant holds" in cluster.nodes[2].command_line("cluster", "status").stdout
     assert cluster.nodes[2].run("cluster", "usage").count("User:tenant") >= 5
     assert cluster.nodes[2].run("cluster", "usage", "--topics").count("User:shop") == 3
+
+
+@pytest.mark.slow
+def test_a_user_with_all_memory_for_groups_costs_only_its_own_groups_their_restore(deployment):
+    node = deployment.node(shards=1, settings={"memory.bytes.max": "16MiB", "remote.storage.url": f"file://{deployment.path('bucket')}"})
+    add_users(node)
+    node.run("topic", "create", "orders", "news", "--partitions", 8)
+    tenant, shop = log_in(node, "tenant"), log_in(node, "shop")
+
+    def commit(client, group, topic, metadata=""):
+        rows = [{"PartitionIndex": index, "CommittedMetadata": metadata} for index in range(8)]
+        return not schemas.errors(client.request("OffsetCommit", 7, GroupId=group, Topics=[{"Name": topic, "Partitions": rows}]))
+
+    def fill(topic):
+        assert any(not commit(tenant, f"own.{topic}.{number}", topic, "x" * 4000) for number in range(10_000))
+
+    shops = [f"shop.{number}" for number in range(10)]
+    for group in shops:
+        assert until(True, lambda: commit(shop, group, "orders"))
+    fill("orders")
+    node.run("backup", "create")
+    node.run("topic", "delete", "orders", "--yes")
+    assert until(0, lambda: holders(node, "group_memory").get("User:tenant", 0) >> 20) == 0
+    fill("news")
+
+    refused = node.command_line("backup", "restore", "--topic", "orders")
+    assert refused.returncode == 1 and "own.orders." in refused.stderr and "shop." not in refused.stderr, refused.stderr
+    report = json.loads(node.run("backup", "restore", "--topic", "orders", "--accept-loss", "--json"))
+    assert set(shops) <= set(report["groups"])

@@ -3,6 +3,7 @@
 //! All of these requests can be repeated.
 
 use super::table::structures;
+use crate::holders::Holder;
 use crate::ids::{Offset, PartitionIndex, TopicId};
 use crate::share::ShareState;
 
@@ -50,6 +51,8 @@ structures! {
     RestoreGroupRequest = "restore group request" {
         topic_id: TopicId;
         group: String;
+        /// The client that had used the group last, and is charged for its memory. If unknown, the sender is.
+        holder: Holder;
         /// The committed offsets of a consumer group.
         offsets: Vec<RestoredOffset>;
         /// The state of a share group.
@@ -125,8 +128,10 @@ mod tests {
     #[test]
     fn the_groups_and_the_end_of_a_restore_have_their_golden_bytes() {
         let offsets = vec![RestoredOffset { partition: PartitionIndex(2), offset: Offset(3), metadata: "m".into() }];
-        let request = RestoreGroupRequest { topic_id: TopicId(1), group: "g".into(), offsets, shares: Vec::new() };
-        let golden = format!("{ID} 0100 67 01000000 02000000 0300000000000000 0100 6d 00000000");
+        let holder = Holder::named("h");
+        let request =
+            RestoreGroupRequest { topic_id: TopicId(1), group: "g".into(), holder, offsets, shares: Vec::new() };
+        let golden = format!("{ID} 0100 67 0100 68 01000000 02000000 0300000000000000 0100 6d 00000000");
         check_golden(&request, &golden, RestoreGroupRequest::encode, RestoreGroupRequest::decode);
 
         let gaps = vec![OffsetGap { partition: PartitionIndex(2), start: Offset(3), end: Offset(4) }];

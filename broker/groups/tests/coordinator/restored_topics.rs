@@ -52,7 +52,13 @@ fn rebalance(fixture: &mut Fixture, member_id: &str) -> Vec<u8> {
 
 /// Returns whether the restore still has to wait for the group.
 fn poll(fixture: &mut Fixture) -> bool {
-    let request = RestoreGroupRequest { topic_id: ORDERS, group: GROUP.to_owned(), offsets: vec![], shares: vec![] };
+    let request = RestoreGroupRequest {
+        topic_id: ORDERS,
+        group: GROUP.to_owned(),
+        holder: Default::default(),
+        offsets: vec![],
+        shares: vec![],
+    };
     let (has_old_assignment, effects) = fixture.coordinator.restore_group(fixture.now, &request);
     fixture.take(effects);
     has_old_assignment.expect("the topic is being restored")

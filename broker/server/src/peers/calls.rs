@@ -8,7 +8,6 @@ use std::time::Duration;
 use ouzel_broker_core::traffic::TrafficReport;
 use ouzel_broker_core::unclean_election::SurvivingReplica;
 use ouzel_broker_core::{BatchLimits, Command, Registration};
-use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::RestoreGroupRequest;
 use ouzel_protocol::peer::{
     ArriveRequest, CompactedRequest, CompactedResponse, CopyRequest, CutId, CutRequest, CutResponse, DeadLetterBatch,
@@ -203,7 +202,7 @@ calls! {
         Bulk, Any, Requests, Duration::from_secs(5);
     /// Sets a group's positions in a topic that is being restored, at the leader of a partition of
     /// `__consumer_offsets`. The response says whether a member may still have its old assignment (rule K19).
-    46: RestoreGroup { coordinator: PartitionId, holder: Holder, request: RestoreGroupRequest } -> bool,
+    46: RestoreGroup { coordinator: PartitionId, request: RestoreGroupRequest } -> bool,
         Control, Any, Coordinators, LEADER_CALL_WAIT;
 
     // Transactions. `coordinator` is a partition of `__transaction_state`, whose leader handles the call.

@@ -223,6 +223,7 @@ fn of_restores(target: &str) -> Option<Vec<Vec<u8>>> {
         "restore-group-request" => encoded![RestoreGroupRequest {
             topic_id: TOPIC,
             group: "billing".into(),
+            holder: ouzel_protocol::holders::Holder::user("shop"),
             offsets: vec![RestoredOffset { partition: PARTITION, offset: Offset(9), metadata: "m".into() }],
             shares: vec![(PARTITION, ouzel_protocol::share::ShareState::starting_at(Offset(9), LeaderEpoch(1)))],
         }],

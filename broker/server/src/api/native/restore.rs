@@ -79,12 +79,15 @@ async fn begin(connection: &NativeConnection, request: BeginRestoreRequest) -> C
     Ok(BeginRestoreResponse { topic_id: topic.topic_id, deleted_ends: deleted_ends() })
 }
 
-async fn group(connection: &NativeConnection, request: RestoreGroupRequest) -> CallResult<RestoreGroupResponse> {
+async fn group(connection: &NativeConnection, mut request: RestoreGroupRequest) -> CallResult<RestoreGroupResponse> {
     let requester = requester(connection);
     let is_change = !request.offsets.is_empty() || !request.shares.is_empty();
     let change = format!("restore the positions of group {} in topic {}", request.group, request.topic_id);
 
-    let outcome = connection.services.groups.restore(request, &requester.holder).await;
+    if request.holder == Holder::UNKNOWN {
+        request.holder = requester.holder.clone();
+    }
+    let outcome = connection.services.groups.restore(request).await;
     if is_change {
         requester.log_outcome(change, outcome.as_ref().err().map(|error| error.code));
     }

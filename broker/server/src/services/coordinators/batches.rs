@@ -1,16 +1,13 @@
 //! Packs a coordinator's records into batches, both for its log and for its snapshots.
 
 use ouzel_broker_core::coordination::WallMs;
-use ouzel_protocol::holders::Holder;
+use ouzel_protocol::holders::{HOLDER_HEADER, Holder};
 use ouzel_protocol::kafka::EncodeError;
-use ouzel_protocol::records::{BatchBuilder, Dialect, Record};
+use ouzel_protocol::records::{BatchBuilder, Dialect};
 use ouzel_protocol::{BatchError, Codec, LeaderEpoch, Marker, ProducerIdentity};
 
 use super::machine::StateMachine;
 use crate::limits;
-
-/// The key of the record header that names the holder. Kafka's tools ignore it.
-const HOLDER_HEADER: &str = "holder";
 
 /// How an event's records relate to the transactions in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +29,6 @@ pub(super) enum RecordError {
     /// A field is longer than its length prefix can express.
     #[error(transparent)]
     Field(#[from] EncodeError),
-}
-
-/// Returns the name of the holder that is stored with a record, or an empty string if there is none.
-pub(super) fn stored_holder<'a>(record: &Record<'a>) -> &'a str {
-    let header = record.headers.clone().find(|header| header.key == HOLDER_HEADER.as_bytes());
-    header.and_then(|header| str::from_utf8(header.value?).ok()).unwrap_or_default()
 }
 
 /// Encodes records as batches, in order. A batch is full once it reaches `bytes_max`. The batches are built lazily,

@@ -5,13 +5,12 @@ use std::ops::Range;
 
 use ouzel_broker_core::{LogEnd, Partition};
 use ouzel_protocol::batch::{batches, check_batch};
-use ouzel_protocol::holders::Holder;
+use ouzel_protocol::holders::{Holder, stored_holder};
 use ouzel_protocol::records::{DecodeLimits, DecodedBatch};
 use ouzel_protocol::{BatchError, BatchHeader, ErrorCode, Offset, Outcome, PartitionId, ProducerId, SetId};
 use ouzel_storage::format::FormatError;
 use ouzel_storage::{LogOffsets, StorageError};
 
-use super::batches::stored_holder;
 use super::machine::StateMachine;
 use super::snapshot::{self, SnapshotError, SnapshotReader};
 use crate::limits;

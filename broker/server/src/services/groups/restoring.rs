@@ -4,7 +4,6 @@ use std::rc::Rc;
 
 use ouzel_groups::GroupError;
 use ouzel_protocol::ErrorCode;
-use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::RestoreGroupRequest;
 use ouzel_protocol::peer::Caller;
 
@@ -18,9 +17,9 @@ use crate::shard::metadata_changes::{catch_up, refresh};
 use crate::shard::rpc::Target;
 
 impl Groups {
-    /// Restores the positions of a group, and charges a new group to `holder`. Returns whether a member may still hold
-    /// partitions of an earlier topic with the same name.
-    pub(crate) async fn restore(&self, request: RestoreGroupRequest, holder: &Holder) -> CallResult<bool> {
+    /// Restores the positions of a group. Returns whether a member may still hold partitions of an earlier topic with the
+    /// same name.
+    pub(crate) async fn restore(&self, request: RestoreGroupRequest) -> CallResult<bool> {
         if request.offsets.len() + request.shares.len() > EVENT_ROW_COUNT_MAX {
             let message = format!("a request can restore at most {EVENT_ROW_COUNT_MAX} positions");
             return Err(CallError::new(ErrorCode::InvalidRequest, message));
@@ -30,7 +29,7 @@ impl Groups {
         let topic = offsets_topic(&self.state).ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let index = partition_of(&topic, &request.group).partition;
         let coordinator = topic.partition(index).ok_or(ErrorCode::CoordinatorNotAvailable)?.partition_id;
-        let call = RestoreGroup { coordinator, holder: holder.clone(), request };
+        let call = RestoreGroup { coordinator, request };
         Ok(self.state.rpc().call(Target::LeaderOf(coordinator), call).await?)
     }
 
@@ -44,7 +43,7 @@ impl Groups {
 
     pub(super) async fn restore_here(self: Rc<Self>, call: RestoreGroup, _: Caller) -> CallResult<bool> {
         let state = &self.state;
-        let RestoreGroup { coordinator, holder, request } = call;
+        let RestoreGroup { coordinator, request } = call;
         // The topic is new, so only up-to-date metadata can say that it does not exist (rule G13).
         if state.topics.image().topic(request.topic_id).is_none() {
             if !catch_up(state).await {
@@ -59,7 +58,7 @@ impl Groups {
         let restored = coordinator.commit(|groups, now| {
             // The shard publishes an image a moment before it tells its coordinators.
             groups.set_topics(state.topics.image());
-            groups.used_by(&holder).restore_group(now, &request)
+            groups.used_by(&request.holder).restore_group(now, &request)
         });
         let outcome = restored.await.map_err(ErrorCode::from)?;
         coordinator.confirm(leader_wait).await.map_err(ErrorCode::from)?;

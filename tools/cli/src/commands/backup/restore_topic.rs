@@ -26,7 +26,7 @@ use self::choice::Choice;
 use self::groups::{GroupRestore, RestoredGroups};
 use self::records::TopicImport;
 use super::args::RestoreArgs;
-use super::retention::has_expired;
+use super::retention::{has_expired, is_expired};
 use super::source::{Source, identity_json, name_of};
 use crate::connect::connect;
 use crate::output::{print_json, print_line, print_note};
@@ -50,6 +50,8 @@ struct TopicRestore<'a> {
 struct Restored {
     record_count: u64,
     bytes: u64,
+    /// The lowest timestamp of any batch that this run has imported.
+    oldest_ms: i64,
     gaps: Vec<OffsetGap>,
     groups: RestoredGroups,
     losses: Vec<String>,
@@ -81,16 +83,28 @@ impl TopicRestore<'_> {
         let begun = self.begin().await?;
         let name = self.name;
         let unfinished = || format!("topic {name} is incomplete and unavailable; run the command again to continue");
-        let retention = self.retention_warning().await.with_context(unfinished)?;
-        for warning in retention.into_iter().chain(self.partitioning_warning(&begun)) {
-            if !self.json {
-                print_warning(&warning);
-            }
-            warnings.push(warning);
+        let config = self.retention_config().await.with_context(unfinished)?;
+        if let Some(warning) = self.partitioning_warning(&begun) {
+            self.warn(warning, &mut warnings);
         }
 
         let restored = self.complete(&begun, groups, losses).await.with_context(unfinished)?;
+        // A resumed run has not seen all records, but the backup's own times can still give them away.
+        let rules = config.rules();
+        if is_expired(restored.oldest_ms, rules) || has_expired(&self.choice.backup, self.original, rules) {
+            let warning = "retention will soon delete the oldest records again; to keep them, restore the topic once \
+                           more with --replace, --backup and --config retention.ms=-1";
+            self.warn(warning.to_owned(), &mut warnings);
+        }
         self.report(&begun, restored, warnings)
+    }
+
+    /// Prints a warning now, or keeps it for the JSON report.
+    fn warn(&self, warning: String, warnings: &mut Vec<String>) {
+        if !self.json {
+            print_warning(&warning);
+        }
+        warnings.push(warning);
     }
 
     /// Returns the groups to restore. Those of another topic or cluster have nothing to do with the groups here.
@@ -168,15 +182,11 @@ impl TopicRestore<'_> {
         Ok(begun)
     }
 
-    /// Checks the retention that the topic has now, which may come from the cluster's defaults or from `--config`.
-    async fn retention_warning(&self) -> Result<Option<String>> {
+    /// Returns the retention that the topic has now, which may come from the cluster's defaults or from `--config`.
+    async fn retention_config(&self) -> Result<TopicConfig> {
         let configs = self.admin.describe_topic(self.name).await?.configs;
         let relevant = configs.iter().filter(|(key, ..)| ["cleanup.policy", "retention.ms"].contains(&key.as_str()));
-        let config = TopicConfig::from_entries(relevant.map(|(key, value, _)| (key.as_str(), value.as_str())))?;
-
-        let warning = "retention will soon delete the oldest records again; to keep them, restore the topic once more \
-                       with --replace, --backup and --config retention.ms=-1";
-        Ok(has_expired(&self.choice.backup, self.original, config.rules()).then(|| warning.to_owned()))
+        Ok(TopicConfig::from_entries(relevant.map(|(key, value, _)| (key.as_str(), value.as_str())))?)
     }
 
     /// Warns if running producers may know the topic with another number of partitions.
@@ -209,23 +219,32 @@ impl TopicRestore<'_> {
             accept_loss: args.accept_loss,
             record_count: Cell::new(0),
             bytes: Cell::new(0),
+            oldest_ms: Cell::new(i64::MAX),
             losses: RefCell::new(losses),
             progress: RefCell::new(Progress::new(self.json)),
         };
         let losses = import.run(original, &mut gaps).await?;
 
         let wait = Duration::from_millis(args.wait_for_groups);
-        let group_restore = GroupRestore { admin, backup, original, topic_id, gaps: &gaps };
+        let group_restore =
+            GroupRestore { admin, backup, original, topic_id, gaps: &gaps, accept_loss: args.accept_loss };
         let groups = group_restore.run(groups, wait, &mut import.progress.into_inner()).await;
-        let groups = groups.context("cannot restore the groups (--no-groups leaves them alone)")?;
+        let groups = groups.context("cannot restore the groups")?;
 
         let remembered = gaps::with_earlier(backup, original, &gaps);
         admin.finish_restore(&FinishRestoreRequest { topic_id, gaps: remembered }).await?;
-        Ok(Restored { record_count: import.record_count.get(), bytes: import.bytes.get(), gaps, groups, losses })
+        Ok(Restored {
+            record_count: import.record_count.get(),
+            bytes: import.bytes.get(),
+            oldest_ms: import.oldest_ms.get(),
+            gaps,
+            groups,
+            losses,
+        })
     }
 
     fn report(&self, begun: &BeginRestoreResponse, restored: Restored, mut warnings: Vec<String>) -> Result<()> {
-        let Restored { record_count, bytes, gaps, groups, losses } = restored;
+        let Restored { record_count, bytes, gaps, groups, losses, .. } = restored;
         if self.json {
             warnings.extend(groups.warnings);
             let gap = |gap: &OffsetGap| json!({ "partition": gap.partition.0, "start": gap.start.0, "end": gap.end.0 });

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ouzel_broker_core::Topic;
 use ouzel_client::{Admin, ClientError, ErrorCode};
+use ouzel_protocol::holders::Holder;
 use ouzel_protocol::native::{OffsetGap, RestoreGroupRequest, RestoredOffset};
 use ouzel_protocol::share::ShareState;
 use ouzel_protocol::{PartitionIndex, TopicId};
@@ -30,6 +32,8 @@ pub(super) struct GroupRestore<'a> {
     pub(super) topic_id: TopicId,
     /// The gap of each partition, by index.
     pub(super) gaps: &'a [OffsetGap],
+    /// Whether to finish even if the cluster refuses some groups.
+    pub(super) accept_loss: bool,
 }
 
 /// What has happened to the groups.
@@ -46,7 +50,7 @@ impl GroupRestore<'_> {
         mut groups: BTreeMap<String, GroupPositions>,
         wait: Duration,
         progress: &mut Progress,
-    ) -> Result<RestoredGroups, ClientError> {
+    ) -> Result<RestoredGroups> {
         let mut restored = RestoredGroups::default();
         let mut unpositioned = Vec::new();
         for (name, positions) in &mut groups {
@@ -63,19 +67,7 @@ impl GroupRestore<'_> {
             ));
         }
 
-        let outcomes = groups.into_iter().map(async |(name, positions)| (self.restore(&name, positions).await, name));
-        let mut outcomes = stream::iter(outcomes).buffered(GROUP_COUNT_MAX);
-        while let Some((outcome, name)) = outcomes.next().await {
-            match outcome {
-                Ok(()) => restored.names.push(name),
-                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
-                    restored.warnings.push(format!("group {name} was not restored, because it is of another type now"));
-                }
-                Err(error) => return Err(error),
-            }
-            progress.show(format!("restored {} groups", restored.names.len()));
-        }
-
+        self.restore_all(groups, &mut restored, progress).await?;
         restored.warnings.extend(self.missing_dead_letter_topics(&restored.names).await);
 
         let late = self.await_members(&restored.names, wait, progress).await?;
@@ -89,14 +81,48 @@ impl GroupRestore<'_> {
         Ok(restored)
     }
 
+    /// Restores every group that the cluster accepts, so that one user who is out of room does not hold up the others.
+    async fn restore_all(
+        &self,
+        groups: BTreeMap<String, GroupPositions>,
+        restored: &mut RestoredGroups,
+        progress: &mut Progress,
+    ) -> Result<()> {
+        let outcomes = groups.into_iter().map(async |(name, positions)| (self.restore(&name, positions).await, name));
+        let mut outcomes = stream::iter(outcomes).buffered(GROUP_COUNT_MAX);
+        let mut refused = Vec::new();
+        while let Some((outcome, name)) = outcomes.next().await {
+            match outcome {
+                Ok(()) => restored.names.push(name),
+                Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                    restored.warnings.push(format!("group {name} was not restored, because it is of another type now"));
+                }
+                Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => refused.push(name),
+                Err(error) => return Err(anyhow::Error::new(error).context(format!("group {name}"))),
+            }
+            progress.show(format!("restored {} groups", restored.names.len()));
+        }
+        if refused.is_empty() {
+            return Ok(());
+        }
+
+        let problem = format!("the cluster has no room for the positions of {}", named(&refused));
+        if !self.accept_loss {
+            bail!("{problem}; see `ouzel cluster usage` to make room, or add --accept-loss to finish without them");
+        }
+        restored.warnings.push(format!("{problem}, so records may be processed again or skipped there"));
+        Ok(())
+    }
+
     async fn restore(&self, name: &str, positions: GroupPositions) -> Result<(), ClientError> {
+        let request = RestoreGroupRequest { holder: positions.holder, ..self.request(name) };
         for offsets in positions.offsets.chunks(OFFSET_COUNT_MAX) {
-            self.admin.restore_group(&RestoreGroupRequest { offsets: offsets.to_vec(), ..self.request(name) }).await?;
+            self.admin.restore_group(&RestoreGroupRequest { offsets: offsets.to_vec(), ..request.clone() }).await?;
         }
         // The state of one partition can take megabytes.
         for (partition, state) in positions.shares {
             let shares = vec![(partition, self.share_after_gap(partition, state))];
-            self.admin.restore_group(&RestoreGroupRequest { shares, ..self.request(name) }).await?;
+            self.admin.restore_group(&RestoreGroupRequest { shares, ..request.clone() }).await?;
         }
         self.restore_settings(name).await
     }
@@ -191,7 +217,13 @@ impl GroupRestore<'_> {
     }
 
     fn request(&self, name: &str) -> RestoreGroupRequest {
-        RestoreGroupRequest { topic_id: self.topic_id, group: name.to_owned(), offsets: Vec::new(), shares: Vec::new() }
+        RestoreGroupRequest {
+            topic_id: self.topic_id,
+            group: name.to_owned(),
+            holder: Holder::UNKNOWN,
+            offsets: Vec::new(),
+            shares: Vec::new(),
+        }
     }
 }
 

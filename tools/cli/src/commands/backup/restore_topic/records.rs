@@ -32,6 +32,7 @@ pub(super) struct TopicImport<'a> {
     pub(super) accept_loss: bool,
     pub(super) record_count: Cell<u64>,
     pub(super) bytes: Cell<u64>,
+    pub(super) oldest_ms: Cell<i64>,
     pub(super) losses: RefCell<Faults>,
     pub(super) progress: RefCell<Progress>,
 }
@@ -155,6 +156,10 @@ impl BatchSink for PartitionImport<'_> {
         for (header, batch) in batches(&run).flatten().filter(|(header, _)| !header.is_control()) {
             topic.record_count.update(|count| count + u64::from(header.record_count));
             topic.bytes.update(|bytes| bytes + batch.len() as u64);
+            // A negative timestamp means that the producer has set none.
+            if header.max_timestamp >= 0 {
+                topic.oldest_ms.update(|oldest_ms| oldest_ms.min(header.max_timestamp));
+            }
         }
         let records = counted(topic.record_count.get(), "record");
         topic.progress.borrow_mut().show(format!("restored {records} ({})", human_bytes(topic.bytes.get())));
