@@ -35,7 +35,8 @@ const MESSAGE_BYTES_DEFAULT: usize = 1024 * 1024;
 pub struct DeadLetters {
     /// The dead-letter topic.
     pub topic: String,
-    /// The topics that the group reads. A redrive writes to no others, whatever the headers of a letter say.
+    /// The topics that a redrive may write to, whatever the headers of a letter say. This is
+    /// [the queue's own topic](crate::Admin::queue_topic), until you choose others with [`to_topics`](Self::to_topics).
     pub queue_topics: BTreeSet<String>,
     group: String,
     /// The offsets of the letters in each partition that has any.
@@ -78,11 +79,23 @@ impl DeadLetters {
         let each = |spec| Vec::from_iter(partitions.iter().map(|partition| (*partition, spec)));
         let starts = admin.list_offsets(&topic, &each(OffsetSpec::Earliest)).await?;
         let ends = admin.stable_offsets(&topic, &each(OffsetSpec::Latest)).await?;
-        let queue_topics = admin.queue_topics(group).await?;
+        let queue_topics = admin.queue_topic(group).await?.into_iter().collect();
 
         let ranges = starts.into_iter().zip(ends).map(|(start, end)| start..end);
         let ranges = partitions.into_iter().zip(ranges).filter(|(_, range)| !range.is_empty()).collect();
         Ok(Some(DeadLetters { topic, queue_topics, group: group.to_owned(), ranges, client: client.clone() }))
+    }
+
+    /// Lets a redrive write to these topics instead of the queue's own, for a group that reads topics with other names.
+    /// An empty list changes nothing. Don't take the names from the group's positions or from the letters, because the
+    /// group's members can influence both.
+    #[must_use]
+    pub fn to_topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
+        let named = BTreeSet::from_iter(topics.into_iter().map(Into::into));
+        if !named.is_empty() {
+            self.queue_topics = named;
+        }
+        self
     }
 
     /// Returns the number of letters.
@@ -171,7 +184,7 @@ impl DeadLetters {
             return Err(format!("it belongs to group {group}, which shares the dead-letter topic"));
         }
         if !self.queue_topics.contains(topic) {
-            return Err(format!("it comes from topic {topic}, which the queue does not read"));
+            return Err(format!("it comes from topic {topic}, which is not among the topics of this redrive"));
         }
 
         let mut job = Record::to(topic).partition(partition).key(letter.key.clone()).value(letter.value.clone());

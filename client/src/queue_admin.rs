@@ -43,14 +43,17 @@ impl Admin {
         self.cluster().retried(|| self.ask_for_positions(group)).await
     }
 
-    /// Returns the topics in which a share group has a position. There are none if the group does not exist.
+    /// Returns the topic of a queue, which is the one with the group's own name, if the group has a position in it.
     /// Cancel-safe.
+    ///
+    /// A position in any other topic does not make that topic part of the queue. Any member creates one just by
+    /// subscribing, even to a topic that it is not allowed to read.
     ///
     /// # Errors
     /// If no broker responded within the operation timeout.
-    pub async fn queue_topics(&self, group: &str) -> Result<BTreeSet<String>, ClientError> {
+    pub async fn queue_topic(&self, group: &str) -> Result<Option<String>, ClientError> {
         let positions = empty_if_absent(self.queue_positions(group).await)?;
-        Ok(positions.into_keys().map(|at| at.topic.to_string()).collect())
+        Ok(positions.keys().any(|at| *at.topic == *group).then(|| group.to_owned()))
     }
 
     /// Starts a share group at the beginning of a topic, so that its backlog is reported before any worker has joined.

@@ -223,6 +223,9 @@ pub struct MovedOffset {
 pub struct Redrive {
     /// The most letters to move. One request never moves more than 1,000, which is also the default.
     pub count: Option<u64>,
+    /// The topics that jobs may be written to. The default is the topic with the group's name.
+    #[serde(default)]
+    pub topics: Vec<String>,
     pub dry_run: bool,
 }
 
@@ -231,6 +234,8 @@ pub struct Redrive {
 pub struct Redriven {
     pub group: String,
     pub dead_letter_topic: String,
+    /// The topics that the redrive was allowed to write to.
+    pub topics: Vec<String>,
     pub dry_run: bool,
     pub moved: u64,
     /// The letters that remain in the dead-letter topic.

@@ -27,12 +27,12 @@ pub(super) async fn run(
 ) -> HandlerResult<api::Redriven> {
     let authorizer = &client.authorizer;
     authorizer.check(Operation::Describe, Resource::group(&group))?;
-    let api::Redrive { count, dry_run } = body.parse("redrive dead letters")?;
+    let api::Redrive { count, topics, dry_run } = body.parse("redrive dead letters")?;
     let count_max = count.unwrap_or(LETTER_COUNT_MAX).min(LETTER_COUNT_MAX);
 
     let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let subject = format!("the dead letters of group {group}");
-    let Some(mut letters) = remote.look(&subject, |remote| remote.dead_letters(&group)).await? else {
+    let Some(letters) = remote.look(&subject, |remote| remote.dead_letters(&group)).await? else {
         let why = "set errors.deadletterqueue.topic.name in its settings";
         return Err(HttpError::of(StatusCode::BAD_REQUEST, format!("group {group} has no dead-letter topic"), why));
     };
@@ -40,8 +40,13 @@ pub(super) async fn run(
     let topic = letters.topic.clone();
     authorizer.check(Operation::Read, Resource::topic(&topic))?;
     authorizer.check(Operation::Delete, Resource::topic(&topic))?;
-    letters.queue_topics.retain(|name| authorizer.sees_topic(name));
-    for name in &letters.queue_topics {
+    let letters = letters.to_topics(topics);
+    let topics = Vec::from_iter(letters.queue_topics.iter().cloned());
+    if topics.is_empty() {
+        let what = format!("group {group} has no position in a topic named {group}");
+        return Err(HttpError::of(StatusCode::BAD_REQUEST, what, "name the topics that its jobs go back to"));
+    }
+    for name in &topics {
         authorizer.check(Operation::Write, Resource::topic(name))?;
     }
 
@@ -50,7 +55,8 @@ pub(super) async fn run(
         remote.ask(|_| letters.dry_run(count_max)).await
     } else {
         // This is logged in advance, because a redrive that fails or is cancelled may still have moved some letters.
-        audit(&client, format_args!("redrive dead letters of group {group} from topic {topic}"));
+        let targets = topics.join(", topic ");
+        audit(&client, format_args!("redrive dead letters of group {group} from topic {topic} to topic {targets}"));
         remote.ask(|_| letters.redrive(count_max)).await
     };
     let Redrive { moved, left, stuck, .. } =
@@ -61,5 +67,5 @@ pub(super) async fn run(
         offset: letter.offset.0,
         reason: letter.reason,
     });
-    Ok(Json(api::Redriven { group, dead_letter_topic: topic, dry_run, moved, left, stuck: stuck.collect() }))
+    Ok(Json(api::Redriven { group, dead_letter_topic: topic, topics, dry_run, moved, left, stuck: stuck.collect() }))
 }

@@ -48,7 +48,7 @@ def test_dead_letters_are_inspected_and_redriven(console, browser, broker):
     console.page("groups/hooks", "dlq.hooks holds 3 dead letters")
     browser.click("#redrive summary")
     browser.type("#redrive-count", "2" + ENTER)
-    browser.see("Moved 2 dead letters back to the queue.")
+    browser.see("Moved 2 dead letters back to topic hooks.")
     browser.see("dlq.hooks holds 1 dead letter.")
     browser.screenshot("redrive")
     assert broker.run("queue", "work", "hooks", "--count", 2).split() == ["a", "b"]

@@ -4,6 +4,7 @@ import pathlib
 import shlex
 import signal
 import subprocess
+import urllib.request
 
 import pytest
 
@@ -265,7 +266,7 @@ def test_a_replayed_job_has_its_partition_and_headers_and_a_new_timestamp(jobs, 
     assert again["timestamp"] > letter["timestamp"]
 
 
-@pytest.mark.parametrize(("changed", "reason"), [({"group": "other"}, "belongs to group other"), ({"topic": "other"}, "does not read"),
+@pytest.mark.parametrize(("changed", "reason"), [({"group": "other"}, "belongs to group other"), ({"topic": "other"}, "not among the topics"),
                                                  ({"partition": "77"}, "no partition 77"), ({"partition": "x"}, "not a dead letter")])
 def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, changed, reason):
     jobs.run("create")
@@ -281,6 +282,34 @@ def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, chan
     jobs.node.run(*error.split("`")[-2].split()[1:])
     jobs.run("redrive")
     assert sorted(jobs.take(2)) == ["after", "before"]
+
+
+def test_a_topic_that_a_member_has_subscribed_to_is_only_used_if_the_user_names_it(jobs):
+    def redrive_over_http(**body):
+        url = f"http://{jobs.node.admin}/api/v1/groups/{jobs.name}/redrive"
+        request = urllib.request.Request(url, json.dumps({"dry_run": True, **body}).encode(), CHANGE_HEADERS)
+        with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
+            return json.load(response)
+
+    other = fresh("payments")
+    jobs.run("create")
+    jobs.node.run("topic", "create", other, "--partitions", 1)
+    jobs.node.run("consume", other, "--queue", jobs.name, "--timeout", "1s")
+    assert other in jobs.run("describe").stdout, "the group has a position in it"
+    jobs.node.run("produce", other, lines="secret\n")
+    jobs.add("job")
+    assert jobs.run("work", "--idle-timeout", "2s").stdout.split() == ["job"]
+    assert jobs.work("true", "--idle-timeout", "2s") == []
+
+    assert [job["topic"] for job in jobs.work("exit 65", "--topic", other, "--count", 1)] == [other]
+    assert eventually(1, lambda: jobs.json("describe")["dead_letters"]) == 1
+    assert "not among the topics" in jobs.run("redrive", status=1).stderr
+    assert [redrive_over_http()["moved"], redrive_over_http(topics=[other])["moved"]] == [0, 1]
+    assert len(jobs.records(other)) == 1
+
+    assert f"to topic {other}," in jobs.run("redrive", "--topic", other).stdout
+    assert len(jobs.records(other)) == 2
+    assert jobs.json("delete")["deleted_topics"] == [jobs.name, jobs.letters]
 
 
 def test_a_dry_run_does_not_suggest_deleting_the_letters_that_it_has_not_moved(jobs):
@@ -360,6 +389,8 @@ def test_a_redrive_over_http_needs_every_permission_and_the_page_of_the_console(
     assert [post("exact", real, Origin="https://evil.example"), post("exact", {}), post("exact", real, "absent")] == [403, 400, 400]
     assert [post("exact", {"dry_run": True}), post("exact", real | {"count": 2}), post("exact", real)] == [(3, 0), (2, 1), (1, 0)]
     assert node.run("queue", "work", "mail", "--count", 3).split() == list("abc")
+    assert post("exact", real | {"topics": ["payments"]}) == 403
+    assert "from topic dlq.mail to topic mail" in node.logged()
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])

@@ -43,25 +43,30 @@ function summaryOf(topic, described, waiting, mayRead) {
 
 function redrivePanel(group, waiting, done) {
   const limit = el("input", { type: "number", min: 1, placeholder: "all", id: "redrive-count" });
+  const named = el("input", { placeholder: group, id: "redrive-topics" });
   const send = async () => {
     // The total is fixed in advance, because jobs that fail again would otherwise keep the redrive going for ever.
     const total = Math.min(waiting(), Number(limit.value) || Infinity);
+    const topics = named.value.split(/[\s,]+/).filter(Boolean);
     let moved = 0;
-    let step = { stuck: [] };
+    let step = { topics: [], stuck: [] };
     try {
       while (moved < total && step.moved !== 0) {
-        step = await change("POST", ["groups", group, "redrive"], { count: Math.min(STEP_COUNT, total - moved), dry_run: false });
+        step = await change("POST", ["groups", group, "redrive"], { count: Math.min(STEP_COUNT, total - moved), topics, dry_run: false });
         moved += step.moved;
       }
     } finally {
       await done();
     }
-    return [notice(moved > 0 ? "good" : "", `Moved ${counted(moved, "dead letter")} back to the queue.`),
+    const target = moved > 0 ? `topic ${step.topics.join(" or ")}` : "the queue";
+    return [notice(moved > 0 ? "good" : "", `Moved ${counted(moved, "dead letter")} back to ${target}.`),
       step.stuck.map((letter) => stuckNotice(step.dead_letter_topic, letter))];
   };
   return panel("redrive", "Redrive dead letters", form(send,
     el("p", {}, "Each job goes back to the end of its partition with a fresh set of attempts, and its dead letter is deleted."),
-    field("Number of letters", limit, "oldest first; leave empty to move all of them"), el("button", { class: "main" }, "Redrive")));
+    field("Number of letters", limit, "oldest first; leave empty to move all of them"),
+    field("Topics", named, "where jobs may be written; only needed if the queue reads topics with other names"),
+    el("button", { class: "main" }, "Redrive")));
 }
 
 function stuckNotice(topic, { partition, offset, reason }) {

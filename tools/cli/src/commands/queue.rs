@@ -9,7 +9,7 @@ mod job_command;
 mod redrive;
 mod work;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use ouzel_client::{Admin, Client, ErrorCode, GroupDescription, SHARE_GROUP_KIND};
 
 use self::args::QueueCommand;
@@ -34,16 +34,28 @@ fn dead_letter_topic(queue: &str) -> String {
     format!("dlq.{queue}")
 }
 
-/// Returns the topics of an existing queue, so that a misspelt name never creates a group.
-async fn topics_of(client: &Client, queue: &str) -> Result<Vec<String>> {
+/// Returns the topics that the user has named, or else the queue's own. The queue must exist, so that a misspelt name
+/// never creates a group.
+async fn topics_of(client: &Client, queue: &str, named: &[String]) -> Result<Vec<String>> {
     let admin = client.admin();
     existing_group(&admin, queue).await?;
-    let topics = admin.queue_topics(queue).await?;
-    ensure!(
-        !topics.is_empty(),
-        "queue {queue} has no topic, or its topic was deleted and recreated; run `ouzel queue create {queue}` to fix that"
-    );
-    Ok(Vec::from_iter(topics))
+    if !named.is_empty() {
+        return Ok(named.to_vec());
+    }
+
+    let topic = admin.queue_topic(queue).await?.with_context(|| {
+        format!(
+            "queue {queue} has no position in a topic named {queue}; if it reads other topics, name them with --topic, \
+             and if its topic was deleted and recreated, run `ouzel queue create {queue}`"
+        )
+    })?;
+    Ok(vec![topic])
+}
+
+/// Returns whether a share group only has positions in topics with other names, as one that was set up by hand may.
+async fn reads_other_topics(admin: &Admin, queue: &str) -> Result<bool> {
+    let positions = admin.queue_positions(queue).await?;
+    Ok(!positions.is_empty() && positions.keys().all(|at| *at.topic != *queue))
 }
 
 /// Describes the share group of a queue, and fails if there is none.

@@ -26,6 +26,7 @@ On SIGTERM or Ctrl-C, the worker waits for its running jobs and then exits. Anot
 Examples:
   ouzel queue work mail -- ./send-mail.sh
   ouzel queue work thumbnails --concurrency 8 --job-timeout 10m -- python3 resize.py
+  ouzel queue work invoices --topic orders -- ./send-invoice.sh
   ouzel queue work mail --count 1";
 
 /// `ouzel queue ...`.
@@ -118,6 +119,9 @@ pub(crate) struct QueueWorkArgs {
     /// Name of the queue, or of any share group
     #[arg(value_name = "QUEUE")]
     pub(crate) queue: String,
+    /// Take jobs from this topic (can be repeated) [default: the topic with the queue's name]
+    #[arg(short, long = "topic", value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
     /// Number of jobs to run concurrently [default: 1]
     #[arg(short = 'j', long, value_name = "N", requires = "command", value_parser = value_parser!(u16).range(1..))]
     pub(crate) concurrency: Option<u16>,
@@ -141,6 +145,9 @@ pub(crate) struct QueueRedriveArgs {
     /// Name of the queue, or of any share group
     #[arg(value_name = "QUEUE")]
     pub(crate) queue: String,
+    /// Move the letters that come from this topic (can be repeated) [default: the topic with the queue's name]
+    #[arg(short, long = "topic", value_name = "TOPIC")]
+    pub(crate) topics: Vec<String>,
     /// Move at most this many letters, oldest first
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,

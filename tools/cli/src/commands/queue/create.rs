@@ -14,7 +14,7 @@ use ouzel_protocol::units::counted;
 use serde_json::json;
 
 use super::args::QueueCreateArgs;
-use super::{dead_letter_topic, find_group};
+use super::{dead_letter_topic, find_group, reads_other_topics};
 use crate::commands::topic::durations;
 use crate::connect::{BrokerArgs, connect};
 use crate::output::{print_json, print_line, warn};
@@ -40,9 +40,8 @@ pub(super) async fn run(args: &QueueCreateArgs, broker: &BrokerArgs, json: bool)
 
     let admin = connect(broker).await?.admin();
     let is_new = find_group(&admin, queue).await?.is_none();
-    let topics = admin.queue_topics(queue).await?;
     ensure!(
-        topics.is_empty() || topics.contains(queue),
+        is_new || !reads_other_topics(&admin, queue).await?,
         "share group {queue} already exists and reads other topics; choose another name, or see `ouzel queue describe \
          {queue}`"
     );

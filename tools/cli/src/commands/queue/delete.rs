@@ -8,7 +8,7 @@ use ouzel_client::{ClientError, ErrorCode, GroupDescription};
 use serde_json::json;
 
 use super::args::QueueDeleteArgs;
-use super::{dead_letter_topic, find_group, no_queue};
+use super::{dead_letter_topic, find_group, no_queue, reads_other_topics};
 use crate::connect::{BrokerArgs, connect};
 use crate::output::{print_json, print_line};
 
@@ -21,11 +21,12 @@ pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool)
     if group.is_none() && settings.is_empty() {
         return Err(no_queue(queue));
     }
+    let is_foreign = group.is_some() && reads_other_topics(&admin, queue).await?;
     check_idle(queue, group)?;
 
     // Topics only belong to the queue if they have the names that `create` gives them.
     let letters = dead_letter_topic(queue);
-    let owns_topics = admin.queue_topics(queue).await?.iter().all(|topic| topic == queue)
+    let owns_topics = !is_foreign
         && settings
             .iter()
             .any(|setting| setting.key == GroupSetting::DEAD_LETTER_TOPIC.name && setting.value == letters);

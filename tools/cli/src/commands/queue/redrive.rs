@@ -11,11 +11,12 @@ use crate::output::{print_json, print_line};
 
 pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) -> Result<()> {
     let queue = &args.queue;
-    topics_of(client, queue).await?;
+    let topics = topics_of(client, queue, &args.topics).await?;
     let letters = client.dead_letters(queue).await?.with_context(|| {
         format!("queue {queue} has no dead-letter topic, so it drops its dead jobs; see docs/guides/queues.md")
     })?;
 
+    let letters = letters.to_topics(&topics);
     let topic = letters.topic.clone();
     let count_max = args.count.unwrap_or(u64::MAX);
     let result = if args.dry_run { letters.dry_run(count_max).await } else { letters.redrive(count_max).await };
@@ -28,6 +29,7 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
         print_json(&json!({
             "queue": queue,
             "dead_letter_topic": topic,
+            "topics": topics,
             "dry_run": args.dry_run,
             "moved": moved,
             "left": left,
@@ -35,7 +37,8 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
         }))?;
     } else {
         let verb = if args.dry_run { "would move" } else { "moved" };
-        print_line(&format!("{verb} {} from {topic} to queue {queue}, leaving {left}", counted(moved, "dead letter")))?;
+        let letters = counted(moved, "dead letter");
+        print_line(&format!("{verb} {letters} from {topic} to topic {}, leaving {left}", topics.join(" or ")))?;
     }
 
     let Some(StuckLetter { partition, offset, reason, .. }) = stuck.first() else { return Ok(()) };

@@ -39,7 +39,7 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
     JobCommand::check_program(args)?;
     block_on(async {
         let client = connect(broker).await?;
-        let topics = topics_of(&client, &args.queue).await?;
+        let topics = topics_of(&client, &args.queue, &args.topics).await?;
         let queue = client.queue(&args.queue, topics).await?;
         let mut worker = Worker { args, json, queue, unstarted: Vec::new() };
         let result = worker.run(Signals::new()?).await;
@@ -50,7 +50,7 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
 
 /// Prints the jobs in the same way as `ouzel consume`.
 fn print_jobs(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
-    let topics = block_on(async { topics_of(&connect(broker).await?, &args.queue).await })?;
+    let topics = block_on(async { topics_of(&connect(broker).await?, &args.queue, &args.topics).await })?;
     let words = ["consume".to_owned(), "--".to_owned()].into_iter().chain(topics);
     let matches = ConsumeArgs::augment_args(clap::Command::new("consume")).try_get_matches_from(words)?;
     let consume = ConsumeArgs {
