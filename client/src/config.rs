@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ouzel_protocol::limits::BATCH_BYTES_MAX;
+use ouzel_protocol::limits::{BATCH_BYTES_MAX, DECOMPRESSED_BYTES_MAX};
 use ouzel_protocol::{Codec, CodecError, Dialect, IsolationLevel, Offset, PartitionIndex};
 
 use crate::backoff::Backoff;
@@ -37,6 +37,9 @@ pub struct ClientConfig {
     pub backoff_min: Duration,
     /// Longest wait before a retry. 250 ms.
     pub backoff_max: Duration,
+    /// Limit on the decompressed size of a batch, and on the memory for the records and headers that a consumer or a
+    /// queue decodes in one step. A batch with more records than that is decoded in several steps. 128 MiB.
+    pub decoded_bytes_max: usize,
 }
 
 impl Default for ClientConfig {
@@ -52,6 +55,7 @@ impl Default for ClientConfig {
             metadata_refresh_interval: Duration::from_secs(60),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_millis(250),
+            decoded_bytes_max: DECOMPRESSED_BYTES_MAX,
         }
     }
 }
@@ -66,6 +70,7 @@ setters!(ClientConfig {
     metadata_refresh_interval: Duration,
     backoff_min: Duration,
     backoff_max: Duration,
+    decoded_bytes_max: usize,
 });
 
 impl ClientConfig {

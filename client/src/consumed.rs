@@ -126,41 +126,66 @@ impl ConsumedHeader {
     }
 }
 
-/// Appends the records of one complete batch to `out`, from offset `from` on. Control batches and placeholder batches
-/// contain none. If the batch is damaged, `out` gets none of its records.
-pub(crate) fn read_batch(
-    batch: &Bytes,
-    from: Offset,
-    topic: &Arc<str>,
-    partition: PartitionIndex,
-    out: &mut VecDeque<ConsumedRecord>,
-) -> Result<(), BatchError> {
-    let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
-    let header = decoded.header();
-    if header.is_control() || header.is_placeholder() {
-        return Ok(());
+/// A decoder of batches, with a budget for the memory that their records take.
+///
+/// A record or a header can take as little as two bytes in a batch, but takes many times that once it is decoded, so a
+/// limit on the decompressed size is not enough.
+pub(crate) struct BatchReader {
+    bytes_max: usize,
+    bytes_left: usize,
+}
+
+/// The part of a batch that fits into a [`BatchReader`]'s budget.
+#[derive(Default)]
+struct Portion {
+    record_count: usize,
+    /// The decompressed bytes that those records need a copy of.
+    copied_bytes: usize,
+    /// The first wanted record that does not fit.
+    rest: Option<Offset>,
+}
+
+impl BatchReader {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, bytes_left: bytes_max }
     }
-    let leader_epoch = Some(header.leader_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE);
-    // Reads the whole batch before the first record is appended. Otherwise a damaged batch would return some records
-    // twice.
-    let mut arena_bytes = 0;
-    let mut count = 0;
-    for record in decoded.records() {
-        let record = record?;
-        if record.offset >= from {
-            count += 1;
-            each_field(&record, |field| {
-                if position(batch, field).is_none() {
-                    arena_bytes += field.len();
-                }
-            });
+
+    /// Appends the wanted records of one complete batch to `out`, until the budget is used up. Returns the offset of the
+    /// first one that is left, if any. Control batches and placeholder batches contain no records.
+    ///
+    /// Fails without appending anything if the batch is damaged, or if its first wanted record exceeds the whole budget.
+    /// `from` is the lowest offset that may be wanted.
+    pub(crate) fn read_batch(
+        &mut self,
+        batch: &Bytes,
+        (topic, partition, from): (&Arc<str>, PartitionIndex, Offset),
+        is_wanted: impl Fn(Offset) -> bool,
+        out: &mut VecDeque<ConsumedRecord>,
+    ) -> Result<Option<Offset>, ClientError> {
+        let unreadable = |error| unreadable_batch(topic, partition, from, error);
+        let limits = DecodeLimits { bytes_max: self.bytes_max, ..DecodeLimits::default() };
+        let decoded = DecodedBatch::decode(batch, &limits).map_err(unreadable)?;
+        let header = decoded.header();
+        if header.is_control() || header.is_placeholder() {
+            return Ok(None);
         }
-    }
-    let mut arena = Vec::with_capacity(arena_bytes);
-    if arena_bytes > 0 {
-        for record in decoded.records() {
-            let record = record?;
-            if record.offset >= from {
+
+        let had_whole_budget = self.bytes_left == self.bytes_max;
+        let portion = self.charge(batch, &decoded, &is_wanted).map_err(unreadable)?;
+        if let Some(offset) = portion.rest
+            && portion.record_count == 0
+            && had_whole_budget
+        {
+            let topic = topic.to_string();
+            return Err(ClientError::DecodeLimit { topic, partition, offset, bytes_max: self.bytes_max });
+        }
+
+        // `charge` has already read these records without an error.
+        let records =
+            || decoded.records().flatten().filter(|record| is_wanted(record.offset)).take(portion.record_count);
+        let mut arena = Vec::with_capacity(portion.copied_bytes);
+        if portion.copied_bytes > 0 {
+            for record in records() {
                 each_field(&record, |field| {
                     if position(batch, field).is_none() {
                         arena.extend_from_slice(field);
@@ -168,36 +193,68 @@ pub(crate) fn read_batch(
                 });
             }
         }
-    }
-    let mut arena = Bytes::from(arena);
-    out.reserve(count);
-    for record in decoded.records() {
-        let record = record?;
-        if record.offset < from {
-            continue;
+
+        let mut arena = Bytes::from(arena);
+        let leader_epoch = Some(header.leader_epoch).filter(|epoch| *epoch != LeaderEpoch::NONE);
+        out.reserve(portion.record_count);
+        for record in records() {
+            // Uses the order of `each_field`.
+            let mut own = |field: &[u8]| match position(batch, field) {
+                Some(start) => batch.slice(start..start + field.len()),
+                None => arena.split_to(field.len()),
+            };
+            out.push_back(ConsumedRecord {
+                topic: Arc::clone(topic),
+                partition,
+                offset: record.offset,
+                leader_epoch,
+                timestamp: record.timestamp,
+                key: record.key.map(&mut own),
+                value: record.value.map(&mut own),
+                headers: record
+                    .headers
+                    .map(|header| ConsumedHeader { key: own(header.key), value: header.value.map(&mut own) })
+                    .collect(),
+                unmarked: NotCompared::default(),
+                aligned: NotCompared::default(),
+            });
         }
-        // Uses the order of `each_field`.
-        let mut own = |field: &[u8]| match position(batch, field) {
-            Some(start) => batch.slice(start..start + field.len()),
-            None => arena.split_to(field.len()),
-        };
-        out.push_back(ConsumedRecord {
-            topic: Arc::clone(topic),
-            partition,
-            offset: record.offset,
-            leader_epoch,
-            timestamp: record.timestamp,
-            key: record.key.map(&mut own),
-            value: record.value.map(&mut own),
-            headers: record
-                .headers
-                .map(|header| ConsumedHeader { key: own(header.key), value: header.value.map(&mut own) })
-                .collect(),
-            unmarked: NotCompared::default(),
-            aligned: NotCompared::default(),
-        });
+        Ok(portion.rest)
     }
-    Ok(())
+
+    /// Charges the budget for as many of the wanted records as fit. This reads all of them before the first one is
+    /// returned, because a damaged batch would otherwise return some records twice.
+    fn charge(
+        &mut self,
+        batch: &Bytes,
+        decoded: &DecodedBatch<'_>,
+        is_wanted: impl Fn(Offset) -> bool,
+    ) -> Result<Portion, BatchError> {
+        let mut portion = Portion::default();
+        for record in decoded.records() {
+            let record = record?;
+            if !is_wanted(record.offset) {
+                continue;
+            }
+
+            let mut copied_bytes = 0;
+            each_field(&record, |field| {
+                if position(batch, field).is_none() {
+                    copied_bytes += field.len();
+                }
+            });
+            let bytes = size_of::<ConsumedRecord>() + record.headers.len() * size_of::<ConsumedHeader>() + copied_bytes;
+            let Some(bytes_left) = self.bytes_left.checked_sub(bytes) else {
+                portion.rest = Some(record.offset);
+                break;
+            };
+
+            self.bytes_left = bytes_left;
+            portion.record_count += 1;
+            portion.copied_bytes += copied_bytes;
+        }
+        Ok(portion)
+    }
 }
 
 /// Returns the error for a batch that cannot be read from `offset` on.
@@ -210,6 +267,9 @@ pub(crate) fn unreadable_batch(
     let topic = topic.to_owned();
     match error {
         BatchError::Codec(CodecError::Absent { codec }) => ClientError::CodecAbsent { topic, partition, offset, codec },
+        BatchError::Codec(CodecError::TooLarge { bytes_max, .. }) => {
+            ClientError::DecodeLimit { topic, partition, offset, bytes_max }
+        }
         error => ClientError::Corrupt { topic, partition, offset, source: Cause::new(error) },
     }
 }
@@ -248,11 +308,52 @@ mod tests {
         builder.build().unwrap().into()
     }
 
+    fn read_within(
+        bytes_max: usize,
+        batch: &Bytes,
+        from: u64,
+        out: &mut VecDeque<ConsumedRecord>,
+    ) -> Result<Option<Offset>, ClientError> {
+        let at = (&"t".into(), PartitionIndex(1), Offset(from));
+        BatchReader::new(bytes_max).read_batch(batch, at, |offset| offset.0 >= from, out)
+    }
+
     fn read(batch: &Bytes, from: u64) -> VecDeque<ConsumedRecord> {
         let mut out = VecDeque::new();
-        let topic: Arc<str> = "t".into();
-        read_batch(batch, Offset(from), &topic, PartitionIndex(1), &mut out).unwrap();
+        assert_eq!(read_within(1 << 20, batch, from, &mut out).unwrap(), None);
         out
+    }
+
+    #[test]
+    fn a_batch_whose_records_exceed_the_budget_is_read_in_parts() {
+        for codec in Codec::ALL {
+            let batch = batch(Dialect::Kafka2, codec);
+            let mut out = VecDeque::new();
+            let mut rest = read_within(16_000, &batch, 0, &mut out).unwrap();
+            assert!(rest.is_some() && out.len() * size_of::<ConsumedRecord>() <= 16_000, "{codec:?}");
+
+            while let Some(from) = rest {
+                rest = read_within(16_000, &batch, from.0, &mut out).unwrap();
+            }
+            assert_eq!(out, read(&batch, 0), "{codec:?}");
+        }
+    }
+
+    #[test]
+    fn a_record_whose_headers_exceed_the_budget_is_an_error_once_it_is_reached() {
+        for (dialect, codec) in [(Dialect::Kafka2, Codec::None), (Dialect::Native, Codec::Zstd)] {
+            let mut builder = BatchBuilder::new(dialect, codec, None);
+            for header_count in [0, 5_000, 0] {
+                builder.push(0, None, None, &vec![("", None); header_count]);
+            }
+            let batch = Bytes::from(builder.build().unwrap());
+
+            let mut out = VecDeque::new();
+            assert_eq!(read_within(100_000, &batch, 0, &mut out).unwrap(), Some(Offset(1)));
+            let error = read_within(100_000, &batch, 1, &mut out).unwrap_err();
+            assert!(matches!(error, ClientError::DecodeLimit { offset: Offset(1), .. }), "{error}");
+            assert_eq!((read_within(100_000, &batch, 2, &mut out).unwrap(), out.len()), (None, 2));
+        }
     }
 
     #[test]
@@ -293,8 +394,7 @@ mod tests {
         let last = damaged.len() - 1;
         damaged[last] ^= 1;
         let mut out = VecDeque::new();
-        let topic: Arc<str> = "t".into();
-        let read = read_batch(&damaged.into(), Offset(0), &topic, PartitionIndex(0), &mut out);
+        let read = read_within(1 << 20, &damaged.into(), 0, &mut out);
         assert!(read.is_err() && out.is_empty());
     }
 }

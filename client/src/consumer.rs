@@ -12,9 +12,9 @@ use ouzel_protocol::{Offset, OffsetSpec, PartitionIndex, TopicId};
 
 use crate::cluster::Cluster;
 use crate::config::{ConsumerConfig, Partitions, StartAt};
-use crate::consumed::{ConsumedRecord, read_batch, unreadable_batch};
+use crate::consumed::{BatchReader, ConsumedRecord};
 use crate::error::ClientError;
-use crate::fetch_state::{FetchState, Slot};
+use crate::fetch_state::{Chunk, FetchState, Slot};
 use crate::fetcher::{self, Shared};
 use crate::metadata::Topic;
 use crate::statistics::ConsumerStatistics;
@@ -372,7 +372,7 @@ impl Consumer {
     /// Decodes the next prefetched batch. Returns `false` if there is none. With `errors`, returns pending errors
     /// first.
     fn read_chunk(&mut self, errors: bool) -> Result<bool, ClientError> {
-        let (chunk, has_capacity) = {
+        let (mut chunk, has_capacity) = {
             let mut state = self.shared.state.lock();
             if state.is_empty() {
                 return Err(ClientError::NothingAssigned);
@@ -388,25 +388,36 @@ impl Consumer {
         if has_capacity {
             self.shared.wake.notify_one();
         }
-        let topic = &chunk.topic;
-        let partition = chunk.partition;
-        let read = if chunk.batch.is_empty() {
-            Ok(())
-        } else {
-            read_batch(&chunk.batch, chunk.from, topic, partition, &mut self.decoded)
-        };
-        if let Err(source) = read {
-            let error = unreadable_batch(topic, partition, chunk.from, source);
-            self.shared.state.lock().damaged(&chunk, error.clone());
-            return if errors { self.read_chunk(true) } else { Err(error) };
+
+        match self.decode(&chunk) {
+            Ok(None) => {}
+            Ok(Some(rest)) => {
+                self.shared.state.lock().put_back(Chunk { from: rest, ..chunk.clone() });
+                chunk.end = rest;
+            }
+            Err(error) => {
+                self.shared.state.lock().damaged(&chunk, error.clone());
+                return if errors { self.read_chunk(true) } else { Err(error) };
+            }
         }
+
         self.decoded_slot = Some((chunk.slot, chunk.end));
         if self.decoded.is_empty() {
             // The batch is hidden or a placeholder batch, or all its records are below the position.
             self.positions[chunk.slot] = chunk.end;
         }
-        self.cut_decoded(topic, partition);
+        self.cut_decoded(&chunk.topic, chunk.partition);
         Ok(true)
+    }
+
+    /// Decodes as much of a batch as the client's limit allows. Returns the offset of the first record that is left.
+    fn decode(&mut self, chunk: &Chunk) -> Result<Option<Offset>, ClientError> {
+        if chunk.batch.is_empty() {
+            return Ok(None);
+        }
+        let mut reader = BatchReader::new(self.shared.cluster.config.decoded_bytes_max);
+        let at = (&chunk.topic, chunk.partition, chunk.from);
+        reader.read_batch(&chunk.batch, at, |offset| offset >= chunk.from, &mut self.decoded)
     }
 
     /// If the decoded batch reaches the stop of its partition, drops the later records and ends the fetches.

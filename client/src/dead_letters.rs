@@ -142,6 +142,8 @@ impl DeadLetters {
         let patience = admin.cluster().config.operation_timeout;
         let mut config = ProducerConfig::default().dialect(Dialect::Kafka2).delivery_timeout(patience);
         config.batch_bytes = message_bytes_max.saturating_sub(BATCH_HEADER_BYTES).clamp(1, config.batch_bytes);
+        // The jobs that are on their way may take as much memory as the letters that they come from.
+        config.buffer_bytes = admin.cluster().config.decoded_bytes_max.clamp(config.batch_bytes, config.buffer_bytes);
         let plain = self.client.producer(config.clone())?;
         let compressing = self.client.producer(ProducerConfig { compression: Codec::Gzip, ..config })?;
         Ok(Producers { plain, compressing, message_bytes_max })
@@ -227,7 +229,12 @@ impl PartitionRun<'_> {
     /// Sends the jobs of up to `count_max` letters. The last ones remain in `sent`.
     async fn send_jobs(&mut self, count_max: u64) -> Result<(), ClientError> {
         while self.stuck.is_none() && self.moved + (self.sent.len() as u64) < count_max {
-            let Some(letter) = self.next_letter().await? else { break };
+            let letter = match self.next_letter().await {
+                Ok(Some(letter)) => letter,
+                Ok(None) => break,
+                Err(error @ ClientError::DecodeLimit { offset, .. }) => return self.fail_at(offset, error),
+                Err(error) => return Err(error),
+            };
             let job = match self.letters.job_of(&letter) {
                 Ok(job) => job,
                 Err(reason) => {
@@ -293,8 +300,9 @@ impl PartitionRun<'_> {
 
     /// Marks a letter as stuck if its job caused the error, and otherwise returns the error.
     fn fail_at(&mut self, offset: Offset, error: ClientError) -> Result<(), ClientError> {
-        use ClientError::{BatchTooLarge, RecordTooLarge, UnknownPartition};
-        if !matches!(error, BatchTooLarge { .. } | RecordTooLarge { .. } | UnknownPartition { .. }) {
+        use ClientError::{BatchTooLarge, DecodeLimit, RecordTooLarge, UnknownPartition};
+        if !matches!(error, BatchTooLarge { .. } | DecodeLimit { .. } | RecordTooLarge { .. } | UnknownPartition { .. })
+        {
             return Err(error);
         }
         self.stop_at(offset, error.to_string());

@@ -85,6 +85,13 @@ pub enum ClientError {
     /// A batch that was read is damaged. Reading stopped at `offset`. To continue, seek past it.
     #[error("topic {topic} partition {partition} offset {offset}: damaged batch: {source}")]
     Corrupt { topic: String, partition: PartitionIndex, offset: Offset, source: Cause },
+    /// A record, or the batch that it is in, would take too much memory once it is decoded
+    /// ([`decoded_bytes_max`](crate::ClientConfig::decoded_bytes_max)). Reading stopped at `offset`. To continue, seek
+    /// past it. A queue releases the job instead, so that it eventually becomes a dead letter.
+    #[error(
+        "topic {topic} partition {partition} offset {offset}: decoding takes more than the limit of {bytes_max} bytes"
+    )]
+    DecodeLimit { topic: String, partition: PartitionIndex, offset: Offset, bytes_max: usize },
     /// A batch is compressed with a codec whose cargo feature is off. Reading stopped at `offset`.
     #[error("topic {topic} partition {partition} offset {offset}: enable ouzel-client's `{codec}` cargo feature")]
     CodecAbsent { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },

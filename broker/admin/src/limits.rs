@@ -42,7 +42,7 @@ pub(crate) const ADMIN_RECORD_BYTES_MAX: usize = 448 * 1024;
 pub(crate) const ADMIN_RECORD_BYTES_DEFAULT: usize = 4 * 1024;
 /// Headers of a record that the admin server shows.
 pub(crate) const ADMIN_RECORD_HEADER_COUNT_MAX: usize = 256;
-/// Bytes that one batch may have after it is decompressed for the admin server.
+/// Bytes that one batch may have after it is decompressed for the admin server, or decoded by one of its clients.
 pub(crate) const ADMIN_BATCH_OPENED_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Decompressed bytes after which no further batch is opened for a response.
 pub(crate) const ADMIN_OPENED_BYTES_MAX: usize = 32 * 1024 * 1024;

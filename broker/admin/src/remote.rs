@@ -1,6 +1,6 @@
 //! Requests that the admin server sends to the cluster as an ordinary client, with a time limit. Each HTTP request gets
 //! its own client, which connects on first use, so an idle admin server holds no connections. That client is a
-//! superuser, so check the caller's permissions first.
+//! superuser, so check the caller's permissions first. It runs inside the node, so it has the node's limits.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Admin;
 use super::gate::HttpClient;
 use super::responses::HttpError;
+use crate::limits::ADMIN_BATCH_OPENED_BYTES_MAX;
 
 /// The beginning of the client's name.
 pub(super) const CLIENT_NAME: &str = "ouzel-console";
@@ -66,6 +67,7 @@ impl<'a> RemoteClient<'a> {
             .connect_timeout(CONNECT_TIMEOUT)
             .request_timeout(CLIENT_TIMEOUT)
             .operation_timeout(CLIENT_TIMEOUT)
+            .decoded_bytes_max(ADMIN_BATCH_OPENED_BYTES_MAX)
             .security(keys.map(|keys| token_security(&keys.keyring)).unwrap_or_default())
     }
 

@@ -1,13 +1,17 @@
 """`ouzel queue`, and the redrive of the admin API."""
+import gzip
 import json
+import os
 import pathlib
 import shlex
 import signal
 import subprocess
+import time
 import urllib.request
 
 import pytest
 
+from harness import wire
 from harness.brokers import CHANGE_HEADERS
 from harness.connections import acl, log_in
 from harness.nodes import nodes_of
@@ -447,3 +451,44 @@ def test_a_share_group_that_was_set_up_by_hand_works_too_and_keeps_its_topic(job
 
     assert jobs.json("delete")["deleted_topics"] == []
     assert jobs.own_settings() == {} and client.end_offset(queue.topic) == 2
+
+
+def batch_of(records, count):
+    """Returns a gzip batch of encoded records. Random bytes in their values must keep it within the broker's ratio."""
+    return wire.with_header(gzip.compress(records, 1), count, int(time.time() * 1000), (-1, -1, -1), 1)
+
+
+def record_with_headers(header_count):
+    value = os.urandom(header_count // 400)
+    body = bytes(3) + wire.varint(-1) + wire.varint(len(value)) + value + wire.varint(header_count) + bytes(2 * header_count)
+    return wire.varint(len(body)) + body
+
+
+def peak_mib(words):
+    """Runs a command that must succeed, and returns its stderr and the most memory that it has used."""
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        errors = process.stderr.read()
+        _, status, usage = os.wait4(process.pid, 0)
+    assert status == 0, errors
+    return errors, usage.ru_maxrss >> 10
+
+
+def test_millions_of_headers_cost_neither_a_node_nor_a_command_much_memory(testbed):
+    broker = testbed.ouzel()
+    jobs = Commands(testbed, broker)
+    jobs.run("create", "--partitions", 1, "--backoff", 0, "--attempts", 2)
+    with wire.Connection(broker.bootstrap) as connection:
+        for topic, header_count in (jobs.letters, 4_000_000), (jobs.name, 400_000), (jobs.name, 4_000_000):
+            connection.send(wire.produce_request(topic, batch_of(record_with_headers(header_count), 1)))
+            connection.expect_produced()
+    jobs.add("honest")
+
+    before = broker.memory_bytes("VmHWM")
+    request = urllib.request.Request(f"http://{broker.admin}/api/v1/groups/{jobs.name}/redrive", b'{"dry_run": true}', CHANGE_HEADERS)
+    with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
+        assert "more than the limit" in json.load(response)["stuck"][0]["reason"]
+    assert broker.memory_bytes("VmHWM") - before < 64 << 20
+
+    assert peak_mib([broker.binary, "consume", jobs.name, "-b", broker.native, "--from", "earliest", "--count", "1", "--json"])[1] < 200
+    errors, mib = peak_mib(jobs.words("work", "--count", 2, "--", "true"))
+    assert "failed a job" in errors and mib < 200

@@ -96,6 +96,17 @@ impl FetchState {
         Some((chunk, was_full && !is_full))
     }
 
+    /// Takes back the rest of the batch that [`Self::take_chunk`] has just returned, to be its partition's next one.
+    pub(crate) fn put_back(&mut self, chunk: Chunk) {
+        let assigned = &mut self.slots[chunk.slot];
+        if assigned.chunks.is_empty() {
+            self.readable.push_back(chunk.slot);
+        }
+        assigned.buffered_bytes += chunk.batch.len();
+        self.buffered_bytes += chunk.batch.len();
+        assigned.chunks.push_front(chunk);
+    }
+
     /// Stops a partition because a batch is damaged. Drops the batches after it. The partition waits for a seek.
     pub(crate) fn damaged(&mut self, chunk: &Chunk, error: ClientError) {
         self.restart(chunk.slot, Phase::Stopped);

@@ -222,20 +222,24 @@ impl Link {
 
     /// Adds the locks of a partition to the table, and their records to `out`. Returns the error of the partition.
     fn lock(&self, fetched: FetchedPartition, out: &mut Vec<LockedRecord>) -> Result<(), ClientError> {
-        let FetchedPartition { partition, acquired, mut records } = fetched;
+        let FetchedPartition { partition, acquired, mut records, rest } = fetched;
         let mut table = self.locks.table.lock();
         for (offset, delivery_count) in acquired {
             let id = table.acquire(partition, offset);
-            match &mut records {
-                Ok(records) if records.front().is_some_and(|record| record.offset == offset) => {
-                    let locked = |record| LockedRecord { record, delivery_count, id, locks: Arc::clone(&self.locks) };
-                    out.extend(records.pop_front().map(locked));
-                }
-                Ok(_) => table.finish(id, AcknowledgeType::Gap, None),
-                Err(_) => table.finish(id, AcknowledgeType::Release, None),
+            let is_undecoded = match &rest {
+                Ok(first) => first.is_some_and(|first| offset >= first),
+                Err(_) => records.is_empty(),
+            };
+
+            if let Some(record) = records.pop_front_if(|record| record.offset == offset) {
+                out.push(LockedRecord { record, delivery_count, id, locks: Arc::clone(&self.locks) });
+            } else if is_undecoded {
+                table.finish(id, AcknowledgeType::Release, None);
+            } else {
+                table.finish(id, AcknowledgeType::Gap, None);
             }
         }
-        records.map(drop)
+        rest.map(drop)
     }
 
     /// Passes a lasting error to the program, and records any other as the link's obstacle.

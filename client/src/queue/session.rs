@@ -18,7 +18,7 @@ use super::member::Identity;
 use super::routes::{PartitionId, Route};
 use crate::address::Address;
 use crate::connection::Connection;
-use crate::consumed::{ConsumedRecord, read_batch, unreadable_batch};
+use crate::consumed::{BatchReader, ConsumedRecord, unreadable_batch};
 use crate::control::{ControlResponse, code_of, index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::{check_group, partition_at};
@@ -45,7 +45,10 @@ pub(super) struct FetchedPartition {
     /// The locked offsets, with their delivery counts.
     pub(super) acquired: BTreeMap<Offset, u16>,
     /// The records at those offsets. Compaction may have removed some.
-    pub(super) records: Result<VecDeque<ConsumedRecord>, ClientError>,
+    pub(super) records: VecDeque<ConsumedRecord>,
+    /// The first locked offset that was not decoded, if the response has used up the limit for that. Or the error that
+    /// has ended the decoding after the last of `records`.
+    pub(super) rest: Result<Option<Offset>, ClientError>,
 }
 
 impl Session {
@@ -91,6 +94,7 @@ impl Session {
         check_group(&self.identity.group, fetched.error_code, fetched.error_message)?;
         self.set_lock_duration(fetched.acquisition_lock_timeout_ms);
 
+        let mut reader = BatchReader::new(self.identity.cluster.config.decoded_bytes_max);
         let mut results = Vec::new();
         for topic in &fetched.responses {
             for result in &topic.partitions {
@@ -98,8 +102,9 @@ impl Session {
                 let name = route.partitions.get(&partition);
                 let name = name.ok_or_else(|| response.bad("a partition is not in the share session".to_owned()))?;
                 let acquired = acquired_offsets(&response, &result)?;
-                let records = acquired_records(&response, &result, name, &acquired);
-                results.push(FetchedPartition { partition, acquired, records });
+                let mut records = VecDeque::new();
+                let rest = read_acquired(&mut reader, &response, &result, name, &acquired, &mut records);
+                results.push(FetchedPartition { partition, acquired, records, rest });
             }
         }
         Ok(results)
@@ -207,24 +212,28 @@ fn acquired_offsets(
     Ok(acquired)
 }
 
-fn acquired_records(
+/// Decodes the locked records of one partition. Returns the first offset for which `reader` has no room, if any.
+fn read_acquired(
+    reader: &mut BatchReader,
     response: &ControlResponse,
     result: &ShareFetchPartitionResponse<'_>,
     topic: &Arc<str>,
     acquired: &BTreeMap<Offset, u16>,
-) -> Result<VecDeque<ConsumedRecord>, ClientError> {
+    records: &mut VecDeque<ConsumedRecord>,
+) -> Result<Option<Offset>, ClientError> {
     let partition = partition_at(result.partition_index);
     if !result.error_code.is_none() {
         return Err(ClientError::Partition { topic: topic.to_string(), partition, code: code_of(result.error_code) });
     }
 
-    let mut records = VecDeque::new();
-    let Some((&first, _)) = acquired.first_key_value() else { return Ok(records) };
+    let Some((&first, _)) = acquired.first_key_value() else { return Ok(None) };
     for batch in batches(result.records.bytes().unwrap_or_default()) {
-        let read =
-            batch.and_then(|(_, batch)| read_batch(&response.slice(batch), first, topic, partition, &mut records));
-        read.map_err(|error| unreadable_batch(topic, partition, first, error))?;
+        let (header, batch) = batch.map_err(|error| unreadable_batch(topic, partition, first, error))?;
+        let at = (topic, partition, first.max(header.base_offset));
+        let rest = reader.read_batch(&response.slice(batch), at, |offset| acquired.contains_key(&offset), records)?;
+        if rest.is_some() {
+            return Ok(rest);
+        }
     }
-    records.retain(|record| acquired.contains_key(&record.offset));
-    Ok(records)
+    Ok(None)
 }

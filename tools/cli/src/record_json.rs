@@ -5,6 +5,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_client::ConsumedRecord;
 use ouzel_protocol::PartitionId;
 use ouzel_protocol::records::Record;
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 /// Fields that `consume` or `inspect` prints and that a new record has no use for.
@@ -46,32 +47,58 @@ impl JsonRecord {
     }
 }
 
+/// A record that serializes as an object.
+#[derive(Serialize)]
+#[serde(bound = "JsonHeaders<I>: Serialize")]
+pub(crate) struct RecordObject<I> {
+    pub(crate) headers: JsonHeaders<I>,
+    /// All other fields, as an object.
+    #[serde(flatten)]
+    pub(crate) fields: Value,
+}
+
+/// The headers of a record. They are serialized one by one, because a tiny batch can have millions of them, and each
+/// would take hundreds of bytes as a [`Value`].
+pub(crate) struct JsonHeaders<I>(I);
+
+/// An iterator over the names and values of headers.
+pub(crate) trait Headers<'a>: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone {}
+
+impl<'a, I: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone> Headers<'a> for I {}
+
+impl<'a, I: Headers<'a>> Serialize for JsonHeaders<I> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let headers = self.0.clone();
+        serializer.collect_seq(
+            headers.map(|(name, value)| with_bytes(with_bytes(json!({}), "name", Some(name)), "value", value)),
+        )
+    }
+}
+
 /// Returns a record as an object.
-pub(crate) fn as_json(record: &ConsumedRecord) -> Value {
-    let object = json!({
+pub(crate) fn as_json(record: &ConsumedRecord) -> RecordObject<impl Headers<'_>> {
+    let fields = json!({
         "topic": &*record.topic,
         "partition": record.partition.0,
         "offset": record.offset.0,
         "timestamp": record.timestamp,
     });
-    let headers = record.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
-    with_content(object, record.key.as_deref(), record.value.as_deref(), headers)
+    let fields = with_content(fields, record.key.as_deref(), record.value.as_deref());
+    RecordObject { headers: headers_as_json(record), fields }
+}
+
+pub(crate) fn headers_as_json(record: &ConsumedRecord) -> JsonHeaders<impl Headers<'_>> {
+    JsonHeaders(record.headers.iter().map(|header| (&header.key[..], header.value.as_deref())))
 }
 
 /// Returns a record from a file as an object. Files know only the storage id of their partition.
-pub(crate) fn stored_as_json(id: PartitionId, record: &Record<'_>) -> Value {
-    let object = json!({ "partition_id": id.0, "offset": record.offset.0, "timestamp": record.timestamp });
-    with_content(object, record.key, record.value, record.headers.clone().map(|header| (header.key, header.value)))
+pub(crate) fn stored_as_json<'a>(id: PartitionId, record: Record<'a>) -> RecordObject<impl Headers<'a>> {
+    let fields = json!({ "partition_id": id.0, "offset": record.offset.0, "timestamp": record.timestamp });
+    let headers = JsonHeaders(record.headers.map(|header| (header.key, header.value)));
+    RecordObject { headers, fields: with_content(fields, record.key, record.value) }
 }
 
-fn with_content<'a>(
-    mut object: Value,
-    key: Option<&[u8]>,
-    value: Option<&[u8]>,
-    headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-) -> Value {
-    object["headers"] =
-        headers.map(|(name, value)| with_bytes(with_bytes(json!({}), "name", Some(name)), "value", value)).collect();
+fn with_content(object: Value, key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
     with_bytes(with_bytes(object, "key", key), "value", value)
 }
 

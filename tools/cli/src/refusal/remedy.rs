@@ -37,7 +37,9 @@ pub(crate) fn explained(error: &ClientError) -> String {
 fn remedy(error: &ClientError) -> Option<&'static str> {
     Some(match error {
         ClientError::UnknownPartition { .. } => "partitions are numbered from 0",
-        ClientError::Corrupt { .. } => "continue after it with --partition and --from",
+        ClientError::Corrupt { .. } | ClientError::DecodeLimit { .. } => {
+            "continue after it with --partition and --from"
+        }
         ClientError::RecordTooLarge { .. } => "split it into smaller records",
         ClientError::ConnectionLost { .. } | ClientError::Timeout { .. } | ClientError::Abandoned => {
             "check that the broker is running, and try again"

@@ -58,7 +58,7 @@ impl Format {
                 Piece::Field(field) => self.append_field(*field, record, decoded, line)?,
                 Piece::Json => {
                     let mut object = as_json(record);
-                    decoded.add_to(&mut object);
+                    decoded.add_to(&mut object.fields);
                     serde_json::to_writer(&mut *line, &object)?;
                 }
             }

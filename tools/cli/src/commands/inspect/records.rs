@@ -156,14 +156,14 @@ fn print_batch(output: &mut Output, id: PartitionId, batch: &[u8]) -> Result<()>
     let decoded = DecodedBatch::decode(batch, &DecodeLimits::default())?;
     let header = decoded.header();
     for record in decoded.records() {
-        let mut object = stored_as_json(id, &record?);
+        let mut object = stored_as_json(id, record?);
         if header.is_transactional() {
-            object["transaction_of"] = header.producer_id.into();
+            object.fields["transaction_of"] = header.producer_id.into();
         }
         if let Some(marker) = header.marker() {
-            object["marker"] = format!("{:?}", marker.outcome).to_lowercase().into();
+            object.fields["marker"] = format!("{:?}", marker.outcome).to_lowercase().into();
         }
-        output.write(format!("{object}\n").as_bytes())?;
+        output.write((serde_json::to_string(&object)? + "\n").as_bytes())?;
     }
     Ok(())
 }

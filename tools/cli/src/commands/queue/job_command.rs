@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::io::Cursor;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -18,7 +19,7 @@ use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
 use super::args::QueueWorkArgs;
-use crate::record_json::as_json;
+use crate::record_json::headers_as_json;
 
 /// The largest key or list of headers that goes into the environment. Linux refuses to start a program with a much
 /// larger variable, which would let a single job stop every worker.
@@ -70,8 +71,11 @@ impl JobCommand {
             .env("JOB_OFFSET", job.offset.to_string())
             .env("JOB_ATTEMPT", job.delivery_count().to_string())
             .env("JOB_TIMESTAMP", job.timestamp.to_string());
-        let headers = as_json(job)["headers"].to_string();
-        for (name, value) in [("JOB_KEY", job.key.as_deref()), ("JOB_HEADERS", Some(headers.as_bytes()))] {
+        // Writing to a slice fails once it is full, so the size of a job's headers cannot cost us any more than that.
+        let mut buffer = Cursor::new([0; VARIABLE_BYTES_MAX]);
+        let fits = serde_json::to_writer(&mut buffer, &headers_as_json(job)).is_ok();
+        let headers = fits.then(|| &buffer.get_ref()[..buffer.position() as usize]);
+        for (name, value) in [("JOB_KEY", job.key.as_deref()), ("JOB_HEADERS", headers)] {
             match value.filter(|value| value.len() <= VARIABLE_BYTES_MAX && !value.contains(&0)) {
                 Some(value) => command.env(name, OsStr::from_bytes(value)),
                 None => command.env_remove(name),

@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use clap::{Args, FromArgMatches};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ouzel_client::{Job, Queue};
+use ouzel_client::{ClientError, Job, Queue};
 use ouzel_protocol::units::counted;
 use serde_json::json;
 use tokio::io::Interest;
@@ -113,6 +113,11 @@ impl Worker<'_> {
                     idle_since = Instant::now();
                 }
                 received = self.queue.recv(), if takes_jobs && running.len() < concurrency => {
+                    // The client has released that job, and one producer must not be able to stop every worker.
+                    if let Err(error @ ClientError::DecodeLimit { .. }) = &received {
+                        warn(&format!("failed a job: {error}"), json);
+                        continue;
+                    }
                     match received.map_err(Into::into).and_then(|job| self.start(job)) {
                         Ok((job, command)) => running.push(finish(job, command, args, json)),
                         Err(error) => result = Err(error),
