@@ -123,14 +123,14 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Starts the thread and handles requests on `listener`, while the broker still starts. Pass this function to
+    /// Starts the thread and handles requests on `listeners`, while the broker still starts. Pass this function to
     /// [`ouzel_broker::serve`] or [`ouzel_broker::Broker::start`].
-    pub fn start(listener: TcpListener, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
-        listener.set_nonblocking(true)?;
+    pub fn start(listeners: Vec<TcpListener>, config: &BrokerConfig, broker: BrokerHandle) -> io::Result<Self> {
+        listeners.iter().try_for_each(|listener| listener.set_nonblocking(true))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let listener = {
+        let listeners = {
             let _within = runtime.enter();
-            tokio::net::TcpListener::from_std(listener)?
+            listeners.into_iter().map(tokio::net::TcpListener::from_std).collect::<io::Result<Vec<_>>>()?
         };
         let api_thread = api_thread::ApiThread::start()?;
         let admin = Arc::new(Admin {
@@ -154,7 +154,7 @@ impl AdminServer {
             runtime.spawn(history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(lag_history::record(Arc::clone(&admin)));
             api_thread.runtime.spawn(Arc::clone(&admin).end_idle_decoder());
-            runtime.block_on(server::serve(listener, admin, ended));
+            runtime.block_on(server::serve(listeners, admin, ended));
             drop(api_thread);
         })?;
         Ok(Self { end: Some(end), thread: Some(thread) })

@@ -19,6 +19,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, stream};
 use hyper::body::{Body as _, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -51,12 +52,14 @@ const _: () = assert!(limits::ADMIN_REQUEST_COUNT_MAX + PROBE_COUNT_MAX < ADMIN_
 const _: () = assert!(3 * limits::ADMIN_REQUEST_COUNT_MAX + 2 * PROBE_COUNT_MAX <= limits::ADMIN_QUEUE_COUNT_MAX);
 
 /// Handles requests until `ended` gets a message or its sender is dropped.
-pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
-    if let Ok(listens) = listener.local_addr()
-        && admin.broker.security().mode() == SecurityMode::Open
-    {
-        guard::warn_of_others(listens);
+pub(super) async fn serve(listeners: Vec<TcpListener>, admin: Arc<Admin>, mut ended: oneshot::Receiver<()>) {
+    if admin.broker.security().mode() == SecurityMode::Open {
+        listeners.iter().flat_map(TcpListener::local_addr).for_each(guard::warn_of_others);
     }
+    // The sockets take turns, so a flood at one address cannot keep a health check on loopback waiting.
+    let incoming = listeners.into_iter().map(|listener| stream::poll_fn(move |cx| listener.poll_accept(cx).map(Some)));
+    let mut incoming = stream::select_all(incoming);
+
     let mut open = OpenConnections::new(admin.broker.admin_connections_max());
     let server = Server::new(Arc::clone(&admin.logins), routes::router(admin));
     let started = std::time::Instant::now();
@@ -66,7 +69,7 @@ pub(super) async fn serve(listener: TcpListener, admin: Arc<Admin>, mut ended: o
         tokio::task::yield_now().await;
         let accepted = tokio::select! {
             _ = &mut ended => return,
-            accepted = listener.accept() => accepted,
+            Some(accepted) = incoming.next() => accepted,
         };
         match accepted {
             Ok((stream, address)) => open.admit(address.ip().to_canonical(), |active_requests| {

@@ -78,9 +78,9 @@ pub struct RunningBroker {
     _admin: Option<Box<dyn Any + Send>>,
 }
 
-/// A function that starts the admin server on its port. The broker calls it before recovery begins, if the settings
+/// A function that starts the admin server on its sockets. The broker calls it before recovery begins, if the settings
 /// have an admin address. The broker drops the returned server after the shards have ended.
-pub type StartAdmin<A> = fn(TcpListener, &BrokerConfig, BrokerHandle) -> io::Result<A>;
+pub type StartAdmin<A> = fn(Vec<TcpListener>, &BrokerConfig, BrokerHandle) -> io::Result<A>;
 
 type ShardThread = JoinHandle<Result<(), StartError>>;
 
@@ -138,8 +138,8 @@ impl Broker {
         let BoundSockets { addresses, shards: listeners, admin } = listeners::bind(&config)?;
         let security = secure::start(&config, &addresses)?;
         let handle = BrokerHandle::new(addresses.clone(), Arc::clone(&security), descriptors.admin_connections);
-        let admin = admin
-            .map(|listener| start_admin(listener, &config, handle.clone()))
+        let admin = (!admin.is_empty())
+            .then(|| start_admin(admin, &config, handle.clone()))
             .transpose()
             .map_err(StartError::Admin)?
             .map(|server| Box::new(server) as Box<dyn Any + Send>);

@@ -47,6 +47,23 @@ def test_a_volume_gets_the_records_or_a_warning(testbed, binary, point, inside):
     assert [f"the volume at {path} is not used for records" in log for path in (point, "/other")] == [inside is None] * 2
 
 
+@isolated
+def test_no_port_is_open_at_an_address_that_kafkas_listeners_leave_out(testbed, binary):
+    hosts = ["10.0.0.5", "10.0.1.5"]
+    for host in hosts:
+        network.run("ip", "address", "add", f"{host}/32", "dev", "lo")
+    properties = (f"listeners=PLAINTEXT://{hosts[0]}:9092,OTHER://{hosts[1]}:9093\n"
+                  "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT\nlog.dirs=/records\n")
+    node = Node(testbed, binary, {"/mnt/shared/config": directory(testbed, properties)}).ready()
+
+    listening = [line.split()[3] for line in execute("ss", "--no-header", "--listening", "--tcp", "--numeric").splitlines()]
+    assert {address.rpartition(":")[0] for address in listening} == {*hosts, "127.0.0.1"}
+    assert "orders" in node.run("topic", "list")
+    for address in f"{hosts[0]}:9092", f"{hosts[1]}:9093", "127.0.0.1:9192":
+        execute(binary, "consume", "orders", "-e", "-b", address)
+        execute(binary, "cluster", "status", "-b", address)
+
+
 @pytest.mark.parametrize("point", ["/mnt/shared/config", "/bitnami/kafka/config"])
 @isolated
 def test_each_listener_of_a_mounted_file_admits_its_clients(testbed, binary, point):

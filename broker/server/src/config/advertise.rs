@@ -2,7 +2,8 @@
 //! clients may reach the node through NAT, a published port or a load balancer. This module only plans and validates;
 //! `startup/listeners.rs` binds the sockets.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ouzel_broker_core::ListenerProtocol;
 
@@ -42,6 +43,8 @@ pub(crate) struct ListenerPlan {
     pub(crate) name: String,
     pub(crate) protocol: ListenerProtocol,
     pub(crate) bind: SocketAddr,
+    /// Further addresses to bind, with the same ports.
+    pub(crate) extra_hosts: Vec<IpAddr>,
     /// Advertised host; `None` if nothing is advertised.
     pub(crate) host: Option<String>,
     /// Advertised port; `None` for the bound one.
@@ -60,6 +63,51 @@ impl BrokerConfig {
         let first = first.into_iter().filter_map(|(protocol, bind)| Some((protocol.name(), protocol, bind?)));
         let more = self.listeners.iter().map(|more| (more.name.as_str(), more.protocol, more.bind));
         first.chain(more).map(|(name, protocol, bind)| self.planned(name, protocol, bind)).collect()
+    }
+
+    /// Moves every listener that would bind all addresses to those of the Kafka listeners and to loopback, so that the
+    /// node is reachable nowhere that a Kafka broker with these listeners would not be. `is_exempt` selects the
+    /// protocols whose addresses the operator has chosen.
+    pub fn confine_to_kafka_hosts(&mut self, is_exempt: impl Fn(ListenerProtocol) -> bool) {
+        let planned = self.planned_listeners();
+        let of_kafka = planned.iter().filter(|listener| listener.protocol == ListenerProtocol::Kafka);
+        let mut hosts = Vec::from_iter(of_kafka.map(|listener| listener.bind.ip()));
+        if hosts.iter().any(IpAddr::is_unspecified) {
+            return;
+        }
+
+        // The first address is the one that other nodes use, so it is only on loopback if all of them are.
+        hosts.insert(0, Ipv4Addr::LOCALHOST.into());
+        hosts.sort_by_key(IpAddr::is_loopback);
+        let mut seen = BTreeSet::new();
+        hosts.retain(|host| seen.insert(*host));
+
+        for ListenerPlan { name, protocol, bind, .. } in planned {
+            if bind.ip().is_unspecified() && !is_exempt(protocol) {
+                self.bind_mut(&name, protocol).set_ip(hosts[0]);
+                self.extra_hosts.extend(hosts[1..].iter().map(|host| (name.clone(), *host)));
+            }
+        }
+    }
+
+    /// Returns the further addresses of a listener.
+    #[must_use]
+    pub fn extra_hosts_of(&self, listener: &str) -> Vec<IpAddr> {
+        self.extra_hosts.iter().filter(|(name, _)| name == listener).map(|(_, host)| *host).collect()
+    }
+
+    /// Returns the address of a planned listener. A new protocol has to be added here, and is then confined too.
+    fn bind_mut(&mut self, name: &str, protocol: ListenerProtocol) -> &mut SocketAddr {
+        if let Some(named) = self.listeners.iter_mut().find(|listener| listener.name == name) {
+            return &mut named.bind;
+        }
+        let first = match protocol {
+            ListenerProtocol::Native => Some(&mut self.native),
+            ListenerProtocol::Kafka => self.kafka.as_mut(),
+            ListenerProtocol::Admin => self.admin.as_mut(),
+            ListenerProtocol::Peer => self.cluster.peer.as_mut(),
+        };
+        first.expect("a planned listener has an address")
     }
 
     /// Returns the distance of each shard's port for peers from the first one. Shards leave out the ports of other
@@ -121,7 +169,8 @@ impl BrokerConfig {
         // A port in an entry without a listener applies to Kafka only.
         let is_its_port = |entry: &&AdvertisedAddress| entry.listener.is_some() || protocol == ListenerProtocol::Kafka;
         let port = advertised.filter(is_its_port).and_then(|entry| entry.port);
-        ListenerPlan { name: name.to_owned(), protocol, bind, host: advertised.map(|entry| entry.host.clone()), port }
+        let host = advertised.map(|entry| entry.host.clone());
+        ListenerPlan { name: name.to_owned(), protocol, bind, extra_hosts: self.extra_hosts_of(name), host, port }
     }
 
     /// Checks the names of the listeners and the advertised addresses.

@@ -63,6 +63,8 @@ pub struct BrokerConfig {
     pub admin: Option<SocketAddr>,
     /// Additional listeners.
     pub listeners: Vec<ListenerConfig>,
+    /// Further addresses on which the listener with this name accepts connections, on the same ports.
+    pub extra_hosts: Vec<(String, IpAddr)>,
     /// Addresses that clients are told instead of the bound ones.
     pub advertised: Vec<AdvertisedAddress>,
     /// Number of shards. Each is one thread with one ring.
@@ -149,6 +151,7 @@ impl BrokerConfig {
             kafka: None,
             admin: None,
             listeners: Vec::new(),
+            extra_hosts: Vec::new(),
             advertised: Vec::new(),
             shards,
             memory_bytes_max: HostSize::UNLIMITED.memory_bytes_auto(shards),

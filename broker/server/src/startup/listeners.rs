@@ -26,7 +26,8 @@ pub(crate) struct BoundSockets {
     pub(crate) addresses: Addresses,
     /// The sockets of each shard, by index.
     pub(crate) shards: Vec<Vec<ShardListener>>,
-    pub(crate) admin: Option<TcpListener>,
+    /// One socket for each address of the admin listener, if there is one.
+    pub(crate) admin: Vec<TcpListener>,
 }
 
 /// Binds all listeners, or returns the reason why one cannot be bound. Waits a while for ports that are in use, because
@@ -84,7 +85,7 @@ struct Binding {
     /// Address of each shard, for the first native listener.
     own: Vec<SocketAddr>,
     shards: Vec<Vec<ShardListener>>,
-    admin: Option<TcpListener>,
+    admin: Vec<TcpListener>,
 }
 
 impl Binding {
@@ -104,6 +105,14 @@ impl Binding {
             sockets.push(socket);
         }
         self.hand_out(sockets, WireProtocol::Native);
+
+        for &host in &planned.extra_hosts {
+            let (_, public) = shared(listen, &planned.name, SocketAddr::new(host, bound.port()), self.shards.len())?;
+            self.hand_out(public, WireProtocol::Native);
+            let sockets = own.iter().map(|own| listen(&planned.name, SocketAddr::new(host, own.port()), false));
+            self.hand_out(sockets.collect::<Result<_, _>>()?, WireProtocol::Native);
+        }
+
         // Advertised ports have the same order as the bound ones: the public port, then one for each shard.
         let shard_ports = own.iter().zip(1..).map(|(own, above)| planned.port.map_or(own.port(), |port| port + above));
         let shard_ports = shard_ports.collect();
@@ -129,7 +138,8 @@ impl Binding {
         Ok(())
     }
 
-    /// Binds one port for each shard, at these distances from the first.
+    /// Binds one port for each shard, at these distances from the first. Peers are only told one address, so there is
+    /// no use for further ones.
     fn peer(&mut self, listen: BindFn<'_>, mut planned: ListenerPlan, offsets: &[u32]) -> Result<(), StartError> {
         let wanted = planned.bind;
         let mut sockets = Vec::new();
@@ -153,13 +163,22 @@ impl Binding {
     }
 
     fn admin(&mut self, planned: ListenerPlan) -> Result<(), StartError> {
-        let socket = listen(&planned.name, planned.bind, false)?;
-        // Unlike the shards, the admin server does not watch the progress of its responses itself.
-        let timeout_set = SockRef::from(&socket).set_tcp_user_timeout(Some(ADMIN_UNACKNOWLEDGED_TIME_MAX));
-        let bound = local(&planned.name, timeout_set.and_then(|()| socket.local_addr()), planned.bind)?;
-        self.admin = Some(socket);
+        let bound = self.admin_socket(&planned.name, planned.bind)?;
+        for &host in &planned.extra_hosts {
+            self.admin_socket(&planned.name, SocketAddr::new(host, bound.port()))?;
+        }
         self.add(planned, bound, Vec::new());
         Ok(())
+    }
+
+    /// Binds one address of the admin listener. Returns it with the port that was bound.
+    fn admin_socket(&mut self, name: &str, address: SocketAddr) -> Result<SocketAddr, StartError> {
+        let socket = listen(name, address, false)?;
+        // Unlike the shards, the admin server does not watch the progress of its responses itself.
+        let timeout_set = SockRef::from(&socket).set_tcp_user_timeout(Some(ADMIN_UNACKNOWLEDGED_TIME_MAX));
+        let bound = local(name, timeout_set.and_then(|()| socket.local_addr()), address)?;
+        self.admin.push(socket);
+        Ok(bound)
     }
 
     /// Gives each shard its socket for the listener that [`Self::add`] adds next.
@@ -172,8 +191,8 @@ impl Binding {
     }
 
     fn add(&mut self, planned: ListenerPlan, bound: SocketAddr, shard_ports: Vec<u16>) {
-        let ListenerPlan { name, protocol, host, port, .. } = planned;
-        let is_one_for_all = !bound.ip().is_unspecified() && other_loopback(bound).is_none();
+        let ListenerPlan { name, protocol, extra_hosts, host, port, .. } = planned;
+        let is_one_for_all = !bound.ip().is_unspecified() && other_loopback(bound).is_none() && extra_hosts.is_empty();
         let host = host.or_else(|| is_one_for_all.then(|| bound.ip().to_string()));
         let endpoint = Endpoint { listener: name, protocol, host, port: port.unwrap_or(bound.port()), shard_ports };
         self.listeners.push(BoundListener { bound, endpoint });

@@ -11,7 +11,7 @@ use ouzel_broker::{
 use ouzel_broker_core::ClusterSettings;
 use ouzel_bucket::OpenError;
 
-use super::effective::{DEFAULT, EffectiveSettings, Value};
+use super::effective::{DEFAULT, EffectiveSettings, Layer, Value};
 use super::{addresses, host, setting, warnings};
 use crate::bucket;
 use crate::units::exact_bytes;
@@ -30,6 +30,7 @@ impl EffectiveSettings {
         let hosts = self.value("admin.hosts").text.split(',').map(str::trim);
         config.admin_hosts = hosts.filter(|name| !["", "none"].contains(name)).map(str::to_owned).collect();
         config.schema_registry = Some(self.value("schema.registry.url").text.clone()).filter(|url| url != "none");
+        self.confine(&mut config);
         self.set_cluster(&mut config)?;
         self.set_remote(&mut config.remote)?;
         config.cpus = self.cores("cpus");
@@ -64,6 +65,14 @@ impl EffectiveSettings {
             address.set_ip(Ipv4Addr::UNSPECIFIED.into());
         }
         Ok(address)
+    }
+
+    /// Keeps our own ports off the addresses that Kafka's `listeners` leave out, unless a flag or an `OUZEL_*` variable
+    /// asks for them. Otherwise swapping the image would open a node that Kafka hides.
+    fn confine(&self, config: &mut BrokerConfig) {
+        if self.value("kafka").layer == Layer::Kafka {
+            config.confine_to_kafka_hosts(|protocol| self.value(protocol.name()).layer > Layer::Kafka);
+        }
     }
 
     /// Sets the sizes of memory and journal. `config` has the number of shards already.
@@ -135,12 +144,17 @@ impl EffectiveSettings {
     pub(crate) fn comes_to(&self, key: &str, config: &BrokerConfig) -> String {
         let value @ Value { text, source, .. } = self.value(key);
         if text != "auto" {
-            // The default addresses of the listeners depend on `advertise`.
-            return match (key, config.kafka, config.admin) {
-                ("native", ..) if *source == DEFAULT => config.native.to_string(),
-                ("kafka", Some(address), _) | ("admin", _, Some(address)) if *source == DEFAULT => address.to_string(),
-                _ => value.shown(),
+            let bound = match key {
+                "native" => Some(config.native),
+                "kafka" => config.kafka,
+                "admin" => config.admin,
+                _ => None,
             };
+            // The address of a listener also depends on `advertise`, and on the Kafka listeners that confine it.
+            let is_wildcard = text.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
+            let Some(bound) = bound.filter(|_| *source == DEFAULT || is_wildcard) else { return value.shown() };
+            let extra = config.extra_hosts_of(key).into_iter().map(|host| SocketAddr::new(host, bound.port()));
+            return Vec::from_iter([bound].into_iter().chain(extra).map(|address| address.to_string())).join(" and ");
         }
         match key {
             "advertise" => "the address that the client connected to".to_owned(),

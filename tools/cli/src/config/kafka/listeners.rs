@@ -87,6 +87,14 @@ impl Listeners {
         self.bound.as_ref()?.find(self.controller_names.first()?)
     }
 
+    /// Returns the host on which Kafka would accept other nodes: that of the controller, or else that of the listener
+    /// between brokers. It is empty for all addresses.
+    pub(super) fn peer_host(&self) -> &str {
+        let Some(bound) = &self.bound else { return "" };
+        let listener = self.controller().or(bound.find(&self.inter_broker_name)).or(bound.listeners.first());
+        listener.map_or("", |listener| &listener.host)
+    }
+
     /// Returns the hosts by which other brokers may know this one, the most likely first.
     pub(super) fn own_hosts(&self) -> Vec<&str> {
         let all = [&self.advertised, &self.bound].into_iter().flatten().flat_map(|list| &list.listeners);
@@ -126,9 +134,6 @@ impl Listeners {
             // Advertised listeners are applied also if a flag has chosen the addresses to bind.
             if self.bound.is_some() || !translation.is_overridden("kafka") {
                 translation.offer("kafka", bound.collect::<Vec<_>>().join(","), &list.given);
-            }
-            if !translation.is_overridden("kafka") && clients.iter().all(|listener| is_loopback(&listener.host)) {
-                keep_on_loopback(translation, &list.given);
             }
             let own = self.advertised_entries(&clients, translation);
             if self.advertised.is_some() || !own.is_empty() {
@@ -290,20 +295,6 @@ pub(super) fn address(host: &str, port: u16) -> String {
 /// Returns the name of this host, which Kafka advertises for an empty host.
 pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
-}
-
-/// Moves the native and admin ports from all addresses to loopback, because they would open a node that Kafka hides.
-fn keep_on_loopback(translation: &mut Translation<'_>, given: &KafkaSetting) {
-    for key in ["native", "admin"] {
-        let text = translation.settings.value(key).text.replace("[::]", ANY);
-        let each = addresses::named(&text).map(|(name, address)| {
-            let address = address.strip_prefix(ANY).map_or(address.to_owned(), |port| format!("127.0.0.1{port}"));
-            name.map(|name| format!("{name}={address}")).unwrap_or(address)
-        });
-        if !translation.is_overridden(key) {
-            translation.offer(key, each.collect::<Vec<_>>().join(","), given);
-        }
-    }
 }
 
 /// Parses `NAME://HOST:PORT`.

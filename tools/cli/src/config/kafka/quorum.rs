@@ -60,7 +60,7 @@ impl Translation<'_> {
         let host = own.map(|own| &*own.host).or(listeners.own_hosts().first().copied());
         let host = host.map_or_else(host_name, str::to_owned);
         if !is_alone {
-            let bound_host = controller.map(|listener| &*listener.host).filter(|host| !host.is_empty());
+            let bound_host = Some(listeners.peer_host()).filter(|host| !host.is_empty());
             let bound = address(bound_host.unwrap_or(ANY), controller.map_or(port, |listener| listener.port));
             let all: Vec<_> = voters.iter().map(|voter| address(&voter.host, voter.port)).collect();
             self.offer("join", all.join(","), &given);

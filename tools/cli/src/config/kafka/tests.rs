@@ -57,10 +57,6 @@ fn variables_become_settings() {
         ("KAFKA_CONFLUENT_SECURITY_EVENT_LOGGER_EXPORTER_KAFKA_TOPIC_REPLICAS=1", "token.file", "none"),
         ("ALLOW_PLAINTEXT_LISTENER=yes KAFKA_EXTRA_FLAGS=--override=num.io.threads=1", "token.file", "none"),
         ("OUZEL_PORT=tcp://10.0.0.1:9 OUZEL_SERVICE_HOST=a OUZEL_ADMIN_PORT_9_TCP=a", "admin", "0.0.0.0:9191"),
-        ("KAFKA_LISTENERS=PLAINTEXT://localhost:7,CONTROLLER://:8", "native", "127.0.0.1:9192"),
-        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7", "admin", "127.0.0.1:9191"),
-        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7 OUZEL_ADMIN=0.0.0.0:1", "admin", "0.0.0.0:1"),
-        ("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:7", "admin", "0.0.0.0:9191"),
         ("KAFKA_LISTENERS=SASL_PLAINTEXT://:9092 OUZEL_INSECURE=1", "token.file", "generated"),
         (two, "kafka", "0.0.0.0:2,admin-listener=0.0.0.0:1"),
         (two, "advertise", "kafka=a:2,admin-listener=localhost:1"),
@@ -75,6 +71,27 @@ fn variables_become_settings() {
         (pem, "super.users", "User:a"),
     ] {
         assert_eq!(load(variables, None).expect(variables).value(key).text, expected, "{variables}");
+    }
+}
+
+#[test]
+fn our_own_ports_only_bind_loopback_and_the_addresses_of_kafkas_listeners() {
+    let private = "KAFKA_LISTENERS=PLAINTEXT://10.0.0.5:7";
+    let two = "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:6,A://10.0.0.5:7,B://10.0.1.5:8 \
+               KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:PLAINTEXT,B:PLAINTEXT";
+    for (variables, key, expected) in [
+        ("KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:7,CONTROLLER://:8", "native", "127.0.0.1:9192"),
+        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7", "admin", "127.0.0.1:9191 and [::1]:9191"),
+        ("KAFKA_LISTENERS=PLAINTEXT://[::1]:7 OUZEL_ADMIN=0.0.0.0:1", "admin", "0.0.0.0:1"),
+        ("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:7", "admin", "0.0.0.0:9191"),
+        (private, "native", "10.0.0.5:9192 and 127.0.0.1:9192"),
+        (two, "admin", "10.0.0.5:9191 and 10.0.1.5:9191 and 127.0.0.1:9191"),
+        (&two.replace("10.0.1.5", ""), "admin", "0.0.0.0:9191"),
+        (&format!("{private} OUZEL_JOIN=a OUZEL_NODE_ID=1"), "peer", "10.0.0.5:9492"),
+        (&format!("{private} KAFKA_NODE_ID=4 KAFKA_CONTROLLER_QUORUM_VOTERS=1@a:9,2@b:9"), "peer", "10.0.0.5:9492"),
+    ] {
+        let settings = load(variables, None).expect(variables);
+        assert_eq!(settings.comes_to(key, &settings.broker_config().unwrap()), expected, "{variables}");
     }
 }
 
