@@ -16,7 +16,7 @@ from harness.brokers import CHANGE_HEADERS
 from harness.connections import acl, log_in
 from harness.nodes import nodes_of
 from harness.queues import ATTEMPTS, BACKOFF_MS, COPIES_RECORDS, DEAD_LETTERS, ISOLATION, LOCK_MS, ORDER, START, TAKES_DEAD_LETTERS
-from harness.security.deployment import Deployment, basic, password_of
+from harness.security.deployment import ADMIN, Deployment, basic, password_of
 from harness.transactions.client import WITHIN_S, eventually, fresh
 
 from .marks import shares_the_broker
@@ -157,6 +157,19 @@ def test_a_command_gets_the_metadata_of_its_job(jobs):
     script = 'echo "$(cat) $JOB_QUEUE $JOB_TOPIC $JOB_PARTITION $JOB_OFFSET $JOB_ATTEMPT $JOB_KEY $JOB_HEADERS"'
     printed = jobs.run("work", "--count", 1, "--", "sh", "-c", script).stdout
     assert printed == f'body {jobs.name} {jobs.name} 4 0 1 ada [{{"name":"trace","value":"7"}}]\n'
+
+
+def test_a_command_does_not_inherit_the_secrets_of_its_worker(testbed):
+    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+    node = deployment.node(shards=1)
+    node.run("queue", "create", "mail")
+    node.run("produce", "mail", lines="a\n")
+
+    login = {**deployment.login(ADMIN, deployment.admin_password), "OUZEL_TOKEN_FILE": deployment.token_file, "SMTP_PASSWORD": "its own"}
+    printed = node.run("queue", "work", "mail", "--count", 1, "--", "env", login=login)
+    names = {line.partition("=")[0] for line in printed.splitlines()}
+    assert {name for name in names if name.startswith("OUZEL_")} == {"OUZEL_ADMIN", "OUZEL_BOOTSTRAP", "OUZEL_CA_FILE"}
+    assert "SMTP_PASSWORD" in names
 
 
 def test_a_key_that_fits_no_variable_and_an_unread_value_do_not_stop_the_worker(jobs):

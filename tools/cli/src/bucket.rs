@@ -13,7 +13,7 @@ use crate::urls;
 /// The flags that complete the URL of a bucket.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct BucketArgs {
-    /// Object storage endpoint, if it is not the cloud's own
+    /// Object storage endpoint, if it is not the cloud's own; it is never taken from the cluster
     #[arg(long, value_name = "URL", env = "OUZEL_REMOTE_STORAGE_ENDPOINT", hide_env_values = true)]
     pub(crate) endpoint: Option<String>,
     /// Bucket region

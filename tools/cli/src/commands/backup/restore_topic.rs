@@ -140,7 +140,8 @@ impl TopicRestore<'_> {
         if !self.json {
             let verb = if choice.is_resumed { "resuming the restore of" } else { "restoring" };
             let partitions = counted(original.partitions.len(), "partition");
-            print_note(&format!("{verb} {} ({partitions}) from {}", original.name, name_of(choice.listed.label)));
+            let backup = name_of(choice.listed.label);
+            print_note(&format!("{verb} {} ({partitions}) from {backup} in {}", original.name, self.source.url));
             warnings.iter().for_each(|warning| print_warning(warning));
         }
 

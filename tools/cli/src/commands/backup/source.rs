@@ -16,6 +16,7 @@ use super::args::{RestoreOptions, SourceArgs};
 use crate::bucket::BucketArgs;
 use crate::connect::parse;
 use crate::progress::Progress;
+use crate::shell::shell_word;
 use crate::units::rfc_3339;
 
 /// An open bucket, and the cluster whose backups count.
@@ -47,8 +48,20 @@ impl Source {
         const NO_BUCKET: &str = "cannot get the bucket from a running cluster (use --from to specify it)";
         let body = args.port.http().await.context(NO_BUCKET)?.get("/api/v1/bucket").await;
         let api::Bucket { url, endpoint, region, cluster_id, .. } = parse(&body.context(NO_BUCKET)?)?;
+
+        // Our requests to the bucket carry the user's cloud credentials, so only the user decides which host gets them.
         let given = args.bucket.clone();
-        let flags = BucketArgs { endpoint: given.endpoint.or(endpoint), region: given.region.or(region), ..given };
+        if let (Some(endpoint), None) = (endpoint, &given.endpoint) {
+            bail!(
+                "the cluster keeps {url} at a custom endpoint, which would get your cloud credentials; if you trust \
+                 it, add --endpoint {} or set OUZEL_REMOTE_STORAGE_ENDPOINT",
+                shell_word(&endpoint)
+            );
+        }
+        // A region becomes part of the host name, so it must not add any labels to that.
+        let region = given.region.clone().or(region.filter(|region| !region.contains('.')));
+
+        let flags = BucketArgs { region, ..given };
         Self::at(&url, flags, args.cluster.or(cluster_id.as_deref().and_then(ClusterId::parse)))
     }
 

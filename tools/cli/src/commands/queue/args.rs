@@ -20,6 +20,7 @@ Environment of the command:
   JOB_TIMESTAMP    milliseconds since 1970
   JOB_KEY          unset if the key is null, has a NUL byte, or is over 32 KiB
   JOB_HEADERS      a JSON array of names and values; unset if it is over 32 KiB
+It inherits the other variables, but not the worker's login, such as OUZEL_PASSWORD or OUZEL_TOKEN_FILE.
 
 On SIGTERM or Ctrl-C, the worker waits for its running jobs and then exits. Another Ctrl-C kills them.
 

@@ -25,6 +25,10 @@ use crate::record_json::headers_as_json;
 /// larger variable, which would let a single job stop every worker.
 const VARIABLE_BYTES_MAX: usize = 32 * 1024;
 
+/// The variables of ours that a command inherits. Any other one may hold a secret or lead to one.
+const INHERITED: [&str; 6] =
+    ["OUZEL_ADMIN", "OUZEL_BOOTSTRAP", "OUZEL_CA_FILE", "OUZEL_LOG", "OUZEL_LOG_FORMAT", "OUZEL_TLS"];
+
 /// A running command. Dropping it kills the command and its children.
 pub(super) struct JobCommand {
     child: Child,
@@ -61,6 +65,13 @@ impl JobCommand {
         command.args(arguments).stdin(Stdio::piped()).process_group(0);
         if json {
             command.stdout(std::io::stderr());
+        }
+
+        // A command works on what producers send, so a bug in it must not hand them the worker's login.
+        for (name, _) in std::env::vars_os() {
+            if name.as_bytes().starts_with(b"OUZEL_") && !INHERITED.iter().any(|inherited| name == *inherited) {
+                command.env_remove(name);
+            }
         }
 
         // The names cannot start with `OUZEL_`, because `ouzel` would take them for misspelt settings.

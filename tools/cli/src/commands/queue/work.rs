@@ -11,6 +11,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use ouzel_client::{ClientError, Job, Queue};
 use ouzel_protocol::units::counted;
+use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use serde_json::json;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
@@ -37,6 +38,9 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
 
     // A supervisor restarts a worker that fails, and each start would otherwise take a job and hand it back.
     JobCommand::check_program(args)?;
+    // The commands run as our user, so they could otherwise read our environment and memory in /proc.
+    set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
+
     block_on(async {
         let client = connect(broker).await?;
         let topics = topics_of(&client, &args.queue, &args.topics).await?;
