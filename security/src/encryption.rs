@@ -2,9 +2,16 @@
 //! nonce of 12 bytes, the encrypted bytes, and a tag of 16 bytes.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use aws_lc_rs::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 use ouzel_protocol::security::secret::random_bytes;
 
 use crate::token::Token;
+
+/// Returns the SHA-256 of some bytes, which can stand for them as the context of a ciphertext.
+#[must_use]
+pub fn sha256(bytes: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
+    digest(&SHA256, bytes).as_ref().try_into().expect("that is the size of the digest")
+}
 
 impl Token {
     /// Returns a ciphertext that can be decrypted only with the same `context`.

@@ -5,7 +5,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `token` | Reads and writes cluster tokens, and derives one key for each purpose. |
-//! | `encryption` | Encrypts the secrets in a backup. |
+//! | `encryption` | Encrypts the secrets in a backup, and authenticates the rest of it. |
 //! | `server` | Issues certificates, reads keystores, checks authentications, and proves the token on links. Needs the feature `server`. |
 
 #![forbid(unsafe_code)]
@@ -15,6 +15,7 @@ mod encryption;
 pub mod server;
 mod token;
 
+pub use encryption::sha256;
 pub use ouzel_protocol::security::secret::random_bytes;
 pub use ouzel_protocol::security::{Secret, SecurityError, pem, rustls, sasl, scram, tls};
 pub use token::{CaKey, Keyring, Token};

@@ -50,6 +50,8 @@ pub const ENTRY_RECORD_COUNT_MAX: usize = 1_024;
 pub const MOVE_COUNT_MAX: usize = 4_096;
 /// Largest number of changes of tiers in one command or record.
 pub const TIER_CHANGE_COUNT_MAX: usize = 1_024;
+/// Highest version of a snapshot. A cluster never gets near it, and it leaves room for every change after a restore.
+pub const METADATA_VERSION_MAX: ouzel_protocol::MetadataVersion = ouzel_protocol::MetadataVersion(1 << 62);
 /// Largest number of gaps that a restored topic remembers. Each partition needs one.
 pub const GAP_COUNT_MAX: usize = 10_000;
 const _: () = assert!(GAP_COUNT_MAX >= TOPIC_PARTITION_COUNT_MAX as usize);

@@ -11,14 +11,16 @@
 //! | overtaken partitions, stale partitions, coordinators that were not paused | u32, u32, u32 |
 //! | CRC-32C of all bytes before it | u32; the header ends here |
 //! | metadata without users, ACLs and quotas | u32 length, snapshot |
-//! | users, ACLs and quotas | u32 length, bytes; with a token they are encrypted, with the header as the context |
 //! | partitions | u32 x partition, in the order of their ids |
 //! | partition | id u64, start u64, from u64, end u64, leader epoch u32, coverage, u32 x piece |
 //! | coverage | u8: 1 complete, 2 overtaken, 3 stale with an optional time i64, 4 excluded |
 //! | piece | pack u128, position u32, bytes u32, CRC-32C u32, from u64, end u64 |
+//! | users, ACLs and quotas | u32 length, bytes; encrypted if there is a token |
 //! | CRC-32C of all bytes before it | u32 |
 //!
 //! Deletion must read every kept backup, also after a rotation of the token. So the rest is not encrypted.
+//! The token still authenticates it, because the context of the encryption is the SHA-256 of all bytes before the
+//! users.
 
 mod carry_over;
 mod groups_ahead;
@@ -38,7 +40,7 @@ use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::PackId;
 use ouzel_protocol::{ClusterId, PartitionId};
-use ouzel_security::Token;
+use ouzel_security::{Token, sha256};
 
 use self::omissions::Omissions;
 use self::partition::{Coverage, PartitionBackup};
@@ -79,6 +81,8 @@ pub struct Backup {
     pub partitions: BTreeMap<PartitionId, PartitionBackup>,
     /// The users, ACLs and quotas as they are stored.
     access: Vec<u8>,
+    /// The SHA-256 of the stored bytes before `access`. A later release may encode the same values differently.
+    digest: [u8; 32],
 }
 
 /// The reason why a backup object cannot be used.
@@ -105,6 +109,11 @@ pub enum BackupError {
          replaced them; restore everything else with --without-users, or leave out the token if you trust the backup"
     )]
     Unprotected,
+    #[error(
+        "the backup does not match its token, so someone has changed it in the bucket; find out who can write there, \
+         and choose another backup with --backup"
+    )]
+    Forged,
 }
 
 impl BackupHeader {
@@ -157,7 +166,7 @@ impl BackupHeader {
 }
 
 impl Backup {
-    /// Creates the backup of a cluster. Its users, ACLs and quotas are encrypted if it has a token.
+    /// Creates the backup of a cluster. A token encrypts its users, ACLs and quotas, and authenticates the rest.
     /// `unpaused_count` is that of [`Omissions`].
     pub fn new(
         label: BackupLabel,
@@ -178,30 +187,35 @@ impl Backup {
             omissions: Omissions::count(partitions.values(), unpaused_count),
         };
         let (image, access) = image.with_own_settings().split_access();
-        let access = match token {
-            Some(token) => token.encrypt(&header.encode(), access),
-            None => access,
-        };
-        Self { header, image, partitions, access }
+        let mut backup = Self { header, image, partitions, access, digest: [0; 32] };
+        backup.digest = sha256(&backup.encode_plain_part());
+        if let Some(token) = token {
+            backup.access = token.encrypt(&backup.digest, backup.access);
+        }
+        backup
     }
 
     /// Returns the object.
     pub fn encode(&self) -> Vec<u8> {
+        let mut out = self.encode_plain_part();
+        write_part(&self.access, &mut out);
+        crc32c(&out).write(&mut out);
+        out
+    }
+
+    /// Returns the bytes that precede the users, ACLs and quotas.
+    fn encode_plain_part(&self) -> Vec<u8> {
         let mut out = self.header.encode();
-        for part in [&self.image.encode_snapshot(), &self.access] {
-            part.len().write(&mut out);
-            out.extend_from_slice(part);
-        }
+        write_part(&self.image.encode_snapshot(), &mut out);
         self.partitions.len().write(&mut out);
         for (id, partition) in &self.partitions {
             id.write(&mut out);
             partition.write(&mut out);
         }
-        crc32c(&out).write(&mut out);
         out
     }
 
-    /// Reads an object. Needs no token.
+    /// Reads an object. That needs no token, and so does not [authenticate](Self::authenticate) it.
     ///
     /// # Errors
     /// The bytes are damaged, or a newer binary wrote them.
@@ -209,13 +223,13 @@ impl Backup {
         let header = BackupHeader::decode(bytes)?;
         let mut reader = Reader::new("backup", without_checksum(bytes)?);
         reader.take("header", BackupHeader::BYTES)?;
-        let mut part = |what| reader.count(what, 1, BACKUP_BYTES_MAX).and_then(|length| reader.take(what, length));
-        let image = MetadataImage::decode_snapshot(part("metadata")?)?;
-        let access = part("users, ACLs and quotas")?.to_vec();
+        let image = MetadataImage::decode_snapshot(read_part(&mut reader, "metadata")?)?;
         let partitions = BTreeMap::from_iter(reader.read::<Vec<_>>("partitions")?);
+        let digest = sha256(&bytes[..reader.location().1]);
+        let access = read_part(&mut reader, "users, ACLs and quotas")?.to_vec();
         reader.finish()?;
 
-        let backup = Self { header, image, partitions, access };
+        let backup = Self { header, image, partitions, access, digest };
         backup.check()?;
         Ok(backup)
     }
@@ -240,34 +254,51 @@ impl Backup {
         Ok(())
     }
 
+    /// Checks that a cluster with one of these tokens has written the backup object, and that nobody has changed it.
+    /// That covers the metadata and the list of pieces, but not the records in packs and chunks.
+    ///
+    /// # Errors
+    /// [`BackupError::Forged`] if the backup was changed, [`BackupError::NeedsToken`] if its token is not among
+    /// `tokens`, and [`BackupError::Unprotected`] if there are tokens but the backup has none.
+    pub fn authenticate(&self, tokens: &[Token]) -> Result<(), BackupError> {
+        self.authentic_access(tokens).map(drop)
+    }
+
     /// Returns the whole metadata.
     ///
     /// # Errors
-    /// [`BackupError::NeedsToken`] if the backup's token is not among `tokens`, and [`BackupError::Unprotected`] if
-    /// there are tokens but the backup has none. The bytes are damaged.
+    /// Those of [`Self::authenticate`]. The bytes are damaged.
     pub fn image_with_access(&self, tokens: &[Token]) -> Result<MetadataImage, BackupError> {
-        let Some(fingerprint) = self.header.token.clone() else {
-            // Anyone who can write to the bucket could otherwise remove the ACLs, or add a user.
-            if !tokens.is_empty() {
-                return Err(BackupError::Unprotected);
-            }
-            return Ok(self.image.join_access(&self.access)?);
-        };
-        let token = tokens.iter().find(|token| token.fingerprint() == fingerprint);
-        let token = token.ok_or(BackupError::NeedsToken { fingerprint })?;
-        let access = token.decrypt(&self.header.encode(), &self.access);
-        Ok(self.image.join_access(&access.ok_or(BackupError::Damaged("its users and ACLs were changed"))?)?)
+        Ok(self.image.join_access(&self.authentic_access(tokens)?)?)
     }
 
     /// Returns the metadata without users, ACLs and quotas. If the cluster had a token or gets one, it enforces
     /// security from the start, so only that token gives access.
-    pub fn image_without_access(&self, tokens: &[Token]) -> MetadataImage {
-        if self.header.token.is_none() && tokens.is_empty() {
-            return self.image.clone();
+    ///
+    /// # Errors
+    /// [`BackupError::Forged`] if one of the tokens proves that the backup was changed.
+    pub fn image_without_access(&self, tokens: &[Token]) -> Result<MetadataImage, BackupError> {
+        if let Err(forged @ BackupError::Forged) = self.authenticate(tokens) {
+            return Err(forged);
         }
+        if self.header.token.is_none() && tokens.is_empty() {
+            return Ok(self.image.clone());
+        }
+
         let mut access = Vec::new();
         vec![AccessChange::Enforce].write(&mut access);
-        self.image.join_access(&access).expect("we have just encoded it")
+        Ok(self.image.join_access(&access).expect("we have just encoded it"))
+    }
+
+    /// Returns the encoded users, ACLs and quotas. Decrypting them is what authenticates the backup.
+    fn authentic_access(&self, tokens: &[Token]) -> Result<Vec<u8>, BackupError> {
+        let Some(fingerprint) = self.header.token.clone() else {
+            // Anyone who can write to the bucket could otherwise remove the ACLs, or add a user.
+            return if tokens.is_empty() { Ok(self.access.clone()) } else { Err(BackupError::Unprotected) };
+        };
+        let token = tokens.iter().find(|token| token.fingerprint() == fingerprint);
+        let token = token.ok_or(BackupError::NeedsToken { fingerprint })?;
+        token.decrypt(&self.digest, &self.access).ok_or(BackupError::Forged)
     }
 
     /// Returns the packs that the backup needs.
@@ -275,6 +306,16 @@ impl Backup {
         let pieces = self.partitions.values().flat_map(|partition| &partition.pieces);
         pieces.filter(|piece| piece.bytes > 0).map(|piece| piece.pack).collect()
     }
+}
+
+fn write_part(part: &[u8], out: &mut Vec<u8>) {
+    part.len().write(out);
+    out.extend_from_slice(part);
+}
+
+fn read_part<'a>(reader: &mut Reader<'a>, what: &'static str) -> Result<&'a [u8], DecodeError> {
+    let length = reader.count(what, 1, BACKUP_BYTES_MAX)?;
+    reader.take(what, length)
 }
 
 /// Checks the checksum at the end of `bytes`, and returns the bytes before it.

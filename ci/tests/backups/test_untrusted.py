@@ -1,7 +1,11 @@
 """The backup commands trust neither the node that names a bucket, nor whoever can write to that bucket."""
 import socket
+import struct
 
 import pytest
+
+from harness import wire
+from harness.security.deployment import Deployment
 
 
 @pytest.mark.parametrize("words", [["list"], ["verify"], ["delete", "1"], ["restore", "--topic", "orders"]])
@@ -16,3 +20,29 @@ def test_no_command_contacts_an_endpoint_that_only_a_node_has_named(testbed, bac
 
     refusal = backups.report("backup", *words, "-b", node.bootstrap, "--credentials-file", credentials, status=1)
     assert f"add --endpoint {endpoint}" in refusal
+
+
+def test_the_token_reveals_swapped_topic_names_to_every_command_that_reads_a_backup(testbed, backups):
+    deployment = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed))
+    node = deployment.node(shards=1, settings=backups.settings)
+    node.run("topic", "create", "payments", "web-logs")
+    node.run("backup", "create")
+    assert "is intact" in node.run("backup", "verify")
+
+    newest = max(backups.objects("backups"))
+    swapped = newest.read_bytes()[:-4].replace(b"payments", b"\0swapped").replace(b"web-logs", b"payments").replace(b"\0swapped", b"web-logs")
+    newest.write_bytes(swapped + struct.pack("<I", wire.crc32c(swapped)))
+
+    cluster = ["restore", "--from", backups.url, "--data-dir", deployment.path("restored")]
+    topic = ["restore", "--topic", "web-logs", "--as", "copy"]
+    for words in ["verify"], ["verify", "--quick"], cluster, [*cluster, "--without-users"], topic, [*topic, "--trust-backup"]:
+        done = node.command_line("backup", *words)
+        assert done.returncode == 1 and "someone has changed it" in done.stdout + done.stderr, words
+
+
+def test_a_secure_cluster_only_takes_a_topic_from_a_backup_with_another_token_if_the_user_insists(testbed, production, backups):
+    cluster, *_ = production.back_up()
+    node = testbed.enter_context(Deployment(testbed.binary, testbed.directory, testbed.installed)).node(shards=1)
+    words = ["backup", "restore", "--topic", "orders", "--from", backups.url, cluster]
+    assert "--trust-backup" in node.command_line(*words).stderr
+    assert "restored 103 records" in node.run(*words, "--trust-backup")

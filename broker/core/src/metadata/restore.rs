@@ -35,6 +35,13 @@ impl Topic {
         }
         self.gaps(partition).last().map(|gap| gap.end)
     }
+
+    /// Returns whether a list of gaps is in order, within its limit, and only names partitions of this topic.
+    pub(super) fn admits_gaps(&self, gaps: &[OffsetGap]) -> bool {
+        gaps.len() <= limits::GAP_COUNT_MAX
+            && gaps.iter().all(|gap| gap.start <= gap.end && self.partition(gap.partition).is_some())
+            && gaps.is_sorted_by(|gap, next| (gap.partition, gap.end) <= (next.partition, next.start))
+    }
 }
 
 impl MetadataImage {
@@ -76,10 +83,7 @@ impl MetadataImage {
             return Ok(Record::RestoreChanged { topic_id, restore: Arc::clone(restore) });
         }
 
-        let are_valid = gaps.len() <= limits::GAP_COUNT_MAX
-            && gaps.iter().all(|gap| gap.start <= gap.end && topic.partition(gap.partition).is_some())
-            && gaps.is_sorted_by(|gap, next| (gap.partition, gap.end) <= (next.partition, next.start));
-        if !are_valid {
+        if !topic.admits_gaps(&gaps) {
             return Err(MetadataError::InvalidRestore { detail: "the gaps are too many, or do not fit the topic" });
         }
 

@@ -172,6 +172,9 @@ impl Snapshot {
 
     /// Builds the image, and checks each part against the parts before it. The error describes the contradiction.
     fn into_image(self, level: FeatureLevel) -> Result<MetadataImage, String> {
+        if self.version > limits::METADATA_VERSION_MAX {
+            return Err(format!("metadata version {}", self.version));
+        }
         if self.next_producer_id > limits::PRODUCER_ID_MAX {
             return Err(format!("next producer id {}", self.next_producer_id));
         }
@@ -269,6 +272,9 @@ impl MetadataImage {
         for mut topic in topics {
             self.check_new_topic(topic.topic_id, &topic.name)?;
             self.check_partitions(&topic, &mut partition_ids)?;
+            if topic.restore.as_ref().is_some_and(|restore| !topic.admits_gaps(&restore.gaps)) {
+                return Err(format!("the gaps of topic {} are invalid", topic.name));
+            }
 
             let linked = Arc::make_mut(&mut topic);
             linked.config = std::mem::take(&mut linked.config).following(&self.topic_defaults);

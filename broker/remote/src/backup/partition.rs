@@ -7,6 +7,10 @@ use ouzel_protocol::{LeaderEpoch, Offset, choices};
 
 use crate::pack::PACK_BYTES_MAX;
 
+/// The highest end of a partition. No log gets near it, and a restore has to fill every offset below the end that has
+/// no record, so a forged one could otherwise fill the disk.
+const OFFSET_MAX: Offset = Offset(1 << 52);
+
 /// The offsets of a partition at a cut. Its tier has those from `start` to `from`, and the pieces have the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionBackup {
@@ -60,6 +64,7 @@ impl PartitionBackup {
     pub(crate) fn is_complete(&self, tier_end: Offset) -> bool {
         self.from == self.start.max(tier_end)
             && self.packed_end() == self.end
+            && self.end <= OFFSET_MAX
             && self.leader_epoch.0 <= LEADER_EPOCH_MAX
             && self.pieces.first().is_none_or(|first| (first.from..first.end).contains(&self.from))
             && self.pieces.is_sorted_by(|piece, next| piece.end == next.from)

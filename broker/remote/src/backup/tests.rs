@@ -52,7 +52,8 @@ fn a_backup_has_the_golden_bytes_and_reads_back() {
         01000000 00000000 02000000";
     const TAIL: &str = "01000000 0000000000000000 0200000000000000 0200000000000000 0900000000000000 05000000 02 \
         02000000 03000000000000000000000000000000 08000000 64000000 cc000000 0000000000000000 0400000000000000 \
-        03000000000000000000000000000000 08000000 64000000 cc000000 0400000000000000 0900000000000000";
+        03000000000000000000000000000000 08000000 64000000 cc000000 0400000000000000 0900000000000000 \
+        05000000 01000000 01";
 
     let backup = sample(None);
     let bytes = backup.encode();
@@ -63,19 +64,57 @@ fn a_backup_has_the_golden_bytes_and_reads_back() {
     assert_eq!(Backup::decode(&bytes), Ok(backup));
 }
 
+/// Returns the bytes of a backup with a change, and with the checksums that hide it.
+fn forged(bytes: &[u8], at: usize, replacement: &[u8]) -> Vec<u8> {
+    let mut forged = bytes[..bytes.len() - 4].to_vec();
+    forged[at..].iter_mut().zip(replacement).for_each(|(byte, new)| *byte = *new);
+
+    let (header, checksum) = forged[..BackupHeader::BYTES].split_at_mut(BackupHeader::BYTES - 4);
+    checksum.copy_from_slice(&crc32c(header).to_le_bytes());
+    crc32c(&forged).write(&mut forged);
+    forged
+}
+
 #[test]
-fn any_damage_is_noticed_and_a_forged_checksum_causes_no_panic() {
-    let bytes = sample(None).encode();
+fn any_damage_is_noticed_and_the_token_notices_any_forgery() {
+    let tokens = [Token::generate()];
+    let bytes = sample(Some(&tokens[0])).encode();
     for at in 0..bytes.len() {
         assert!(Backup::decode(&bytes[..at]).is_err(), "cut at {at}");
         for bit in 0..8 {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1 << bit;
             assert!(Backup::decode(&damaged).is_err(), "bit {bit} of byte {at}");
+        }
+    }
 
-            damaged.truncate(bytes.len() - 4);
-            crc32c(&damaged).write(&mut damaged);
-            let _ = Backup::decode(&damaged).map(|backup| backup.image_with_access(&[]));
+    for (at, bit) in (0..bytes.len() - 4).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+        let forged = forged(&bytes, at, &[bytes[at] ^ 1 << bit]);
+        let is_accepted = Backup::decode(&forged).is_ok_and(|backup| backup.authenticate(&tokens).is_ok());
+        assert_eq!(is_accepted, forged == bytes, "bit {bit} of byte {at}");
+    }
+}
+
+#[test]
+fn no_extreme_value_in_a_backup_breaks_the_metadata_of_the_restored_cluster() {
+    let bytes = sample(None).encode();
+    let wide = [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 63, 0].map(|value| value.to_le_bytes().to_vec());
+    let narrow = [u32::MAX, i32::MAX as u32, 0].map(|value| value.to_le_bytes().to_vec());
+    for at in 0..bytes.len() - 4 {
+        for value in wide.iter().chain(&narrow) {
+            let Ok(backup) = Backup::decode(&forged(&bytes, at, value)) else { continue };
+            let Ok(image) = backup.image_with_access(&[]) else { continue };
+            let cuts = backup.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
+            let mut restored = image.restored(ClusterId(8), NodeId(0), cuts);
+
+            let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(2), shards: 1 };
+            match restored.propose(start) {
+                Ok(record) => restored.apply(&record).unwrap(),
+                // The restore fails with this error, because no epoch is left above those that clients have seen.
+                Err(ouzel_broker_core::MetadataError::LimitReached { what: "leader epochs", .. }) => {}
+                Err(error) => panic!("{value:?} at byte {at}: {error}"),
+            }
+            assert!(MetadataImage::decode_snapshot(&restored.encode_snapshot()).is_ok(), "{value:?} at byte {at}");
         }
     }
 }
@@ -104,16 +143,18 @@ fn only_the_token_gives_the_users_and_acls() {
     let fingerprint = tokens[1].fingerprint();
     assert_eq!(backup.image_with_access(&tokens[..1]), Err(BackupError::NeedsToken { fingerprint }));
 
-    backup.header.label.expires_ms += 1;
-    assert!(matches!(backup.image_with_access(&tokens), Err(BackupError::Damaged(_))));
+    backup.partitions.get_mut(&ID).unwrap().pieces[0].pack = PackId(4);
+    let backup = Backup::decode(&backup.encode()).unwrap();
+    assert_eq!(backup.image_with_access(&tokens), Err(BackupError::Forged));
+    assert_eq!(backup.image_without_access(&tokens), Err(BackupError::Forged));
 }
 
 #[test]
 fn a_token_rejects_unprotected_users_and_a_restore_without_users_still_enforces_security() {
     let tokens = [Token::generate()];
     assert_eq!(sample(None).image_with_access(&tokens), Err(BackupError::Unprotected));
-    assert_eq!(sample(None).image_without_access(&tokens), image());
-    assert_eq!(sample(Some(&tokens[0])).image_without_access(&[]), image());
+    assert_eq!(sample(None).image_without_access(&tokens), Ok(image()));
+    assert_eq!(sample(Some(&tokens[0])).image_without_access(&[]), Ok(image()));
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl Restore {
         let cluster_id = ClusterId::from_random(shard.random());
         let cuts = self.backup.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
         let image = if self.without_users {
-            self.backup.image_without_access(&self.tokens)
+            self.backup.image_without_access(&self.tokens)?
         } else {
             self.backup.image_with_access(&self.tokens)?
         };

@@ -423,7 +423,8 @@ impl Round<'_> {
         Ok(unreadable)
     }
 
-    /// Returns the newest backup that is intact, and that no sweep can be deleting (rule K15).
+    /// Returns the newest backup that is intact, and that no sweep can be deleting (rule K15). It must be authentic
+    /// too, because the new backup vouches for the pieces that it takes over.
     async fn read_previous(&self) -> Result<Option<Backup>, RoundError> {
         let state = self.state;
         let bucket = writable_bucket(state)?;
@@ -434,7 +435,10 @@ impl Round<'_> {
             }
             match listed.download(bucket).await {
                 Ok(bytes) => {
-                    if let Ok(backup) = state.shard.offload(async move { listed.decode(&bytes) }).await {
+                    let tokens = state.security.keys().map(|keys| keys.keyring.tokens().to_vec()).unwrap_or_default();
+                    let decode =
+                        async move { listed.decode(&bytes).ok().filter(|one| one.authenticate(&tokens).is_ok()) };
+                    if let Some(backup) = state.shard.offload(decode).await {
                         return Ok(Some(backup));
                     }
                 }

@@ -8,7 +8,7 @@ use ouzel_broker::{Restore, RestoredCluster};
 use ouzel_broker_core::ClusterKey;
 use ouzel_protocol::NodeId;
 use ouzel_protocol::units::{counted, human_bytes};
-use ouzel_remote::{Backup, BackupHeader, Depth, ObjectKind, PartitionFault, verify_chunks};
+use ouzel_remote::{Backup, BackupError, BackupHeader, Depth, ObjectKind, PartitionFault, verify_chunks};
 use ouzel_security::{Keyring, Token};
 use serde_json::json;
 
@@ -37,6 +37,7 @@ impl ClusterRestore<'_> {
         let tokens = self.tokens()?;
         let Chosen { listed, backup, skipped: mut warnings } = self.choose(source)?;
         let ObjectKind::Backup { id: backup_id, .. } = listed.name.kind else { unreachable!("it was listed as one") };
+        self.authenticate(&backup)?;
         if !json {
             print_note(&announcement(&backup.header));
         }
@@ -80,10 +81,16 @@ impl ClusterRestore<'_> {
     /// Checks that the backup exists and that the token can decrypt it, without touching the data directory.
     pub(crate) fn check(&self, source: &Source) -> Result<()> {
         let backup = self.choose(source)?.backup;
-        if !self.options.without_users {
-            backup.image_with_access(&self.tokens()?)?;
-        }
+        self.authenticate(&backup)?;
         print_line(&format!("found {} of cluster {}", name_of(backup.header.label), backup.header.cluster))
+    }
+
+    /// Rejects a backup that the restore would reject, before we follow anything that it says.
+    fn authenticate(&self, backup: &Backup) -> Result<()> {
+        match backup.authenticate(&self.tokens()?) {
+            Err(BackupError::NeedsToken { .. } | BackupError::Unprotected) if self.options.without_users => Ok(()),
+            result => Ok(result?),
+        }
     }
 
     fn tokens(&self) -> Result<Vec<Token>> {

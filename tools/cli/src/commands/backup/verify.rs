@@ -91,7 +91,9 @@ fn text(Report { read, problems, unchecked_token }: &Report, name: &str, is_quic
         ));
     }
     lines.extend(unchecked_token.iter().map(|token| {
-        format!("restoring the users and ACLs needs the token {token}; pass --token-file to check yours")
+        format!(
+            "pass --token-file with the token {token} to check for forgery; restoring the users and ACLs needs it too"
+        )
     }));
     lines.join("\n")
 }

@@ -1,11 +1,11 @@
 //! Chooses the backup from which a topic is restored, and decides what happens to a topic that already has its name.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use ouzel_broker_core::Topic;
 use ouzel_client::TopicDescription;
 use ouzel_protocol::limits::TOPIC_NAME_BYTES_MAX;
 use ouzel_protocol::native::{ReplacedTopic, RestorePlan, RestoreStatus};
-use ouzel_remote::{Backup, BackupSelector, ListedBackup, PartitionFault};
+use ouzel_remote::{Backup, BackupError, BackupSelector, ListedBackup, PartitionFault};
 use ouzel_toolkit::host::now_ms;
 
 use crate::commands::backup::args::RestoreArgs;
@@ -51,6 +51,7 @@ pub(super) async fn choose(
     }
 
     let Chosen { listed, backup, skipped: mut warnings } = find(source, args, original, interrupted, replaced).await?;
+    warnings.extend(authenticate(&backup, args).with_context(|| format!("cannot use {}", name_of(listed.label)))?);
     let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
     ensure!(!topic.is_internal(), "{original} is an internal topic, which can only be restored with the whole cluster");
     warnings.extend(self::warnings(&backup, topic));
@@ -100,6 +101,28 @@ async fn find(
     }
     let advice = source.other_clusters().await.unwrap_or_else(|| "see `ouzel backup list`".to_owned());
     bail!("no selected backup has the records of {name}; {advice}");
+}
+
+/// Checks the backup against the user's token, because whoever can write to the bucket could otherwise have us restore
+/// one topic's records under the name, and so the ACLs, of another. Returns a warning if there is no token to try.
+fn authenticate(backup: &Backup, args: &RestoreArgs) -> Result<Option<String>> {
+    let Some(keyring) = args.source.port.cluster()?.login.keyring()? else {
+        let warning = "the backup was not checked for forgery, because that needs --token-file";
+        return Ok(backup.header.token.is_some().then(|| warning.to_owned()));
+    };
+
+    match backup.authenticate(keyring.tokens()) {
+        Ok(()) => Ok(None),
+        Err(BackupError::NeedsToken { .. } | BackupError::Unprotected) => {
+            ensure!(
+                args.trust_backup,
+                "it was not made with your token, so it could be forged; add --trust-backup if you expect that, for \
+                 example because it is from another cluster or from before a token rotation"
+            );
+            Ok(None)
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Checks that this run may continue an interrupted one. Returns a warning if that may have skipped records.
