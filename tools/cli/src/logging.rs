@@ -3,7 +3,7 @@
 
 mod json;
 
-use std::fmt;
+use std::fmt::{self, Write};
 use std::io::IsTerminal;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,14 +11,16 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 use ouzel_broker::{AUDIT_TARGET, LogLevel, offer_log_level};
 use tracing::{Event, Subscriber};
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use crate::printable::Escaping;
 use json::JsonLines;
 
 /// The form of the lines of the log.
@@ -36,9 +38,12 @@ pub(crate) fn install(level: Option<&str>, format: LogFormat, is_server: bool) -
     offer_log_level(Level { handle, initial: text.to_owned(), current: Mutex::new(text.to_owned()) });
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let lines = match format {
-        LogFormat::Text => {
-            lines.with_ansi(std::io::stderr().is_terminal()).with_target(false).map_event_format(BareAudit).boxed()
-        }
+        LogFormat::Text => lines
+            .fmt_fields(EscapedFields)
+            .with_ansi(std::io::stderr().is_terminal())
+            .with_target(false)
+            .map_event_format(BareAudit)
+            .boxed(),
         LogFormat::Json => lines.event_format(BareAudit(JsonLines)).boxed(),
     };
     tracing_subscriber::registry()
@@ -83,6 +88,16 @@ impl LogLevel for Level {
     }
 }
 
+/// The usual format of an event's message and fields, with control characters escaped. Clients choose many of the
+/// values that we log, so a line break in one could otherwise forge a line, or an entry in the audit log.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        DefaultFields::new().format_fields(Writer::new(&mut Escaping(writer)), fields)
+    }
+}
+
 /// A format that writes the message of an audit event alone, so that the line is JSON. Other events pass through.
 struct BareAudit<F>(F);
 
@@ -99,13 +114,7 @@ where
         // The usual format of fields escapes some control characters in a way that JSON does not know.
         let mut message = String::new();
         event.record(&mut |_: &tracing::field::Field, value: &dyn fmt::Debug| message = format!("{value:?}"));
-        for letter in message.chars() {
-            if letter.is_control() {
-                write!(writer, "\\u{:04x}", u32::from(letter))?
-            } else {
-                writer.write_char(letter)?
-            }
-        }
+        Escaping(&mut writer).write_str(&message)?;
         writeln!(writer)
     }
 }

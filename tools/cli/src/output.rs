@@ -8,7 +8,7 @@ use comfy_table::{Cell, CellAlignment, ColumnConstraint, ContentArrangement, Tab
 use rustix::fs::{FileType, Mode, fchmod, fstat};
 use serde::Serialize;
 
-use crate::printable::printable;
+use crate::printable::{printable, printable_lines};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 /// Width of a terminal that does not report one, in columns.
@@ -51,7 +51,13 @@ impl Output {
     }
 }
 
+/// Prints one or more lines, with everything else that could control a terminal escaped. A name that a stranger has
+/// chosen still needs [`printable`], or it could add a line.
 pub(crate) fn print_line(text: &str) -> Result<()> {
+    print_verbatim(&printable_lines(text))
+}
+
+fn print_verbatim(text: &str) -> Result<()> {
     let mut output = Output::new();
     output.write(text.as_bytes())?;
     output.write(b"\n")?;
@@ -69,7 +75,7 @@ pub(crate) fn print_secret(text: &str) -> Result<()> {
     {
         print_note("warning: other users can read the output file; protect it with chmod 600");
     }
-    print_line(text)
+    print_verbatim(text)
 }
 
 /// Prints a line on stderr. The line may quote a name that a stranger has chosen.
@@ -99,7 +105,7 @@ pub(crate) fn listed(numbers: &[u32]) -> String {
 
 /// Returns a table with a header. The columns in `numbers` are aligned to the right. On a terminal, the table fits the
 /// width: columns without room follow in further tables below, which repeat the first column. Cells may hold names that
-/// a stranger has chosen, so unprintable characters are replaced.
+/// a stranger has chosen, so unprintable characters are escaped.
 pub(crate) fn table(header: &[&str], numbers: &[usize], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let rows: Vec<Vec<String>> = rows.into_iter().map(|row| row.iter().map(|text| printable(text)).collect()).collect();
     let columns: Vec<usize> = (0..header.len()).collect();
@@ -186,6 +192,6 @@ mod tests {
     #[test]
     fn a_name_in_a_table_does_nothing_to_the_terminal() {
         let text = table(&["group"], &[], [vec!["a\u{1b}]0;x\u{7}\u{202e}b\nc".to_string()]]);
-        assert!(text.contains("a?]0;x??b?c"), "{}", text.escape_debug());
+        assert!(text.contains(r"a\u001b]0;x\u0007\u202eb\nc"), "{}", text.escape_debug());
     }
 }

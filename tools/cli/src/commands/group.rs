@@ -468,7 +468,7 @@ mod tests {
         assert!(text.starts_with("group g: Stable (Consumer), epoch 4, assignor uniform, 1 member"), "{text}");
         assert!(text.contains("orders:1,2"), "{text}");
         let forged = GroupDescription { assignor: "a\u{1b}[8m".to_string(), ..described.clone() };
-        assert!(as_text("g", &forged, &rows).contains("assignor a?[8m,"));
+        assert!(as_text("g", &forged, &rows).contains(r"assignor a\u001b[8m,"));
         let json = as_json("g", &described, &rows);
         assert_eq!((&json["offsets"][1]["lag"], &json["offsets"][2]["lag"]), (&json!(4), &Value::Null));
     }

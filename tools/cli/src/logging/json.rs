@@ -1,6 +1,6 @@
 //! The log as JSON: one object for each event, on one line.
 
-use std::fmt;
+use std::fmt::{self, Write};
 
 use ouzel_toolkit::host::now_ms;
 use serde_json::{Map, Value};
@@ -10,6 +10,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::printable::Escaping;
 use crate::units::rfc_3339;
 
 /// A format that writes `timestamp`, `level`, `target`, `message` and the other fields of an event.
@@ -26,7 +27,8 @@ where
         object.add("level", event.metadata().level().as_str());
         object.add("target", event.metadata().target());
         event.record(&mut object);
-        writeln!(writer, "{}", Value::Object(object.0))
+        write!(Escaping(&mut writer), "{}", Value::Object(object.0))?;
+        writeln!(writer)
     }
 }
 

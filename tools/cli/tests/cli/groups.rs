@@ -288,7 +288,7 @@ fn the_name_of_a_group_cannot_control_the_terminal() {
     consume(&broker, name, "4");
     for words in [&["group", "list"][..], &["group", "describe", name]] {
         let shown = broker.stdout(words);
-        assert!(shown.contains("bill?[2J?ing"), "{}", shown.escape_debug());
+        assert!(shown.contains(r"bill\u001b[2J\u202eing"), "{}", shown.escape_debug());
         assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{}", shown.escape_debug());
     }
     assert_eq!(broker.json(&["group", "list"])["groups"][0]["group"], name, "programs get the name as it is");

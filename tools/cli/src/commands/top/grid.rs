@@ -191,10 +191,10 @@ mod tests {
     #[test]
     fn numbers_are_sorted_from_the_largest_and_words_from_the_first() {
         let by = |column, is_reversed| names(Sort { column, is_reversed }, "");
-        assert_eq!(by(2, false), ["bills?[2J", "Orders", "clicks"]);
-        assert_eq!(by(2, true), ["clicks", "Orders", "bills?[2J"]);
-        assert_eq!(by(1, false), ["Orders", "bills?[2J", "clicks"]);
-        assert_eq!(by(0, false), ["Orders", "bills?[2J", "clicks"]);
+        assert_eq!(by(2, false), [r"bills\u001b[2J", "Orders", "clicks"]);
+        assert_eq!(by(2, true), ["clicks", "Orders", r"bills\u001b[2J"]);
+        assert_eq!(by(1, false), ["Orders", r"bills\u001b[2J", "clicks"]);
+        assert_eq!(by(0, false), ["Orders", r"bills\u001b[2J", "clicks"]);
         assert_eq!(by(7, false).len(), 3);
     }
 
