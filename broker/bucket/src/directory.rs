@@ -2,23 +2,28 @@
 //!
 //! An upload is written into `<cluster id>/.staging/`, synced, and renamed. Only the object `owner` creates the
 //! directory of a cluster, so no upload succeeds on the empty mount point of a file system that is gone.
+//! Every access below the root goes through `handle.rs`, which follows no symbolic links.
+
+mod handle;
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use ouzel_protocol::ClusterId;
+use ouzel_protocol::security::secret::random_bytes;
 use ouzel_remote::{BucketFault, Folder, ObjectKind, ObjectName, PAGE_OBJECT_COUNT_MAX, Page};
-use tempfile::NamedTempFile;
+use rustix::fs::FileType;
 use tokio::sync::Semaphore;
 
+use self::handle::DirectoryHandle;
 use crate::store::{Failure, IfTaken, Store};
 
 const STAGING: &str = ".staging";
@@ -63,7 +68,7 @@ impl Store for Directory {
         // The allocator keeps freed memory for each thread, so the many threads for files allocate no blocks.
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.blocking(move |root| {
-            let file = access(root, &name.to_string(), File::open)?;
+            let file = open_object(root, name)?;
             Failure::unless_within(&range, file.metadata()?.len())?;
             file.read_exact_at(&mut bytes, range.start)?;
             Ok(bytes.into())
@@ -73,7 +78,7 @@ impl Store for Directory {
 
     async fn copy(&self, from: ObjectName, to: ObjectName) -> Result<(), Failure> {
         self.blocking(move |root| {
-            let mut source = access(root, &from.to_string(), File::open)?;
+            let mut source = open_object(root, from)?;
             publish(root, to, IfTaken::Replace, |file| io::copy(&mut source, file).map(drop))?;
             Ok(())
         })
@@ -92,28 +97,42 @@ impl Store for Directory {
     async fn delete(&self, name: ObjectName) -> Result<(), Failure> {
         self.blocking(move |root| {
             let key = name.to_string();
-            let (folder, _) = key.rsplit_once('/').expect("a name begins with its cluster");
-            let directory = access(root, folder, File::open)?;
-            access(root, &key, fs::remove_file)?;
-            directory.sync_all()?;
+            let (folder, file) = split(&key);
+            access(root, folder, |directory| directory.remove_file(file).and_then(|()| directory.sync()))?;
 
-            let cluster = root.join(name.cluster.to_string());
+            let cluster = name.cluster.to_string();
             let unused = match name.kind {
-                ObjectKind::Chunk { .. } => vec![root.join(folder)],
-                ObjectKind::Probe { .. } => vec![root.join(folder), cluster.join(STAGING), cluster],
+                ObjectKind::Chunk { .. } => vec![folder.to_owned()],
+                ObjectKind::Probe { .. } => vec![folder.to_owned(), format!("{cluster}/{STAGING}"), cluster],
                 _ => Vec::new(),
             };
             // A directory that is not empty stays.
-            let _ = unused.into_iter().try_for_each(fs::remove_dir);
+            let _ = unused
+                .iter()
+                .map(|key| split(key))
+                .try_for_each(|(parent, name)| access(root, parent, |directory| directory.remove_child(name)));
             Ok(())
         })
         .await
     }
 }
 
-/// Calls `call` with the path of a key. A path counts as missing only while the bucket exists.
-fn access<T>(root: &Path, key: &str, call: impl FnOnce(PathBuf) -> io::Result<T>) -> Result<T, Failure> {
-    call(root.join(key)).map_err(|error| match error.kind() {
+/// Splits a key into its folder and its last segment.
+fn split(key: &str) -> (&str, &str) {
+    key.rsplit_once('/').unwrap_or(("", key))
+}
+
+fn open_object(root: &Path, name: ObjectName) -> Result<File, Failure> {
+    let key = name.to_string();
+    let (folder, file) = split(&key);
+    access(root, folder, |directory| directory.open_file(file))
+}
+
+/// Calls `call` with the directory of a folder. Anything only counts as missing while the bucket exists.
+fn access<T>(root: &Path, folder: &str, call: impl FnOnce(&DirectoryHandle) -> io::Result<T>) -> Result<T, Failure> {
+    let open =
+        || folder.split_terminator('/').try_fold(DirectoryHandle::open_root(root)?, |parent, name| parent.child(name));
+    open().and_then(|directory| call(&directory)).map_err(|error| match error.kind() {
         ErrorKind::NotFound if root.is_dir() => Failure::new(BucketFault::Missing, ""),
         ErrorKind::NotFound => Failure::new(BucketFault::Unavailable, format!("{} does not exist", root.display())),
         _ => error.into(),
@@ -127,54 +146,83 @@ fn publish(
     if_taken: IfTaken,
     fill: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> io::Result<bool> {
-    let cluster = root.join(name.cluster.to_string());
-    let existing = match name.kind {
-        ObjectKind::Owner => root.ancestors().find(|path| path.exists()).unwrap_or(root),
-        ObjectKind::Probe { .. } => root,
-        _ => &cluster,
-    };
-    let staging = cluster.join(STAGING);
-    create_below(existing, &staging)?;
+    let cluster = open_cluster(root, name).map_err(|error| {
+        io::Error::new(error.kind(), format!("{}: {error}", root.join(name.cluster.to_string()).display()))
+    })?;
+    let staging = cluster.create_child(STAGING)?;
     remove_abandoned(&staging)?;
 
-    let mut file = NamedTempFile::new_in(&staging)?;
-    fill(file.as_file_mut())?;
-    file.as_file().sync_all()?;
+    let staged = format!("{:032x}", u128::from_le_bytes(random_bytes()));
+    let mut file = staging.create_file(&staged)?;
+    let filled = fill(&mut file).and_then(|()| file.sync_all());
+    let is_stored = filled.and_then(|()| move_into_place((&staging, &staged), cluster, name, if_taken));
+    if !matches!(is_stored, Ok(true)) {
+        let _ = staging.remove_file(&staged);
+    }
+    is_stored
+}
 
-    let path = root.join(name.to_string());
-    let folder = path.parent().expect("a name begins with its cluster");
-    create_below(existing, folder)?;
-    let is_stored = match if if_taken == IfTaken::Keep { file.persist_noclobber(&path) } else { file.persist(&path) } {
-        Ok(_) => true,
-        Err(refusal) if if_taken == IfTaken::Keep && refusal.error.kind() == ErrorKind::AlreadyExists => false,
-        Err(refusal) => return Err(refusal.error),
+/// Opens the directory of an object's cluster. Only an owner or a probe may create it, and only an owner the root.
+fn open_cluster(root: &Path, name: ObjectName) -> io::Result<DirectoryHandle> {
+    let cluster = name.cluster.to_string();
+    match name.kind {
+        ObjectKind::Owner => create_root(root)?,
+        ObjectKind::Probe { .. } => {}
+        _ => return DirectoryHandle::open_root(root)?.child(&cluster),
+    }
+
+    let root = DirectoryHandle::open_root(root)?;
+    let cluster = root.create_child(&cluster)?;
+    root.sync()?;
+    Ok(cluster)
+}
+
+/// Creates the root and any missing directories above it, durably and for this user alone.
+fn create_root(root: &Path) -> io::Result<()> {
+    let missing_count = root.ancestors().take_while(|path| !path.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(root)?;
+    root.ancestors().skip(1).take(missing_count).try_for_each(|parent| File::open(parent)?.sync_all())
+}
+
+/// Gives a staged file the name of its object, creating the folders on the way.
+fn move_into_place(
+    (staging, staged): (&DirectoryHandle, &str),
+    cluster: DirectoryHandle,
+    name: ObjectName,
+    if_taken: IfTaken,
+) -> io::Result<bool> {
+    let key = name.to_string();
+    let (folder, file) = split(&key);
+    let mut parents = Vec::new();
+    let mut directory = cluster;
+    for name in folder.split('/').skip(1) {
+        let child = directory.create_child(name)?;
+        parents.push(std::mem::replace(&mut directory, child));
+    }
+
+    let moved = match if_taken {
+        IfTaken::Replace => staging.rename(staged, &directory, file),
+        IfTaken::Keep => staging.rename_unless_taken(staged, &directory, file),
+    };
+    let is_stored = match moved {
+        Ok(()) => true,
+        Err(error) if if_taken == IfTaken::Keep && error.kind() == ErrorKind::AlreadyExists => false,
+        Err(error) => return Err(error),
     };
 
     // Another upload may have created a directory, and not synced its parent yet.
-    for directory in folder.ancestors().take_while(|directory| directory.starts_with(existing)) {
-        File::open(directory)?.sync_all()?;
-    }
+    directory.sync()?;
+    parents.iter().rev().try_for_each(DirectoryHandle::sync)?;
     Ok(is_stored)
 }
 
-/// Creates the directories below `existing` down to `path`, for this user alone.
-fn create_below(existing: &Path, path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| path != existing) else { return Ok(()) };
-    create_below(existing, parent)?;
-    match DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-            Err(io::Error::new(error.kind(), format!("{}: {error}", parent.display())))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn remove_abandoned(staging: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(staging)?.flatten() {
-        let modified = entry.metadata().and_then(|metadata| metadata.modified());
-        if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > STAGED_AGE_MAX)) {
+fn remove_abandoned(staging: &DirectoryHandle) -> io::Result<()> {
+    for (name, _) in staging.entries()?.flatten() {
+        let Ok(stat) = staging.stat(&name) else { continue };
+        let modified = UNIX_EPOCH.checked_add(Duration::from_secs(stat.st_mtime.try_into().unwrap_or(0)));
+        if modified.is_some_and(|time| time.elapsed().is_ok_and(|age| age > STAGED_AGE_MAX)) {
             // Another node may be faster.
-            let _ = fs::remove_file(entry.path());
+            let _ = staging.remove_file(&name);
         }
     }
     Ok(())
@@ -191,7 +239,7 @@ impl Walk<'_> {
     fn directory(&mut self, folder: &str) -> Result<(), Failure> {
         let mut last = String::new();
         loop {
-            let keys = self.next_keys(folder, &last)?;
+            let keys = access(self.root, folder, |directory| self.next_keys(directory, folder, &last))?;
             let has_more = keys.len() == PAGE_OBJECT_COUNT_MAX;
             for key in keys {
                 let visited = if key.ends_with('/') { self.directory(&key) } else { self.file(&key) };
@@ -208,24 +256,25 @@ impl Walk<'_> {
     }
 
     fn file(&mut self, key: &str) -> Result<(), Failure> {
-        let metadata = access(self.root, key, fs::metadata)?;
-        let modified_ms = metadata.mtime().saturating_mul(1_000).saturating_add(metadata.mtime_nsec() / 1_000_000);
-        self.files.push((key.to_owned(), metadata.len(), modified_ms));
+        let (folder, name) = split(key);
+        let stat = access(self.root, folder, |directory| directory.stat(name))?;
+        let modified_ms = stat.st_mtime.saturating_mul(1_000).saturating_add((stat.st_mtime_nsec / 1_000_000) as i64);
+        self.files.push((key.to_owned(), stat.st_size.cast_unsigned(), modified_ms));
         Ok(())
     }
 
     /// Returns the lowest keys in a directory that are above `last` and may belong to the page.
-    fn next_keys(&self, folder: &str, last: &str) -> Result<BTreeSet<String>, Failure> {
+    fn next_keys(&self, directory: &DirectoryHandle, folder: &str, last: &str) -> io::Result<BTreeSet<String>> {
         let mut keys = BTreeSet::new();
-        for entry in access(self.root, folder, fs::read_dir)? {
-            let entry = entry?;
-            let name = entry.file_name();
+        for entry in directory.entries()? {
+            let (name, kind) = entry?;
+            let is_directory = kind == FileType::Directory && folder.matches('/').count() < DEPTH_MAX;
             // The root may have directories that this user cannot read, such as lost+found.
-            let is_ours =
-                |name: &&str| if folder.is_empty() { ClusterId::parse(name).is_some() } else { *name != STAGING };
-            let Some(name) = name.to_str().filter(is_ours) else { continue };
+            let is_ours = if folder.is_empty() { ClusterId::parse(&name).is_some() } else { name != STAGING };
+            if !is_ours || !(is_directory || kind == FileType::RegularFile) {
+                continue;
+            }
 
-            let is_directory = entry.file_type()?.is_dir() && folder.matches('/').count() < DEPTH_MAX;
             let key = format!("{folder}{name}{}", if is_directory { "/" } else { "" });
             if *key > *last && (key > self.after || (is_directory && self.after.starts_with(&key))) {
                 keys.insert(key);

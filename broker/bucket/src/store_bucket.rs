@@ -220,8 +220,9 @@ impl Drop for BucketThread {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::fs;
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
     use std::time::SystemTime;
 
     use ouzel_protocol::{ClusterId, Offset, PartitionId};
@@ -274,6 +275,41 @@ mod tests {
         }
         assert_eq!(clusters(&bucket).await, Ok(vec![CLUSTER]));
         assert_eq!(bucket.list(Folder::Packs(CLUSTER), None).await, Ok(Page::default()));
+    }
+
+    #[tokio::test]
+    async fn no_request_follows_a_link_in_the_place_of_any_directory_or_file() {
+        let key = chunk(0, 0).to_string();
+        let staging = format!("{CLUSTER}/.staging");
+        let places = Path::new(&key).ancestors().filter(|place| !place.as_os_str().is_empty());
+        for place in places.chain([Path::new(&staging)]) {
+            let parent = tempfile::tempdir().expect("a directory");
+            let (root, private) = (parent.path().join("bucket"), parent.path().join("private"));
+            let bucket = claimed(&root).await;
+            bucket.put(chunk(0, 0), vec!["secret".into()]).await.expect("stored");
+            let old = fs::File::create(root.join(&staging).join("journal")).expect("created");
+            old.set_modified(SystemTime::UNIX_EPOCH).expect("dated");
+
+            fs::rename(root.join(place), &private).expect("moved");
+            std::os::unix::fs::symlink(&private, root.join(place)).expect("linked");
+            let before = files_below(&private);
+
+            let is_readable = bucket.get(chunk(0, 0), 0..6).await.is_ok();
+            let is_listed = bucket.list(Folder::Chunks(CLUSTER), None).await.is_ok_and(|page| page != Page::default());
+            assert_eq!([is_readable, is_listed], [place == Path::new(&staging); 2], "{place:?}");
+            let _ = bucket.put(chunk(0, 1), vec!["new".into()]).await;
+            let _ = bucket.put(chunk(0, 0), vec!["replaced".into()]).await;
+            let _ = bucket.delete(chunk(0, 0)).await;
+            assert_eq!(files_below(&private), before, "{place:?}");
+        }
+    }
+
+    /// Returns the paths and contents of a file, or of all files below a directory.
+    fn files_below(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        match fs::read_dir(path) {
+            Ok(entries) => entries.flat_map(|entry| files_below(&entry.expect("an entry").path())).collect(),
+            Err(_) => [(path.to_owned(), fs::read(path).expect("a file"))].into(),
+        }
     }
 
     #[tokio::test]
