@@ -148,6 +148,10 @@ pub(super) async fn reset_group(
     }
     let may_read = |topic: &str| client.authorizer.check(Operation::Read, Resource::topic(topic));
     reset.topic.as_deref().map_or(Ok(()), may_read)?;
+    if !reset.dry_run {
+        client.authorizer.check_group_reset(&admin.calls().view().await?.image, &group)?;
+    }
+
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
     let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
@@ -178,6 +182,7 @@ pub(super) async fn delete_group(
     client: HttpClient,
     PathParams(group): PathParams<String>,
 ) -> HandlerResult<api::GroupDeleted> {
+    client.authorizer.check_group_reset(&admin.calls().view().await?.image, &group)?;
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let deleted = remote.ask(|client| async { client.admin().delete_group(&group).await }).await;
     deleted.map_err(|failure| failed(&format!("group {group}"), "deleted", failure))?;

@@ -95,6 +95,26 @@ def test_the_http_api_needs_write_on_the_topic_for_dead_letters_too(broker, admi
         assert name_topic() == expected
 
 
+def test_every_way_to_reset_a_group_needs_write_on_its_dead_letter_topic(broker, client, admin, queue, user):
+    def attempts():
+        rows = [{"TopicName": queue.topic, "Partitions": [{"PartitionIndex": 0, "StartOffset": 0}]}]
+        with log_in(broker, user) as connection:
+            codes = [error_of(connection.request(api, 0, GroupId=queue.group, Topics=rows)) for api in ("AlterShareGroupOffsets", "DeleteShareGroupOffsets")]
+            codes.append(error_of(connection.request("DeleteGroups", 2, GroupsNames=[queue.group])))
+
+        headers = {**CHANGE_HEADERS, **basic(user, password_of(user))}
+        reset = json.dumps({"topic": queue.topic, "to": "earliest", "dry_run": False})
+        path = f"/api/v1/groups/{queue.group}"
+        return [*codes, broker.http("POST", f"{path}/reset", headers, reset)[0], broker.http("DELETE", path, headers, "{}")[0]]
+
+    queue.configure({DEAD_LETTERS: "dlq.jobs"})
+    admin.grant(acl(user, "Delete", "Group", queue.group))
+    assert attempts() == [errors.TOPIC_AUTHORIZATION_FAILED] * 3 + [403] * 2
+
+    admin.grant(acl(user, "Write", "Topic", "dlq.jobs"))
+    assert attempts() == [errors.NONE] * 3 + [200] * 2
+
+
 def test_a_throttled_worker_holds_no_lock_while_it_waits(broker, queue, user):
     broker.run("quota", "set", "--user", user, "--consume", "10KiB")
     queue.add("x" * 40_960)

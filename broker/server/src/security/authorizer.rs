@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ouzel_broker_core::GroupSetting;
 use ouzel_broker_core::access::{Access, Resource, Subject};
 use ouzel_broker_core::limits::ACCESS_NAME_BYTES_MAX;
+use ouzel_broker_core::{GroupSetting, MetadataImage};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::access::{
     ADMIN_USER, ANONYMOUS_USER, Operation, Operations, ResourceType, TOKEN_USER, USER_PREFIX,
@@ -148,6 +148,18 @@ impl Authorizer {
         topics
             .filter(|topic| !topic.is_empty())
             .try_for_each(|topic| self.check(Operation::Write, Resource::topic(&topic)))
+    }
+
+    /// Checks that the client may reset or delete the positions of a group, as far as its dead letters are concerned.
+    /// Each reset lets a worker reject the same jobs again, so in a loop it could write any amount to that topic.
+    ///
+    /// # Errors
+    /// The group has a dead-letter topic, no ACL allows Write on it, and the node enforces security.
+    pub fn check_group_reset(&self, image: &MetadataImage, group: &str) -> Result<(), Denial> {
+        match &image.group_rules(group).dead_letters {
+            Some(rules) => self.check(Operation::Write, Resource::topic(&rules.topic)),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the client may get an id for an idempotent producer.

@@ -15,8 +15,10 @@ use ouzel_protocol::kafka::{
 use ouzel_runtime::pace;
 
 use super::read_group;
+use super::share_resets::check_reset;
 use crate::api::kafka::connection::KafkaConnection;
 use crate::api::kafka::metadata;
+use crate::api::kafka::refusal::ApiError;
 use crate::api::kafka::refused_response::refuse;
 use crate::api::kafka::request::{HandlerResult, KafkaRequest, ResponsePermit};
 use crate::limits::RESPONSE_COPY_COUNT;
@@ -187,6 +189,12 @@ pub(in crate::api::kafka) async fn delete(
             });
             continue;
         }
+        if let Err(ApiError { error: error_code, .. }) = check_reset(connection, group_id) {
+            let error_message = Some("Deleting this group needs write permission on its dead-letter topic.");
+            results.push(DeletedGroup { group_id, error_code, error_message });
+            continue;
+        }
+
         let id = group_id.to_owned();
         let responded = connection.groups.at_coordinator(permit.leader_wait(), group_id, async move |coordinator| {
             coordinator.ask(|groups, _, waiter| groups.delete_group(waiter, &id)).await

@@ -37,6 +37,12 @@ pub(in crate::api::kafka) async fn alter(
 ) -> HandlerResult {
     let body: AlterShareGroupOffsetsRequest<'_> = request.message_paced().await?;
     let topics = check_topics(connection, body.topics.iter().map(|topic| topic.topic_name)).await;
+    if let Err(ApiError { error: error_code, message }) = check_reset(connection, body.group_id) {
+        let error_message = Some(&*message);
+        return permit
+            .respond(connection, &AlterShareGroupOffsetsResponse { error_code, error_message, ..Default::default() });
+    }
+
     let requester = request.requester(connection);
     let work = |coordinator, frame| alter_here(coordinator, frame, topics, requester);
     let refused = |frame: &Frame, error| alter_refused(frame, error, None);
@@ -133,6 +139,12 @@ pub(in crate::api::kafka) async fn delete(
     }
     let body: DeleteShareGroupOffsetsRequest<'_> = request.message_paced().await?;
     let topics = check_topics(connection, body.topics.iter().map(|topic| topic.topic_name)).await;
+    if let Err(ApiError { error: error_code, message }) = check_reset(connection, body.group_id) {
+        let error_message = Some(&*message);
+        return permit
+            .respond(connection, &DeleteShareGroupOffsetsResponse { error_code, error_message, ..Default::default() });
+    }
+
     let requester = request.requester(connection);
     let work = |coordinator, frame| delete_here(coordinator, frame, topics, requester);
     let refused = |frame: &Frame, error| delete_refused(frame, error, None);
@@ -176,6 +188,12 @@ fn delete_response(frame: &Frame, topics: &[CheckedTopic], deleted: &[TopicId]) 
 
 fn delete_refused(frame: &Frame, error_code: KafkaError, error_message: Option<&str>) -> EncodeResult {
     frame.response(&DeleteShareGroupOffsetsResponse { error_code, error_message, ..Default::default() })
+}
+
+/// Checks the permission that a reset needs on the group's dead-letter topic.
+pub(super) fn check_reset(connection: &KafkaConnection, group_id: &str) -> Result<(), ApiError> {
+    let checked = connection.gate.authorizer().check_group_reset(&connection.state.topics.image(), group_id);
+    checked.map_err(|denial| ApiError::new(KafkaError::TOPIC_AUTHORIZATION_FAILED, denial.message))
 }
 
 async fn check_topics<'a>(connection: &KafkaConnection, named: impl Iterator<Item = &'a str>) -> Vec<CheckedTopic> {
