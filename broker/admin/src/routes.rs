@@ -100,7 +100,7 @@ fn api() -> Routes {
         .add(GET, "/quotas", Cluster(DescribeConfigs), quotas::list)
         .add(POST, "/quotas", Cluster(AlterConfigs), quotas::set)
         .add(GET, "/log", Cluster(Describe), log_level::describe)
-        .add(POST, "/log", Grant, log_level::change)
+        .add(POST, "/log", Cluster(AlterConfigs), log_level::change)
         .add(GET, "/security", Status, security::status)
         .add(POST, "/security/enforce", Grant, security::enforce)
         .add(POST, "/security/test-ca", Grant, security::test_ca)
