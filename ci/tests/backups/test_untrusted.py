@@ -20,6 +20,9 @@ def test_no_command_contacts_an_endpoint_that_only_a_node_has_named(testbed, bac
 
     refusal = backups.report("backup", *words, "-b", node.bootstrap, "--credentials-file", credentials, status=1)
     assert f"add --endpoint {endpoint}" in refusal
+    if "delete" in words:
+        flags = ["-b", node.bootstrap, "--credentials-file", credentials, "--endpoint", endpoint]
+        assert "add --from s3://b/ouzel" in backups.report("backup", *words, *flags, status=1)
 
 
 def test_the_token_reveals_swapped_topic_names_to_every_command_that_reads_a_backup(testbed, backups):

@@ -88,6 +88,11 @@ def test_the_application_of_the_guide_works_in_a_cluster_that_only_has_ipv6(test
     pod, node = job["spec"]["template"]["spec"], release.pods()["ouzel-0"]["spec"]
     pod["securityContext"] = node["securityContext"]
     pod["containers"][0].update({key: node["containers"][0][key] for key in ("image", "securityContext")})
-    release.kubernetes.create(job)
-    release.kubectl("wait", "--for=condition=Complete", "job/hello", "--timeout=60s")
-    assert "hello" in release.kubectl("logs", "job/hello").splitlines()
+
+    # The application has a namespace of its own, with a copy of its Secret.
+    shop = Release(release.kubernetes, "shop", {})
+    secret = release.all("secrets")["ouzel-user-shop"]
+    for one in secret, job:
+        release.kubernetes.create({**one, "metadata": {"name": one["metadata"]["name"], "namespace": shop.namespace}})
+    shop.kubectl("wait", "--for=condition=Complete", "job/hello", "--timeout=60s")
+    assert "hello" in shop.kubectl("logs", "job/hello").splitlines()

@@ -130,6 +130,13 @@ def test_create_adopts_existing_topics_and_warns_about_their_retention(jobs):
     assert eventually(["early"], lambda: [letter["value"] for letter in jobs.records(jobs.letters)]) == ["early"]
 
 
+def test_create_only_keeps_another_dead_letter_topic_if_the_user_names_it(jobs):
+    planted = f"{DEAD_LETTERS}={fresh('dlq.planted')}"
+    jobs.node.run("group", "alter", jobs.name, "-c", planted)
+    assert f"-c {planted}" in jobs.run("create", status=1).stderr
+    assert jobs.json("create", "-c", planted)["dead_letter_topic"] == planted.partition("=")[2]
+
+
 def test_mistakes_are_refused_and_leave_nothing_behind(jobs):
     assert ATTEMPTS in jobs.run("create", "--attempts", 1, status=1).stderr
     for action in "describe", "work", "redrive", "delete":

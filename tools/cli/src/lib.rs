@@ -25,6 +25,7 @@ mod interrupt;
 mod logging;
 mod login;
 mod output;
+mod ownership;
 mod position;
 mod printable;
 #[cfg(test)]

@@ -17,6 +17,7 @@ use ouzel_security::{Keyring, Secret, tls};
 use serde::{Deserialize, Serialize};
 
 use crate::environment::variable;
+use crate::ownership::foreign_owner;
 
 const HEADING: &str = "Authentication";
 /// The data directories in which a command looks for the token of a node: the default, and that of the packages.
@@ -155,6 +156,12 @@ impl LoginArgs {
         Ok(self)
     }
 
+    /// Returns whether the login would read a secret from a file.
+    pub(crate) fn names_secret_file(&self) -> bool {
+        let Self { token_file, password_file, bearer_file, cert_file, key_file, .. } = self;
+        [token_file, password_file, bearer_file, cert_file, key_file].into_iter().any(Option::is_some)
+    }
+
     /// Returns the kind of the login in a few words, without a secret.
     pub(crate) fn summary(&self) -> Option<String> {
         let kinds = [(&self.bearer_file, "bearer"), (&self.cert_file, "certificate"), (&self.token_file, "token")];
@@ -244,7 +251,9 @@ impl LoginArgs {
 /// Returns the token file of a node that enforces security on this host.
 pub(crate) fn local_token() -> Option<PathBuf> {
     let data_dir = variable("OUZEL_DATA_DIR").map(PathBuf::from).or_else(crate::config::data_dir_of_kafka);
-    let data_dir = data_dir.or_else(|| DATA_DIRS.iter().map(PathBuf::from).find(|dir| dir.exists()))?;
+    // Anyone could have left a directory where we happen to run, and a token also decides which CA we trust.
+    let is_trusted = |dir: &PathBuf| dir.exists() && (dir.is_absolute() || foreign_owner(dir).is_none());
+    let data_dir = data_dir.or_else(|| DATA_DIRS.iter().map(PathBuf::from).find(is_trusted))?;
     Some(ouzel_broker::token_link(&data_dir)).filter(|link| link.exists())
 }
 

@@ -425,7 +425,7 @@ async fn delete(admin: &Admin, group: &str, json: bool) -> Result<()> {
     if json {
         return print_json(&json!({ "group": group, "deleted": true }));
     }
-    print_line(&format!("deleted group {group}"))
+    print_line(&format!("deleted group {}", printable(group)))
 }
 
 #[cfg(test)]

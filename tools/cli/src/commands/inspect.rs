@@ -27,6 +27,7 @@ use serde_json::Value;
 
 use self::findings::{Findings, Section};
 use crate::output::{print_json, print_line};
+use crate::printable::printable;
 
 /// Largest number of times that everything is read again to confirm damage.
 const CONFIRMATIONS: usize = 2;
@@ -227,7 +228,7 @@ fn print(inspection: &mut Inspection, path: &Path, verify: bool, json: bool) -> 
         text.push(section.text());
     }
     for note in &inspection.findings.notes {
-        text.push(format!("note: {note}"));
+        text.push(format!("note: {}", printable(note)));
     }
     if !inspection.findings.damage.is_empty() {
         let damage = inspection.findings.damage.iter();

@@ -5,7 +5,7 @@ pub(crate) mod formats;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{ArgGroup, Subcommand};
 use ouzel_client::Address;
 
@@ -82,6 +82,11 @@ pub(crate) fn run(command: ProfileCommand, json: bool) -> Result<()> {
             let profile = file.profiles.entry(name).or_default();
             if let Some(path) = import {
                 *profile = read_toml(if path == Path::new("-") { Path::new("/dev/stdin") } else { &path })?;
+                // Its author could otherwise have us send any of our files to an address of theirs.
+                ensure!(
+                    !profile.login.names_secret_file(),
+                    "an imported profile cannot name files with credentials; remove them, and pass them as flags"
+                );
             }
             let kept = if no_login { LoginArgs::default() } else { profile.login.clone() };
             // The check also keeps a token that was given in place of a path out of the file.

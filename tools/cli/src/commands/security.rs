@@ -16,6 +16,7 @@ use crate::commands::token::{copy_step, print_steps};
 use crate::confirm::ConfirmArgs;
 use crate::connect::{AdminArgs, block_on, connect_admin, parse};
 use crate::output::{print_json, print_line, print_note, table};
+use crate::ownership::check_directory_of;
 use crate::printable::printable;
 use crate::units::human_age;
 
@@ -113,6 +114,7 @@ async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool)
 }
 
 async fn replace_ca(args: &ReplaceCaArgs, json: bool) -> Result<()> {
+    check_directory_of(&args.file)?;
     let keyring = Keyring::read(&args.file)?;
     let path = args.file.display();
     ensure!(keyring.tokens().len() == 1, "{path} has two tokens; first run `ouzel token rotate {path} --finish`");

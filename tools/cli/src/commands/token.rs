@@ -10,6 +10,7 @@ use ouzel_security::{Keyring, Token, pem};
 use serde_json::json;
 
 use crate::output::{print_json, print_line, print_note, print_secret};
+use crate::ownership::check_directory_of;
 
 /// `ouzel token ...`.
 #[derive(Debug, Subcommand)]
@@ -81,6 +82,7 @@ fn create(json: bool) -> Result<()> {
 }
 
 fn rotate(file: &Path, finish: bool, json: bool) -> Result<()> {
+    check_directory_of(file)?;
     let before = Keyring::read(file)?;
     let path = file.display();
     let is_rotating = before.tokens().len() > 1;

@@ -45,12 +45,12 @@ continues where it stopped.";
 
 const DELETE_EXAMPLES: &str = "\
 Examples:
-  ouzel backup delete 41 42
-  ouzel backup delete --before 2026-01-31T08:00:00Z --yes
+  ouzel backup delete 41 42 --from s3://acme/ouzel
+  ouzel backup delete --before 2026-01-31T08:00:00Z --from s3://acme/ouzel --yes
 
-This command changes the bucket directly, so it needs the bucket's credentials rather than a cluster login (without \
---from, it only logs in to find the bucket). The cluster deletes the records that only these backups needed during its \
-next cleanup.";
+This command changes the bucket directly, so it needs the bucket's credentials rather than a cluster login. A cloud \
+bucket must be named with --from. The cluster deletes the records that only these backups needed during its next \
+cleanup.";
 
 /// The subcommands of `ouzel backup`.
 #[derive(Debug, Subcommand)]

@@ -12,6 +12,7 @@ use crate::output::{print_json, print_line};
 
 pub(super) async fn run(args: &DeleteArgs, json: bool) -> Result<()> {
     let source = Source::open(&args.source).await?;
+    source.check_chosen_by_user()?;
     let mut backups = source.select(None).await?;
     let total = backups.len();
     if let Some(number) = args.numbers.iter().find(|number| !backups.iter().any(|one| one.label.number == **number)) {

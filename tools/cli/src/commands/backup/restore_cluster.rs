@@ -17,6 +17,7 @@ use super::retention::has_expired;
 use super::source::{Chosen, Source, identity_json, name_of};
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, print_note};
+use crate::ownership::check_directory;
 use crate::printable::printable;
 use crate::progress::Progress;
 use crate::shell::shell_word;
@@ -34,6 +35,11 @@ pub(crate) struct ClusterRestore<'a> {
 
 impl ClusterRestore<'_> {
     pub(crate) fn run(&self, source: &Source, json: bool) -> Result<()> {
+        // A pod's volume may belong to whoever has provisioned it.
+        if self.is_manual {
+            check_directory(self.data_dir)?;
+        }
+
         let tokens = self.tokens()?;
         let Chosen { listed, backup, skipped: mut warnings } = self.choose(source)?;
         let ObjectKind::Backup { id: backup_id, .. } = listed.name.kind else { unreachable!("it was listed as one") };

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ouzel_admin_api as api;
 use ouzel_bucket::StoreBucket;
 use ouzel_protocol::ClusterId;
@@ -25,6 +25,8 @@ pub(crate) struct Source {
     pub(super) flags: BucketArgs,
     pub(super) bucket: StoreBucket,
     pub(super) cluster: Option<ClusterId>,
+    /// Whether a node has told us the URL, rather than the user.
+    is_named_by_node: bool,
 }
 
 /// The backup that a restore uses.
@@ -37,7 +39,7 @@ pub(super) struct Chosen {
 
 impl Source {
     pub(crate) fn at(url: &str, flags: BucketArgs, cluster: Option<ClusterId>) -> Result<Self> {
-        Ok(Self { url: url.to_owned(), bucket: flags.open(url)?, flags, cluster })
+        Ok(Self { url: url.to_owned(), bucket: flags.open(url)?, flags, cluster, is_named_by_node: false })
     }
 
     pub(super) async fn open(args: &SourceArgs) -> Result<Self> {
@@ -62,7 +64,20 @@ impl Source {
         let region = given.region.clone().or(region.filter(|region| !region.contains('.')));
 
         let flags = BucketArgs { region, ..given };
-        Self::at(&url, flags, args.cluster.or(cluster_id.as_deref().and_then(ClusterId::parse)))
+        let cluster = args.cluster.or(cluster_id.as_deref().and_then(ClusterId::parse));
+        Ok(Self { is_named_by_node: true, ..Self::at(&url, flags, cluster)? })
+    }
+
+    /// Fails if only a node has named this cloud bucket. The user's credentials may open the buckets of other clusters
+    /// too, and one node must not get us to delete their backups, or to send it their records.
+    pub(super) fn check_chosen_by_user(&self) -> Result<()> {
+        let url = &self.url;
+        ensure!(
+            !self.is_named_by_node || url.starts_with("file://"),
+            "the cluster says that its bucket is {url}; to use your cloud credentials on that one, add --from {}",
+            shell_word(url)
+        );
+        Ok(())
     }
 
     /// Makes the requests of a restore outlast an outage, and report it.

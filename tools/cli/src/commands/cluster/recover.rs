@@ -1,7 +1,7 @@
 //! `ouzel cluster recover`: prints the data that may be lost, and then lets the broker recover the data directories.
 //! Runs on the CLI's main thread.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use ouzel_broker::Survivors;
@@ -13,6 +13,7 @@ use super::args::{RecoverArgs, RestoreArgs};
 use crate::commands::backup::restore_cluster::ClusterRestore;
 use crate::commands::backup::source::Source;
 use crate::output::{listed, print_json, print_line, table};
+use crate::ownership::check_directory;
 
 /// Runs the command. Without `--accept-loss` or `--from`, it only prints, and fails.
 pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
@@ -21,6 +22,9 @@ pub(crate) fn run(args: &RecoverArgs, json: bool) -> Result<()> {
     }
 
     ensure!([0, args.data_dir.len()].contains(&args.peer.len()), "pass --peer once for each --data-dir, or not at all");
+    let directories = args.data_dir.iter().chain(&args.save_inventory).chain(&args.inventories);
+    directories.map(PathBuf::as_path).try_for_each(check_directory)?;
+
     let survivors = Survivors { data_dirs: args.data_dir.clone(), peers: args.peer.clone() };
     if let Some(to) = &args.save_inventory {
         return save(&survivors, to, json);

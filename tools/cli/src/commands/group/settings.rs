@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use super::args::GroupAlterArgs;
 use crate::commands::topic::config_change;
 use crate::output::{print_json, print_line, print_note, table};
+use crate::shell::shell_word;
 
 const START: &str = ouzel_broker_core::GroupSetting::START.name;
 /// Longest wait for the facts of a warning. The command has succeeded by then.
@@ -45,7 +46,8 @@ pub(super) async fn warning_after_deletion(admin: &Admin, group: &str) -> Option
     let start = settings.into_iter().find(|setting| setting.key == START && setting.value != "latest")?.value;
     Some(format!(
         "the group keeps {START}={start}, so its next worker will repeat finished jobs; to prevent that, run `ouzel \
-         group alter {group} -c {START}=`"
+         group alter {} -c {START}=`",
+        shell_word(group)
     ))
 }
 

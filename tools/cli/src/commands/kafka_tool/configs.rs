@@ -21,6 +21,7 @@ use super::bootstrap::{Bootstrap, BootstrapArgs};
 use crate::confirm::ConfirmArgs;
 use crate::connect::connect;
 use crate::output::{print_line, warn};
+use crate::printable::printable;
 
 /// How long the retention check waits for its connection.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
@@ -70,7 +71,7 @@ pub(super) async fn run(args: &ConfigsArgs) -> Result<()> {
         }
         EntityKind::Client(_) => clients::describe(&bootstrap, &entities).await?,
     };
-    lines.iter().try_for_each(|line| print_line(line))
+    lines.iter().try_for_each(|line| print_line(&printable(line)))
 }
 
 /// Asks before new settings delete records. Unlike the rest of the tool, the check needs the native protocol, so the

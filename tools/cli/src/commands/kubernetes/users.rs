@@ -18,6 +18,7 @@ use crate::commands::profile::formats::ClientSettings;
 use crate::commands::quota::KEYS;
 use crate::connect::client_config;
 use crate::output::print_line;
+use crate::printable::printable;
 use crate::target::{KAFKA_PORT, with_port};
 
 /// One run over the users of a secure cluster.
@@ -43,7 +44,7 @@ impl UserProvisioner<'_> {
 
         let others = Vec::from_iter(stored.iter().filter(|name| !self.state.users.contains_key(*name)).cloned());
         if !others.is_empty() {
-            print_line(&format!("left these undeclared users alone: {}", others.join(", ")))?;
+            print_line(&format!("left these undeclared users alone: {}", printable(&others.join(", "))))?;
         }
 
         // A stored password replaces the one that is derived from the token, and cannot be read.

@@ -1,6 +1,9 @@
 //! `ouzel profile export`: finds the addresses, the CA and the login for a client. It prints them only after a
 //! login with them has worked. Runs on the CLI's main thread.
 
+use std::fs::Permissions;
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -118,7 +121,13 @@ fn write_ca(args: &ExportArgs, settings: &ClientSettings) -> Result<Option<PathB
     let Some(text) = settings.authority.as_ref().filter(|_| args.format == Format::Librdkafka) else { return Ok(None) };
     let path = std::path::absolute(&args.authority_file)?;
     let unwritten = || format!("cannot write {} (choose another file with --authority-file)", path.display());
-    std::fs::write(&path, text).with_context(unwritten)?;
+    // Unlike a plain write, a rename does not follow a link that someone has left at this well-known name.
+    let mut file = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o644))
+        .tempfile_in(path.with_file_name(""))
+        .with_context(unwritten)?;
+    file.write_all(text.as_bytes()).with_context(unwritten)?;
+    file.persist(&path).with_context(unwritten)?;
     Ok(Some(path))
 }
 
@@ -138,6 +147,12 @@ async fn checked_settings(args: &ExportArgs, mut target: Target) -> Result<Clien
         }
         found => found?,
     };
+    // The nodes have chosen these names, and a line break in one would add a setting to the client's configuration.
+    let is_plain = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-:%".contains(&byte));
+    if let Some(Address { host, .. }) = kafka.iter().find(|address| !is_plain(&address.host)) {
+        bail!("a node advertises `{host}`, which is not a host name");
+    }
+
     let mut settings = ClientSettings {
         bootstrap: kafka.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
         admin,

@@ -105,10 +105,20 @@ async fn configure_group(admin: &Admin, args: &QueueCreateArgs, letters: String)
 
     let mut settings = BTreeMap::from(defaults.map(|(key, value)| (key.to_owned(), value.to_owned())));
     settings.extend(own.map(|setting| (setting.key, setting.value)));
+    let key = GroupSetting::DEAD_LETTER_TOPIC.name;
+    let stored = &settings[key];
+    // Whoever has configured the group before must not decide where we copy its jobs.
+    ensure!(
+        *stored == letters || args.configs.iter().any(|(given, _)| given == key),
+        "group {} already sends its dead letters to {stored}; pass `-c {key}={stored}` to keep that, or name {letters} \
+         instead",
+        args.queue
+    );
+
     settings.extend(args.configs.iter().cloned());
     settings.extend(flags.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
 
-    let letters = settings[GroupSetting::DEAD_LETTER_TOPIC.name].clone();
+    let letters = settings[key].clone();
     let changes = settings.into_iter().map(|(key, value)| (key, Some(value).filter(|value| !value.is_empty())));
     admin.alter_group(&args.queue, &Vec::from_iter(changes)).await?;
     Ok(letters)

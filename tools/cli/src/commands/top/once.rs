@@ -13,6 +13,7 @@ use super::sampler::Sampler;
 use super::tables::Tab;
 use crate::connect::block_on;
 use crate::output::{print_json, print_line, table};
+use crate::printable::printable;
 
 /// Takes two samples, `interval` apart, and prints the numbers of the second one with the rates between both.
 pub(super) fn run(mut sampler: Sampler, interval: Duration, is_json: bool) -> Result<()> {
@@ -29,7 +30,7 @@ pub(super) fn run(mut sampler: Sampler, interval: Duration, is_json: bool) -> Re
 fn text(picture: &TopSnapshot) -> String {
     let overview = &picture.overview;
     let head = [identity(overview), traffic(overview), holdings(overview)].map(|facts| facts.join("   ")).join("\n");
-    let warnings = warnings(picture).into_iter().map(|warning| format!("warning: {warning}"));
+    let warnings = warnings(picture).into_iter().map(|warning| format!("warning: {}", printable(&warning)));
     let tables = Tab::ALL.map(|tab| {
         let mut grid = tab.grid(picture);
         grid.arrange("", Sort::default());

@@ -51,7 +51,8 @@ pub(super) async fn choose(
     }
 
     let Chosen { listed, backup, skipped: mut warnings } = find(source, args, original, interrupted, replaced).await?;
-    warnings.extend(authenticate(&backup, args).with_context(|| format!("cannot use {}", name_of(listed.label)))?);
+    warnings
+        .extend(authenticate(source, &backup, args).with_context(|| format!("cannot use {}", name_of(listed.label)))?);
     let topic = backup.image.topic_named(original).expect("that is why the backup was chosen");
     ensure!(!topic.is_internal(), "{original} is an internal topic, which can only be restored with the whole cluster");
     warnings.extend(self::warnings(&backup, topic));
@@ -104,9 +105,11 @@ async fn find(
 }
 
 /// Checks the backup against the user's token, because whoever can write to the bucket could otherwise have us restore
-/// one topic's records under the name, and so the ACLs, of another. Returns a warning if there is no token to try.
-fn authenticate(backup: &Backup, args: &RestoreArgs) -> Result<Option<String>> {
+/// one topic's records under the name, and so the ACLs, of another. That also proves that the node is entitled to
+/// these records. Returns a warning if there is no token to try.
+fn authenticate(source: &Source, backup: &Backup, args: &RestoreArgs) -> Result<Option<String>> {
     let Some(keyring) = args.source.port.cluster()?.login.keyring()? else {
+        source.check_chosen_by_user()?;
         let warning = "the backup was not checked for forgery, because that needs --token-file";
         return Ok(backup.header.token.is_some().then(|| warning.to_owned()));
     };
@@ -119,7 +122,7 @@ fn authenticate(backup: &Backup, args: &RestoreArgs) -> Result<Option<String>> {
                 "it was not made with your token, so it could be forged; add --trust-backup if you expect that, for \
                  example because it is from another cluster or from before a token rotation"
             );
-            Ok(None)
+            source.check_chosen_by_user().map(|()| None)
         }
         Err(error) => Err(error.into()),
     }

@@ -1,0 +1,31 @@
+"""Commands don't lend their rights to whoever owns a directory, or has written a profile."""
+import os
+
+import pytest
+
+from harness.verdict import excuse
+
+NOBODY = 65534
+
+
+def test_root_is_sent_to_the_owner_of_a_directory_instead_of_following_its_links(deployment):
+    if os.geteuid() != 0:
+        excuse("this needs root")
+    directory, victim = deployment.path("theirs"), deployment.path("victim")
+    os.mkdir(directory)
+    os.symlink(victim, f"{directory}/lock")
+    os.link(deployment.token_file, f"{directory}/token")
+    os.chown(directory, NOBODY, NOBODY)
+
+    for words in (["cluster", "recover", "--data-dir", directory], ["token", "rotate", f"{directory}/token"],
+                  ["cluster", "recover", "--data-dir", deployment.path("ours"), "--save-inventory", f"{directory}/new"],
+                  ["security", "replace-ca", f"{directory}/token"], ["backup", "restore", "--from", "file:///absent", "--data-dir", directory]):
+        assert f"belongs to user {NOBODY}" in deployment.ouzel(*words).stderr, words
+    assert not os.path.exists(victim)
+
+
+@pytest.mark.parametrize("field", ["token_file", "password_file", "bearer_file", "cert_file", "key_file"])
+def test_an_imported_profile_cannot_name_a_file_with_credentials(deployment, field):
+    profile = f'bootstrap = "127.0.0.1:1"\n[login]\n{field} = "{deployment.token_file}"\n'
+    refused = deployment.ouzel("profile", "set", "theirs", "--import", "-", lines=profile)
+    assert refused.returncode == 1 and "cannot name files" in refused.stderr
