@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from harness import wire
 from harness.tiered_topic import eventually, quick_settings
 
 from .readers import FULL_BATCH_BYTES, MIB, NativeReader, Reader, SessionReader, fill, forget_cache
@@ -44,6 +45,20 @@ def test_every_partition_gets_its_share_from_the_cache_and_from_disk(testbed, sh
 
     forget_cache(broker)
     expect_even_shares(Reader(testbed, broker, "t", PARTITIONS), batch_count)
+
+
+def test_every_partition_gets_its_share_from_disk_while_a_producer_is_active(testbed):
+    class ReaderNextToProducer(Reader):
+        def send(self):
+            producer.send(wire.produce_request("busy", wire.batch(b"x")))
+            super().send()
+
+    broker, batch_count = start(testbed, 1), 8
+    fill(broker, "t", PARTITION_COUNT, batch_count, FULL_BATCH_BYTES)
+    forget_cache(broker)
+    producer = testbed.enter_context(wire.Client(broker.bootstrap))
+    producer.create_topics(["busy"], 1)
+    expect_even_shares(ReaderNextToProducer(testbed, broker, "t", PARTITIONS), batch_count)
 
 
 def test_every_partition_gets_its_share_from_the_bucket(testbed):
