@@ -150,11 +150,11 @@ impl BatchReader {
         Self { bytes_max, bytes_left: bytes_max }
     }
 
-    /// Appends the wanted records of one complete batch to `out`, until the budget is used up. Returns the offset of the
-    /// first one that is left, if any. Control batches and placeholder batches contain no records.
+    /// Appends the wanted records of one complete batch to `out`, until the budget is used up. Returns the offset of
+    /// the first one that is left, if any. Control batches and placeholder batches contain no records.
     ///
-    /// Fails without appending anything if the batch is damaged, or if its first wanted record exceeds the whole budget.
-    /// `from` is the lowest offset that may be wanted.
+    /// Fails without appending anything if the batch is damaged, or if its first wanted record exceeds the whole
+    /// budget. `from` is the lowest offset that may be wanted.
     pub(crate) fn read_batch(
         &mut self,
         batch: &Bytes,

@@ -122,8 +122,8 @@ pub struct StoredShare {
     pub pages: PageIndex,
 }
 
-/// The pages that belong to a [`StoredShare`]. A page is a record of its own with a few dozen runs, so that a store only
-/// has to write the part of a large state that has changed.
+/// The pages that belong to a [`StoredShare`]. A page is a record of its own with a few dozen runs, so that a store
+/// only has to write the part of a large state that has changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageIndex {
     /// A bit for each page number that is in use, starting with the lowest bit of the first word.

@@ -44,7 +44,11 @@ pub(super) async fn run(
     let topics = Vec::from_iter(letters.queue_topics.iter().cloned());
     if topics.is_empty() {
         let what = format!("group {group} has no position in a topic named {group}");
-        return Err(HttpError::of(StatusCode::BAD_REQUEST, what, "name the topics that its jobs go back to"));
+        return Err(HttpError::of(
+            StatusCode::BAD_REQUEST,
+            what,
+            "list the topics that its jobs go back to in `topics`",
+        ));
     }
     for name in &topics {
         authorizer.check(Operation::Write, Resource::topic(name))?;

@@ -179,6 +179,12 @@ def test_a_command_does_not_inherit_the_secrets_of_its_worker(testbed):
     assert "SMTP_PASSWORD" in names
 
 
+def test_a_command_is_pointed_at_the_cluster_of_its_worker_and_not_at_the_active_profile(jobs):
+    jobs.run("create")
+    jobs.add("a")
+    assert jobs.run("work", "--count", 1, "--", "printenv", "OUZEL_BOOTSTRAP").stdout.strip() == jobs.node.native
+
+
 def test_a_key_that_fits_no_variable_and_an_unread_value_do_not_stop_the_worker(jobs):
     jobs.run("create")
     jobs.add(*(json.dumps({"key": key, "value": "v" * 200_000}) for key in ("a\0b", "k" * 200_000)), flags=["--format", "json"])
@@ -318,7 +324,7 @@ def test_a_topic_that_a_member_has_subscribed_to_is_only_used_if_the_user_names_
     other = fresh("payments")
     jobs.run("create")
     jobs.node.run("topic", "create", other, "--partitions", 1)
-    jobs.node.run("consume", other, "--queue", jobs.name, "--timeout", "1s")
+    jobs.node.run("consume", other, "--queue", jobs.name, "--timeout-ms", 1000)
     assert other in jobs.run("describe").stdout, "the group has a position in it"
     jobs.node.run("produce", other, lines="secret\n")
     jobs.add("job")
@@ -465,12 +471,23 @@ def test_a_share_group_that_was_set_up_by_hand_works_too_and_keeps_its_topic(job
     queue.add(*"ab")
     jobs.expect_jobs(waiting=2)
     assert "there is no dead-letter topic" in jobs.run("describe").stdout
-    assert "no dead-letter topic" in jobs.run("redrive", status=1).stderr
+    assert "no dead-letter topic" in jobs.run("redrive", "--topic", queue.topic, status=1).stderr
     assert "reads other topics" in jobs.run("create", status=1).stderr
-    assert jobs.take(2) == ["a", "b"]
+    assert "name them with --topic" in jobs.run("work", status=1).stderr
+    assert jobs.run("work", "--topic", queue.topic, "--count", 2).stdout.split() == ["a", "b"]
 
     assert jobs.json("delete")["deleted_topics"] == []
     assert jobs.own_settings() == {} and client.end_offset(queue.topic) == 2
+
+
+def test_the_first_worker_of_a_configured_group_creates_it(jobs):
+    topic = fresh("orders")
+    jobs.node.run("topic", "create", topic)
+    jobs.node.run("produce", topic, lines="a\n")
+    assert "does not exist" in jobs.run("work", "--topic", topic, status=1).stderr
+
+    jobs.node.run("group", "alter", jobs.name, "-c", f"{START}=earliest")
+    assert jobs.run("work", "--topic", topic, "--count", 1).stdout == "a\n"
 
 
 def batch_of(records, count):
@@ -497,10 +514,9 @@ def test_millions_of_headers_cost_neither_a_node_nor_a_command_much_memory(testb
     broker = testbed.ouzel()
     jobs = Commands(testbed, broker)
     jobs.run("create", "--partitions", 1, "--backoff", 0, "--attempts", 2)
-    with wire.Connection(broker.bootstrap) as connection:
+    with wire.Client(broker.bootstrap) as connection:
         for topic, header_count in (jobs.letters, 4_000_000), (jobs.name, 400_000), (jobs.name, 4_000_000):
             connection.send(wire.produce_request(topic, batch_of(record_with_headers(header_count), 1)))
-            connection.expect_produced()
     jobs.add("honest")
 
     before = broker.memory_bytes("VmHWM")

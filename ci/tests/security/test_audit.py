@@ -125,7 +125,10 @@ def test_parallel_guesses_get_slower_on_every_port_and_lock_nobody_out(deploymen
 @pytest.mark.parametrize("log_format", ["text", "json"])
 def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a_command(deployment, log_format):
     forged = '\n{"audit":"forged"}\r\x1b[2J\x9b\u2028'
-    node = deployment.node(shards=1, extra=["--log-level", "debug", "--log-format", log_format])
+    node = deployment.node(shards=1, extra=["--log-level", "debug", "--log-format", log_format], start=False)
+    # The ready line is JSON too if the log is.
+    node.is_ready = lambda: bool(node.process.stdout.readline())
+    node.start()
     node.run("topic", "create", "orders")
     with log_in(node) as client:
         # The node stores this value without a check, and logs that it has no effect.
@@ -137,7 +140,8 @@ def test_no_name_or_value_that_a_client_chooses_starts_a_line_of_the_log_or_of_a
     commands = [["group", "list"], ["group", "list", "--json"], ["group", "describe", forged], ["group", "settings", forged], ["cluster", "lag"],
                 ["cluster", "status"], ["top", "--once"], ["group", "reset-offsets", forged, "--to-earliest", "--execute"],
                 ["group", "delete-offsets", forged, "--topic", "orders"], ["group", "alter", forged, "-c", "share.delivery.count.limit=3"],
-                ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups"], ["group", "delete", forged, "--yes"]]
+                ["kafka-tool", "kafka-configs", "--describe", "--entity-type", "groups"], ["group", "delete", forged, "--yes"],
+                ["queue", "describe", forged], ["queue", "redrive", forged], ["queue", "delete", forged, "--yes"]]
     outputs = {" ".join(words[:2]): (done := node.command_line(*words)).stdout + done.stderr for words in commands}
     for source, text in {**outputs, "log": node.logged()}.items():
         assert not re.search('(?m)^{"audit":"forged"|[\x1b\x9b\u2028]', text), (source, text)

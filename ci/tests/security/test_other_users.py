@@ -20,8 +20,19 @@ def test_root_is_sent_to_the_owner_of_a_directory_instead_of_following_its_links
     for words in (["cluster", "recover", "--data-dir", directory], ["token", "rotate", f"{directory}/token"],
                   ["cluster", "recover", "--data-dir", deployment.path("ours"), "--save-inventory", f"{directory}/new"],
                   ["security", "replace-ca", f"{directory}/token"], ["backup", "restore", "--from", "file:///absent", "--data-dir", directory]):
-        assert f"belongs to user {NOBODY}" in deployment.ouzel(*words).stderr, words
+        assert f"user {NOBODY} controls" in deployment.ouzel(*words).stderr, words
     assert not os.path.exists(victim)
+
+
+def test_root_does_not_start_a_node_that_has_been_running_as_another_user(deployment):
+    if os.geteuid() != 0:
+        excuse("this needs root")
+    directory = deployment.path("theirs")
+    os.makedirs(f"{directory}/journals")
+    os.chown(f"{directory}/journals", NOBODY, NOBODY)
+
+    assert f"user {NOBODY} controls" in deployment.ouzel("serve", "--data-dir", directory).stderr
+    assert os.listdir(directory) == ["journals"]
 
 
 @pytest.mark.parametrize("field", ["token_file", "password_file", "bearer_file", "cert_file", "key_file"])

@@ -22,10 +22,20 @@ pub(crate) fn foreign_owner(directory: &Path) -> Option<u32> {
 pub(crate) fn check_directory(directory: &Path) -> Result<()> {
     let Some(owner) = foreign_owner(directory) else { return Ok(()) };
     bail!(
-        "{} belongs to user {owner}, who could redirect this command to other files; run it as that user, for example \
+        "user {owner} controls {}, and could redirect this command to other files; run it as that user, for example \
          with `sudo -u '#{owner}'`",
         directory.display()
     )
+}
+
+/// Fails if root would start a node that has been running as another user, who could not open its new files either. The
+/// owner of the data directory itself says little, because a container's volume often belongs to someone else.
+pub(crate) fn check_node_user(data_dir: &Path) -> Result<()> {
+    let journals = data_dir.join("journals");
+    if geteuid().is_root() && journals.symlink_metadata().is_ok() {
+        return check_directory(&journals);
+    }
+    Ok(())
 }
 
 /// Fails if a file is in a directory that belongs to another user.

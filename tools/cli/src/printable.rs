@@ -1,5 +1,6 @@
-//! Makes text from other programs safe for a terminal or a log. Clients choose the names of groups, clients and members,
-//! and the values of settings. These must not start a line, move the cursor, change the order of a line, or hide in it.
+//! Makes text from other programs safe for a terminal or a log. Clients choose the names of groups, clients and
+//! members, and the values of settings. These must not start a line, move the cursor, change the order of a line, or
+//! hide in it.
 //!
 //! The escapes are those of JSON, so a line of JSON keeps its meaning, and escaping twice changes nothing. Pure.
 

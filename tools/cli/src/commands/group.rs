@@ -347,8 +347,8 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     });
     let rows = table(&["topic", "partition", "from", "to"], &[1, 2, 3], rows);
     let done = match (resets.is_empty(), args.execute) {
-        (true, _) => format!("group {} has no offsets; specify the topics with --topic", args.group),
-        (false, true) => format!("reset offsets of group {}", args.group),
+        (true, _) => format!("group {} has no offsets; specify the topics with --topic", printable(&args.group)),
+        (false, true) => format!("reset offsets of group {}", printable(&args.group)),
         (false, false) => "nothing was changed; add --execute to apply the reset".to_string(),
     };
     print_line(&format!("{rows}\n\n{done}"))
@@ -378,7 +378,11 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[String], json: boo
         let rows = partitions.iter().map(|at| json!({ "topic": &*at.topic, "partition": at.partition.0 }));
         return print_json(&json!({ "group": group, "deleted": Vec::from_iter(rows) }));
     }
-    print_line(&format!("deleted the offsets of group {group} in {}", counted(partitions.len(), "partition")))
+    print_line(&format!(
+        "deleted the offsets of group {} in {}",
+        printable(group),
+        counted(partitions.len(), "partition")
+    ))
 }
 
 /// Returns the partitions that the flags `--topic` and `--partition` select.

@@ -34,19 +34,23 @@ fn dead_letter_topic(queue: &str) -> String {
     format!("dlq.{queue}")
 }
 
-/// Returns the topics that the user has named, or else the queue's own. The queue must exist, so that a misspelt name
-/// never creates a group.
+/// Returns the topics that the user has named, or else the queue's own. The group must exist or at least have settings,
+/// so that a misspelt name never creates one.
 async fn topics_of(client: &Client, queue: &str, named: &[String]) -> Result<Vec<String>> {
     let admin = client.admin();
-    existing_group(&admin, queue).await?;
+    if find_group(&admin, queue).await?.is_none() {
+        let settings = admin.group_settings(queue).await.unwrap_or_default();
+        ensure!(!named.is_empty() && settings.iter().any(|setting| !setting.is_default), no_queue(queue));
+    }
     if !named.is_empty() {
         return Ok(named.to_vec());
     }
 
     let topic = admin.queue_topic(queue).await?.with_context(|| {
         format!(
-            "queue {queue} has no position in a topic named {queue}; if it reads other topics, name them with --topic, \
-             and if its topic was deleted and recreated, run `ouzel queue create {queue}`"
+            "queue {queue} has no position in a topic named {queue}, or you have no permission on that topic; if it \
+             reads other topics, name them with --topic, and if its topic was deleted and recreated, run `ouzel queue \
+             create {queue}`"
         )
     })?;
     Ok(vec![topic])

@@ -29,6 +29,7 @@ use crate::commands::doctor::{check_mounted, needs_nocow, warn_of_risky_file_sys
 use crate::config::args::SettingArgs;
 use crate::config::{EffectiveSettings, check_remains_of_kafka, is_in_container};
 use crate::output::{print_json, print_line};
+use crate::ownership::check_node_user;
 use crate::units::human_bytes;
 
 /// Time that a recovery may take until its next progress, in microseconds. It syncs the data that it has read before it
@@ -113,6 +114,7 @@ pub(crate) fn run(args: &ServeArgs, json: bool) -> Result<()> {
     }
     let data_dir = config.data_dir.clone();
     check_mounted(&data_dir)?;
+    check_node_user(&data_dir)?;
     check_remains_of_kafka(&data_dir)?;
     let marker = args.data_dir_marker.as_ref().map(|file| DataDirMarker::check(file, &data_dir)).transpose()?;
     if needs_nocow(&data_dir)

@@ -17,8 +17,8 @@ use crate::shard::metadata_changes::{catch_up, refresh};
 use crate::shard::rpc::Target;
 
 impl Groups {
-    /// Restores the positions of a group. Returns whether a member may still hold partitions of an earlier topic with the
-    /// same name.
+    /// Restores the positions of a group. Returns whether a member may still hold partitions of an earlier topic with
+    /// the same name.
     pub(crate) async fn restore(&self, request: RestoreGroupRequest) -> CallResult<bool> {
         if request.offsets.len() + request.shares.len() > EVENT_ROW_COUNT_MAX {
             let message = format!("a request can restore at most {EVENT_ROW_COUNT_MAX} positions");

@@ -3,7 +3,8 @@
 //! partition, and the next request starts a new one.
 //!
 //! With order by key, the task outlives its leadership by a moment, to hand its locks over (rule S16). That needs no
-//! access to the log, so it works the same way for a restart, a leadership transfer and a move, and delays none of them.
+//! access to the log, so it works the same way for a restart, a leadership transfer and a move, and delays none of
+//! them.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -308,7 +309,8 @@ impl Keeper {
         }
     }
 
-    /// Clears any stall, and adapts the limit of unfinished records to the memory that the coordinator has left (rule S13).
+    /// Clears any stall, and adapts the limit of unfinished records to the memory that the coordinator has left (rule
+    /// S13).
     fn on_response(&self, is_tight: bool) {
         self.share.state_stall.end();
         self.share.is_tight.set(is_tight);

@@ -63,8 +63,8 @@ pub(crate) enum BackupCommand {
     List(SourceArgs),
     /// Check that a backup is intact
     ///
-    /// Reads every record in the backup, and exits with 0 only if there are no problems. With the cluster token, it also
-    /// checks that nobody has changed the backup's metadata or its list of pieces.
+    /// Reads every record in the backup, and exits with 0 only if there are no problems. With the cluster token, it
+    /// also checks that nobody has changed the backup's metadata or its list of pieces.
     #[command(after_help = VERIFY_EXAMPLES)]
     Verify(VerifyArgs),
     /// Restore one topic into a running cluster, or a whole cluster into an empty data directory
@@ -149,7 +149,8 @@ pub(crate) struct RestoreArgs {
     /// Number of replicas of the restored topic [default: as in the backup]
     #[arg(long, value_name = "N", conflicts_with = "data_dir")]
     pub(crate) replication_factor: Option<u16>,
-    /// Restore the topic even though the backup was made with another token or none, so that yours cannot authenticate it
+    /// Restore the topic even though the backup was made with another token or none, so that yours cannot authenticate
+    /// it
     #[arg(long, conflicts_with = "data_dir")]
     pub(crate) trust_backup: bool,
     /// Restore the whole cluster into this empty directory, as the first node of a new cluster

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::args::GroupRemoveMembersArgs;
 use crate::connect::BrokerArgs;
 use crate::output::{print_json, print_line};
+use crate::printable::printable;
 
 pub(super) async fn remove(
     admin: &Admin,
@@ -37,7 +38,7 @@ pub(super) async fn remove(
     if json {
         return print_json(&json!({ "group": group, "removed": ids }));
     }
-    print_line(&format!("removed {members} from group {group}"))
+    print_line(&printable(&format!("removed {members} from group {group}")))
 }
 
 /// Returns the id of the member that has this member id or instance id.

@@ -11,6 +11,7 @@ use super::args::QueueDeleteArgs;
 use super::{dead_letter_topic, find_group, no_queue, reads_other_topics};
 use crate::connect::{BrokerArgs, connect};
 use crate::output::{print_json, print_line};
+use crate::printable::printable;
 
 pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool) -> Result<()> {
     let queue = &args.queue;
@@ -59,7 +60,7 @@ pub(super) async fn run(args: &QueueDeleteArgs, broker: &BrokerArgs, json: bool)
         return print_json(&json!({ "queue": queue, "deleted": true, "deleted_topics": topics }));
     }
     print_line(&match topics.as_slice() {
-        [] => format!("deleted queue {queue}, and kept its topics"),
+        [] => format!("deleted queue {}, and kept its topics", printable(queue)),
         _ => format!("deleted queue {queue} and the topics {}", topics.join(" and ")),
     })
 }

@@ -20,14 +20,14 @@ use tokio::time::sleep;
 
 use super::args::QueueWorkArgs;
 use crate::record_json::headers_as_json;
+use crate::target::Target;
 
 /// The largest key or list of headers that goes into the environment. Linux refuses to start a program with a much
 /// larger variable, which would let a single job stop every worker.
 const VARIABLE_BYTES_MAX: usize = 32 * 1024;
 
 /// The variables of ours that a command inherits. Any other one may hold a secret or lead to one.
-const INHERITED: [&str; 6] =
-    ["OUZEL_ADMIN", "OUZEL_BOOTSTRAP", "OUZEL_CA_FILE", "OUZEL_LOG", "OUZEL_LOG_FORMAT", "OUZEL_TLS"];
+const INHERITED: [&str; 4] = ["OUZEL_CA_FILE", "OUZEL_LOG", "OUZEL_LOG_FORMAT", "OUZEL_TLS"];
 
 /// A running command. Dropping it kills the command and its children.
 pub(super) struct JobCommand {
@@ -58,7 +58,7 @@ impl JobCommand {
         Ok(())
     }
 
-    pub(super) fn start(args: &QueueWorkArgs, job: &Job, json: bool) -> Result<JobCommand> {
+    pub(super) fn start(args: &QueueWorkArgs, cluster: &Target, job: &Job, json: bool) -> Result<JobCommand> {
         let (program, arguments) = args.command.split_first().expect("without a command, jobs are only printed");
         let mut command = Command::new(program);
         // In a process group of its own, the command does not receive the terminal's Ctrl-C, so it can finish its job.
@@ -73,6 +73,11 @@ impl JobCommand {
                 command.env_remove(name);
             }
         }
+
+        // Without an address, a nested `ouzel` would use the active profile or the local node's token, which may have
+        // more rights than the worker.
+        command.env("OUZEL_BOOTSTRAP", &cluster.address);
+        command.envs(cluster.admin.iter().map(|admin| ("OUZEL_ADMIN", admin)));
 
         // The names cannot start with `OUZEL_`, because `ouzel` would take them for misspelt settings.
         command

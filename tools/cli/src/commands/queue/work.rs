@@ -22,9 +22,10 @@ use super::args::QueueWorkArgs;
 use super::job_command::{Ending, JobCommand};
 use super::topics_of;
 use crate::commands::consume::{self, args::ConsumeArgs};
-use crate::connect::{BrokerArgs, block_on, connect};
+use crate::connect::{BrokerArgs, block_on, connect, connect_to};
 use crate::interrupt::Signals;
 use crate::output::{print_json, print_note, warn};
+use crate::target::Target;
 
 /// The exit code with which a command rejects its job. It is `EX_DATAERR` in sysexits.h.
 const EXIT_REJECT: i32 = 65;
@@ -42,10 +43,11 @@ pub(super) fn run(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Resu
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
 
     block_on(async {
-        let client = connect(broker).await?;
+        let cluster = broker.target()?;
+        let client = connect_to(&cluster, None).await?;
         let topics = topics_of(&client, &args.queue, &args.topics).await?;
         let queue = client.queue(&args.queue, topics).await?;
-        let mut worker = Worker { args, json, queue, unstarted: Vec::new() };
+        let mut worker = Worker { args, cluster, json, queue, unstarted: Vec::new() };
         let result = worker.run(Signals::new()?).await;
         worker.queue.close().await;
         result
@@ -69,6 +71,7 @@ fn print_jobs(args: &QueueWorkArgs, broker: &BrokerArgs, json: bool) -> Result<(
 
 struct Worker<'a> {
     args: &'a QueueWorkArgs,
+    cluster: Target,
     json: bool,
     queue: Queue,
     /// Jobs whose command could not be started. They must outlive the queue, because dropping a job uses up one of its
@@ -144,7 +147,7 @@ impl Worker<'_> {
     }
 
     fn start(&mut self, job: Job) -> Result<(Job, JobCommand)> {
-        match JobCommand::start(self.args, &job, self.json) {
+        match JobCommand::start(self.args, &self.cluster, &job, self.json) {
             Ok(command) => Ok((job, command)),
             Err(error) => {
                 self.unstarted.push(job);

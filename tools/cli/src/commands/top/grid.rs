@@ -178,7 +178,7 @@ mod tests {
                 Cell::number(Some(size), |size| size.to_string()),
             ]
         };
-        let rows = vec![row("Orders", Some(2.0), 10), row("clicks", None, 9), row("bills\x1b[2J", Some(-1.0), 100)];
+        let rows = vec![row("Orders", Some(2.0), 10), row("clicks", None, 9), row("bill\n[2J", Some(-1.0), 100)];
         Grid { columns: COLUMNS.to_vec(), rows }
     }
 
@@ -191,10 +191,10 @@ mod tests {
     #[test]
     fn numbers_are_sorted_from_the_largest_and_words_from_the_first() {
         let by = |column, is_reversed| names(Sort { column, is_reversed }, "");
-        assert_eq!(by(2, false), [r"bills\u001b[2J", "Orders", "clicks"]);
-        assert_eq!(by(2, true), ["clicks", "Orders", r"bills\u001b[2J"]);
-        assert_eq!(by(1, false), ["Orders", r"bills\u001b[2J", "clicks"]);
-        assert_eq!(by(0, false), ["Orders", r"bills\u001b[2J", "clicks"]);
+        assert_eq!(by(2, false), [r"bill\n[2J", "Orders", "clicks"]);
+        assert_eq!(by(2, true), ["clicks", "Orders", r"bill\n[2J"]);
+        assert_eq!(by(1, false), ["Orders", r"bill\n[2J", "clicks"]);
+        assert_eq!(by(0, false), ["Orders", r"bill\n[2J", "clicks"]);
         assert_eq!(by(7, false).len(), 3);
     }
 

@@ -119,8 +119,8 @@ fn authenticate(source: &Source, backup: &Backup, args: &RestoreArgs) -> Result<
         Err(BackupError::NeedsToken { .. } | BackupError::Unprotected) => {
             ensure!(
                 args.trust_backup,
-                "it was not made with your token, so it could be forged; add --trust-backup if you expect that, for \
-                 example because it is from another cluster or from before a token rotation"
+                "it was not made with your token, so it could be forged; if it is from before a rotation, use the token \
+                 file that has both tokens, and if it is from another cluster that you trust, add --trust-backup"
             );
             source.check_chosen_by_user().map(|()| None)
         }
