@@ -77,9 +77,6 @@ pub(crate) async fn read(
         loading_count += usize::from(outcome.is_loading);
 
         if outcome.is_from_disk {
-            // The store makes smaller reads while producers need the disk, so only the first batch may be large.
-            outcome.is_cut_short |= outcome.records.is_empty();
-
             let now = state.shard.now();
             // After a long wait for the memory of one large batch, the fetch does not wait for that of the next one.
             if now >= large_read_deadline {

@@ -261,7 +261,13 @@ impl LogRead<'_> {
         let read = if plan.needs_disk() {
             drop(plan);
             let Some(loan) = self.cover_first_batch(outcome).await else { return Ok(Found::Nothing) };
-            self.read_from_disk().await.map(|records| loan.attach(records))
+            let read = self.read_from_disk().await;
+            if read.as_ref().is_ok_and(Vec::is_empty) {
+                // While producers need the disk, the store leaves out large batches that the client has room for.
+                let batch_bytes = store.first_batch_bytes(id, from).await;
+                outcome.is_cut_short = batch_bytes <= bytes_max + INDEX_INTERVAL_BYTES as usize;
+            }
+            read.map(|records| loan.attach(records))
         } else {
             store.read(plan).await
         };
