@@ -29,12 +29,16 @@ const TOPIC_SETTING: &str = "errors.deadletterqueue.topic.name";
 const STEP_COUNT_MAX: usize = 500;
 /// The batch size limit that we assume for a topic whose settings we may not see.
 const MESSAGE_BYTES_DEFAULT: usize = 1024 * 1024;
+/// The most bytes of a letter's header that a reason quotes. Every partition may have a reason, and all are kept.
+const QUOTED_BYTES_MAX: usize = 255;
 
 /// The letters that were in a share group's dead-letter topic when [`Client::dead_letters`] was called.
 #[derive(Debug)]
 pub struct DeadLetters {
-    /// The dead-letter topic.
+    /// The dead-letter topic, according to the group's settings.
     pub topic: String,
+    /// The topic that a redrive may read: `dlq.GROUP`, or the one given to [`expect_topic`](Self::expect_topic).
+    expected_topic: String,
     /// The topics that a redrive may write to, whatever the headers of a letter say. This is
     /// [the queue's own topic](crate::Admin::queue_topic), until you choose others with [`to_topics`](Self::to_topics).
     pub queue_topics: BTreeSet<String>,
@@ -83,7 +87,29 @@ impl DeadLetters {
 
         let ranges = starts.into_iter().zip(ends).map(|(start, end)| start..end);
         let ranges = partitions.into_iter().zip(ranges).filter(|(_, range)| !range.is_empty()).collect();
-        Ok(Some(DeadLetters { topic, queue_topics, group: group.to_owned(), ranges, client: client.clone() }))
+        Ok(Some(DeadLetters {
+            topic,
+            expected_topic: format!("dlq.{group}"),
+            queue_topics,
+            group: group.to_owned(),
+            ranges,
+            client: client.clone(),
+        }))
+    }
+
+    /// Lets a redrive read this dead-letter topic instead of `dlq.GROUP`. Don't take the name from
+    /// [`topic`](Self::topic), because whoever may configure the group could then point it at letters of their own, and
+    /// have you write them to the queue.
+    #[must_use]
+    pub fn expect_topic(mut self, topic: impl Into<String>) -> Self {
+        self.expected_topic = topic.into();
+        self
+    }
+
+    /// Returns whether the group's dead-letter topic is the expected one. A redrive fails otherwise.
+    #[must_use]
+    pub fn is_expected_topic(&self) -> bool {
+        self.topic == self.expected_topic
     }
 
     /// Lets a redrive write to these topics instead of the queue's own, for a group that reads topics with other names.
@@ -109,8 +135,10 @@ impl DeadLetters {
     /// redrives run concurrently, a job may be sent twice, but it is never lost.
     ///
     /// # Errors
-    /// If an ACL is missing, the dead-letter topic is compacted, or a leader did not respond in time.
+    /// If an ACL is missing, the dead-letter topic is compacted or not the [expected](Self::expect_topic) one, or a
+    /// leader did not respond in time.
     pub async fn redrive(self, count_max: u64) -> Result<Redrive, ClientError> {
+        self.check_topic()?;
         if !self.ranges.is_empty() {
             // This deletes nothing, but if deleting is not allowed, it fails before any job has been duplicated.
             let starts = Vec::from_iter(self.ranges.iter().map(|(partition, range)| (*partition, range.start)));
@@ -123,9 +151,18 @@ impl DeadLetters {
     /// Reads the letters and returns what [`redrive`](Self::redrive) would do, without changing anything.
     ///
     /// # Errors
-    /// If an ACL is missing, or a leader did not respond in time.
+    /// If an ACL is missing, the dead-letter topic is not the expected one, or a leader did not respond in time.
     pub async fn dry_run(self, count_max: u64) -> Result<Redrive, ClientError> {
+        self.check_topic()?;
         self.run(None, count_max).await
+    }
+
+    fn check_topic(&self) -> Result<(), ClientError> {
+        if self.is_expected_topic() {
+            return Ok(());
+        }
+        let problem = format!("the group's settings name {}, but we expected {}", self.topic, self.expected_topic);
+        Err(ClientError::InvalidConfig { field: "dead-letter topic", problem })
     }
 
     /// Creates producers whose batches fit into all topics of the queue.
@@ -183,10 +220,13 @@ impl DeadLetters {
         let topic = header("topic")?;
         let partition: u32 = header("partition")?.parse().map_err(|_| "it is not a dead letter")?;
         if group != self.group {
-            return Err(format!("it belongs to group {group}, which shares the dead-letter topic"));
+            return Err(format!("it belongs to group {}, which shares the dead-letter topic", quoted(group)));
         }
         if !self.queue_topics.contains(topic) {
-            return Err(format!("it comes from topic {topic}, which is not among the topics of this redrive"));
+            return Err(format!(
+                "it comes from topic {}, which is not among the topics of this redrive",
+                quoted(topic)
+            ));
         }
 
         let mut job = Record::to(topic).partition(partition).key(letter.key.clone()).value(letter.value.clone());
@@ -196,11 +236,16 @@ impl DeadLetters {
             }
         }
         if letter.key.is_none() && letter.value.is_none() && job.headers.is_empty() {
-            let offset = header("offset")?;
+            let offset = quoted(header("offset")?);
             return Err(format!("it has no copy of its job, which was at offset {offset} of {topic}/{partition}"));
         }
         Ok(job)
     }
+}
+
+/// Returns as much of a header's value as a reason may quote.
+fn quoted(value: &str) -> &str {
+    &value[..value.floor_char_boundary(QUOTED_BYTES_MAX)]
 }
 
 /// The producers that send the jobs back.

@@ -226,6 +226,9 @@ pub struct Redrive {
     /// The topics that jobs may be written to. The default is the topic with the group's name.
     #[serde(default)]
     pub topics: Vec<String>,
+    /// The topic that the letters may be read from, which must be the group's dead-letter topic. The default is
+    /// `dlq.GROUP`.
+    pub dead_letter_topic: Option<String>,
     pub dry_run: bool,
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn run(
 ) -> HandlerResult<api::Redriven> {
     let authorizer = &client.authorizer;
     authorizer.check(Operation::Describe, Resource::group(&group))?;
-    let api::Redrive { count, topics, dry_run } = body.parse("redrive dead letters")?;
+    let api::Redrive { count, topics, dead_letter_topic, dry_run } = body.parse("redrive dead letters")?;
     let count_max = count.unwrap_or(LETTER_COUNT_MAX).min(LETTER_COUNT_MAX);
 
     let remote = RemoteClient::new(&admin, ADMIN_TASK_MS_MAX).on_behalf_of(&client);
@@ -40,7 +40,17 @@ pub(super) async fn run(
     let topic = letters.topic.clone();
     authorizer.check(Operation::Read, Resource::topic(&topic))?;
     authorizer.check(Operation::Delete, Resource::topic(&topic))?;
-    let letters = letters.to_topics(topics);
+
+    let mut letters = letters.to_topics(topics);
+    if let Some(named) = dead_letter_topic {
+        letters = letters.expect_topic(named);
+    }
+    if !letters.is_expected_topic() {
+        let what = format!("the dead-letter topic of group {group} is {topic}");
+        let why = "if you trust everyone who can write to that topic, name it in `dead_letter_topic`";
+        return Err(HttpError::of(StatusCode::BAD_REQUEST, what, why));
+    }
+
     let topics = Vec::from_iter(letters.queue_topics.iter().cloned());
     if topics.is_empty() {
         let what = format!("group {group} has no position in a topic named {group}");

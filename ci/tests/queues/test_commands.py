@@ -7,6 +7,7 @@ import shlex
 import signal
 import subprocess
 import time
+import urllib.error
 import urllib.request
 
 import pytest
@@ -314,13 +315,15 @@ def test_a_redrive_stops_at_a_letter_that_it_cannot_move_and_keeps_it(jobs, chan
     assert sorted(jobs.take(2)) == ["after", "before"]
 
 
-def test_a_topic_that_a_member_has_subscribed_to_is_only_used_if_the_user_names_it(jobs):
-    def redrive_over_http(**body):
-        url = f"http://{jobs.node.admin}/api/v1/groups/{jobs.name}/redrive"
-        request = urllib.request.Request(url, json.dumps({"dry_run": True, **body}).encode(), CHANGE_HEADERS)
-        with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
-            return json.load(response)
+def redrive_over_http(jobs, **body):
+    """Returns the result of a dry run."""
+    url = f"http://{jobs.node.admin}/api/v1/groups/{jobs.name}/redrive"
+    request = urllib.request.Request(url, json.dumps({"dry_run": True, **body}).encode(), CHANGE_HEADERS)
+    with urllib.request.urlopen(request, timeout=WITHIN_S) as response:
+        return json.load(response)
 
+
+def test_a_topic_that_a_member_has_subscribed_to_is_only_used_if_the_user_names_it(jobs):
     other = fresh("payments")
     jobs.run("create")
     jobs.node.run("topic", "create", other, "--partitions", 1)
@@ -334,12 +337,35 @@ def test_a_topic_that_a_member_has_subscribed_to_is_only_used_if_the_user_names_
     assert [job["topic"] for job in jobs.work("exit 65", "--topic", other, "--count", 1)] == [other]
     assert eventually(1, lambda: jobs.json("describe")["dead_letters"]) == 1
     assert "not among the topics" in jobs.run("redrive", status=1).stderr
-    assert [redrive_over_http()["moved"], redrive_over_http(topics=[other])["moved"]] == [0, 1]
+    assert [redrive_over_http(jobs)["moved"], redrive_over_http(jobs, topics=[other])["moved"]] == [0, 1]
     assert len(jobs.records(other)) == 1
 
     assert f"to topic {other}," in jobs.run("redrive", "--topic", other).stdout
     assert len(jobs.records(other)) == 2
     assert jobs.json("delete")["deleted_topics"] == [jobs.name, jobs.letters]
+
+
+def test_a_redrive_only_reads_another_dead_letter_topic_if_the_user_names_it(jobs):
+    other = f"{jobs.letters}.theirs"
+    jobs.run("create")
+    jobs.node.run("topic", "create", other, "-c", "errors.deadletterqueue.group.enable=true")
+    jobs.node.run("group", "alter", jobs.name, "-c", f"errors.deadletterqueue.topic.name={other}")
+    headers = {"topic": jobs.name, "group": jobs.name, "partition": "0"}
+    jobs.node.run("produce", other, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="forged\n")
+
+    assert f"add --dead-letter-topic {other}" in jobs.run("redrive", status=1).stderr
+    with pytest.raises(urllib.error.HTTPError, match="400"):
+        redrive_over_http(jobs)
+    assert redrive_over_http(jobs, dead_letter_topic=other)["moved"] == 1
+    assert jobs.json("redrive", "--dead-letter-topic", other)["moved"] == 1
+
+
+@pytest.mark.parametrize("header", ["group", "topic"])
+def test_a_redrive_quotes_only_the_start_of_a_long_header(jobs, header):
+    jobs.run("create")
+    headers = {"topic": jobs.name, "group": jobs.name, "partition": "0", header: "x" * 100_000}
+    jobs.node.run("produce", jobs.letters, *(f"-H__dlq.errors.{name}={value}" for name, value in headers.items()), lines="odd\n")
+    assert len(redrive_over_http(jobs)["stuck"][0]["reason"]) < 400
 
 
 def test_a_dry_run_does_not_suggest_deleting_the_letters_that_it_has_not_moved(jobs):

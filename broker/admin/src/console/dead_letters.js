@@ -44,15 +44,17 @@ function summaryOf(topic, described, waiting, mayRead) {
 function redrivePanel(group, waiting, done) {
   const limit = el("input", { type: "number", min: 1, placeholder: "all", id: "redrive-count" });
   const named = el("input", { placeholder: group, id: "redrive-topics" });
+  const source = el("input", { placeholder: `dlq.${group}`, id: "redrive-source" });
   const send = async () => {
     // The total is fixed in advance, because jobs that fail again would otherwise keep the redrive going for ever.
     const total = Math.min(waiting(), Number(limit.value) || Infinity);
     const topics = named.value.split(/[\s,]+/).filter(Boolean);
+    const request = { topics, dead_letter_topic: source.value.trim() || null, dry_run: false };
     let moved = 0;
     let step = { topics: [], stuck: [] };
     try {
       while (moved < total && step.moved !== 0) {
-        step = await change("POST", ["groups", group, "redrive"], { count: Math.min(STEP_COUNT, total - moved), topics, dry_run: false });
+        step = await change("POST", ["groups", group, "redrive"], { ...request, count: Math.min(STEP_COUNT, total - moved) });
         moved += step.moved;
       }
     } finally {
@@ -66,6 +68,7 @@ function redrivePanel(group, waiting, done) {
     el("p", {}, "Each job goes back to the end of its partition with a fresh set of attempts, and its dead letter is deleted."),
     field("Number of letters", limit, "oldest first; leave empty to move all of them"),
     field("Topics", named, "where jobs may be written; only needed if the queue reads topics with other names"),
+    field("Dead-letter topic", source, "where the letters may come from; only needed if that topic has another name"),
     el("button", { class: "main" }, "Redrive")));
 }
 

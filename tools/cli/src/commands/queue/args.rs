@@ -149,6 +149,9 @@ pub(crate) struct QueueRedriveArgs {
     /// Move the letters that come from this topic (can be repeated) [default: the topic with the queue's name]
     #[arg(short, long = "topic", value_name = "TOPIC")]
     pub(crate) topics: Vec<String>,
+    /// Read the letters from this topic, which must be the group's dead-letter topic [default: dlq.QUEUE]
+    #[arg(long, value_name = "TOPIC")]
+    pub(crate) dead_letter_topic: Option<String>,
     /// Move at most this many letters, oldest first
     #[arg(short = 'n', long, value_name = "N")]
     pub(crate) count: Option<u64>,

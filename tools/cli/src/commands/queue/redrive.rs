@@ -1,6 +1,6 @@
 //! `ouzel queue redrive`. The client library moves the letters, as it does for the console, and this module reports.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use ouzel_client::{Client, Redrive, StuckLetter};
 use ouzel_protocol::units::counted;
 use serde_json::json;
@@ -16,8 +16,17 @@ pub(super) async fn run(client: &Client, args: &QueueRedriveArgs, json: bool) ->
         format!("queue {queue} has no dead-letter topic, so it drops its dead jobs; see docs/guides/queues.md")
     })?;
 
-    let letters = letters.to_topics(&topics);
+    let mut letters = letters.to_topics(&topics);
+    if let Some(named) = &args.dead_letter_topic {
+        letters = letters.expect_topic(named);
+    }
     let topic = letters.topic.clone();
+    ensure!(
+        letters.is_expected_topic(),
+        "the dead-letter topic of queue {queue} is {topic}; if you trust everyone who can write to that topic, add \
+         --dead-letter-topic {topic}"
+    );
+
     let count_max = args.count.unwrap_or(u64::MAX);
     let result = if args.dry_run { letters.dry_run(count_max).await } else { letters.redrive(count_max).await };
     let Redrive { moved, left, stuck, .. } = result.with_context(|| format!("cannot move the letters in {topic}"))?;
