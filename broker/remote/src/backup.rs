@@ -34,12 +34,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ouzel_broker_core::access::AccessChange;
+use ouzel_broker_core::limits::METADATA_VERSION_MAX;
 use ouzel_broker_core::metadata::internal::TRANSACTIONS_TOPIC;
-use ouzel_broker_core::{MetadataError, MetadataImage};
+use ouzel_broker_core::{Command, MetadataError, MetadataImage};
 use ouzel_protocol::crc::crc32c;
 use ouzel_protocol::native::{DecodeError, Field, Reader};
 use ouzel_protocol::peer::PackId;
-use ouzel_protocol::{ClusterId, PartitionId};
+use ouzel_protocol::{ClusterId, Incarnation, NodeId, PartitionId};
 use ouzel_security::{Token, sha256};
 
 use self::omissions::Omissions;
@@ -100,13 +101,13 @@ pub enum BackupError {
     #[error("the backup is damaged: it is missing offsets for partition {partition}")]
     Incomplete { partition: PartitionId },
     #[error(
-        "the backup's users and ACLs need the token {fingerprint}; pass a file with that token as --token-file, or \
-         restore everything else with --without-users"
+        "the backup needs the token {fingerprint}, without which it could be forged; pass a file with that token as \
+         --token-file, or if you trust the bucket, restore all but the users and ACLs with --without-users"
     )]
     NeedsToken { fingerprint: String },
     #[error(
-        "the backup's users and ACLs are not protected by a token, so either the cluster had none yet, or someone has \
-         replaced them; restore everything else with --without-users, or leave out the token if you trust the backup"
+        "the backup is not protected by a token, so either the cluster had none yet, or it is forged; if you trust the \
+         bucket, restore all but the users and ACLs with --without-users, or leave out the token"
     )]
     Unprotected,
     #[error(
@@ -282,12 +283,36 @@ impl Backup {
             return Err(forged);
         }
         if self.header.token.is_none() && tokens.is_empty() {
-            return Ok(self.image.clone());
+            return Ok(self.image.split_access().0);
         }
 
         let mut access = Vec::new();
         vec![AccessChange::Enforce].write(&mut access);
         Ok(self.image.join_access(&access).expect("we have just encoded it"))
+    }
+
+    /// Returns the metadata of a new cluster whose only node is `node`. `image` is this backup's, with or without its
+    /// users.
+    ///
+    /// # Errors
+    /// [`BackupError::Damaged`] if a counter is so near its limit that the node could not start or keep running.
+    pub fn restored_image(
+        &self,
+        image: &MetadataImage,
+        cluster: ClusterId,
+        node: NodeId,
+    ) -> Result<MetadataImage, BackupError> {
+        let cuts = self.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
+        let restored = image.restored(cluster, node, cuts);
+
+        let start = Command::NodeStarted { node, incarnation: Incarnation(1), shards: 1 };
+        let can_run = restored.version().0 <= METADATA_VERSION_MAX.0 / 2
+            && restored.propose(start).is_ok()
+            && MetadataImage::decode_snapshot(&restored.encode_snapshot()).is_ok();
+        if !can_run {
+            return Err(BackupError::Damaged("its metadata has a version, an id or an epoch that is too high"));
+        }
+        Ok(restored)
     }
 
     /// Returns the encoded users, ACLs and quotas. Decrypting them is what authenticates the backup.

@@ -42,6 +42,14 @@ def test_the_token_reveals_swapped_topic_names_to_every_command_that_reads_a_bac
         done = node.command_line("backup", *words)
         assert done.returncode == 1 and "someone has changed it" in done.stdout + done.stderr, words
 
+    # A forger can also change the token's fingerprint in the header, so that the right token looks like the wrong one.
+    header = swapped[:48] + b"deadbeef" + swapped[56:92]
+    swapped = header + struct.pack("<I", wire.crc32c(header)) + swapped[96:]
+    newest.write_bytes(swapped + struct.pack("<I", wire.crc32c(swapped)))
+    for words in cluster, topic:
+        assert "could be forged" in node.command_line("backup", *words).stderr, words
+    assert "no token vouches for this backup" in node.run("backup", *cluster, "--without-users")
+
 
 def test_a_secure_cluster_only_takes_a_topic_from_a_backup_with_another_token_if_the_user_insists(testbed, production, backups):
     cluster, *_ = production.back_up()

@@ -98,22 +98,17 @@ fn any_damage_is_noticed_and_the_token_notices_any_forgery() {
 #[test]
 fn no_extreme_value_in_a_backup_breaks_the_metadata_of_the_restored_cluster() {
     let bytes = sample(None).encode();
-    let wide = [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 63, 0].map(|value| value.to_le_bytes().to_vec());
+    let wide = [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 63, 1 << 62, (1 << 62) - 1, 0]
+        .map(|value| value.to_le_bytes().to_vec());
     let narrow = [u32::MAX, i32::MAX as u32, 0].map(|value| value.to_le_bytes().to_vec());
     for at in 0..bytes.len() - 4 {
         for value in wide.iter().chain(&narrow) {
             let Ok(backup) = Backup::decode(&forged(&bytes, at, value)) else { continue };
             let Ok(image) = backup.image_with_access(&[]) else { continue };
-            let cuts = backup.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
-            let mut restored = image.restored(ClusterId(8), NodeId(0), cuts);
+            let Ok(mut restored) = backup.restored_image(&image, ClusterId(8), NodeId(0)) else { continue };
 
             let start = Command::NodeStarted { node: NodeId(0), incarnation: Incarnation(2), shards: 1 };
-            match restored.propose(start) {
-                Ok(record) => restored.apply(&record).unwrap(),
-                // The restore fails with this error, because no epoch is left above those that clients have seen.
-                Err(ouzel_broker_core::MetadataError::LimitReached { what: "leader epochs", .. }) => {}
-                Err(error) => panic!("{value:?} at byte {at}: {error}"),
-            }
+            restored.apply(&restored.propose(start).unwrap()).unwrap();
             assert!(MetadataImage::decode_snapshot(&restored.encode_snapshot()).is_ok(), "{value:?} at byte {at}");
         }
     }

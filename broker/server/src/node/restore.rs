@@ -125,13 +125,12 @@ impl Restore {
         progress: &mut dyn FnMut(Progress),
     ) -> Result<RestoredCluster, RestoreError> {
         let cluster_id = ClusterId::from_random(shard.random());
-        let cuts = self.backup.partitions.iter().map(|(id, partition)| (*id, partition.start, partition.leader_epoch));
         let image = if self.without_users {
             self.backup.image_without_access(&self.tokens)?
         } else {
             self.backup.image_with_access(&self.tokens)?
         };
-        let image = image.restored(cluster_id, self.node, cuts);
+        let image = self.backup.restored_image(&image, cluster_id, self.node)?;
 
         let ahead = self.backup.groups_ahead(bucket).await.map_err(RestoreError::Bucket)?;
         let mut directory = Directory { restore: self, shard, file: None };

@@ -68,7 +68,7 @@ impl ClusterRestore<'_> {
         warnings.extend(
             unreadable.iter().map(|fault| format!("{fault}, so those records cannot be read until it is back")),
         );
-        warnings.extend(self.warnings(&restore.backup));
+        warnings.extend(self.warnings(&restore.backup, &restore.tokens));
         warnings.extend(restored.gaps.iter().map(ToString::to_string));
         if json {
             return print_json(&json!({
@@ -126,11 +126,14 @@ impl ClusterRestore<'_> {
     }
 
     /// Returns the facts that the operator must know before the first start.
-    fn warnings(&self, backup: &Backup) -> Vec<String> {
+    fn warnings(&self, backup: &Backup, tokens: &[Token]) -> Vec<String> {
         let mut warnings = Vec::from_iter(PartitionFault::omitted(backup).map(|fault| fault.to_string()));
         warnings.extend(backup.header.omissions.transaction_warning("the backup"));
         if self.options.without_users {
             warnings.push("no users, ACLs or quotas were restored, so create them again".to_owned());
+        }
+        if backup.authenticate(tokens).is_err() {
+            warnings.push("no token vouches for this backup, so check its topics before you grant access".to_owned());
         }
         for topic in backup.image.topics().filter(|topic| !topic.config.rules().tiering.is_backed_up) {
             warnings.push(format!("{} is empty, because it has ouzel.backup.enable=false", topic.name));

@@ -108,10 +108,13 @@ async fn find(
 /// one topic's records under the name, and so the ACLs, of another. That also proves that the node is entitled to
 /// these records. Returns a warning if there is no token to try.
 fn authenticate(source: &Source, backup: &Backup, args: &RestoreArgs) -> Result<Option<String>> {
-    let Some(keyring) = args.source.port.cluster()?.login.keyring()? else {
+    let login = args.source.port.cluster()?.login;
+    let Some(keyring) = login.keyring()? else {
         source.check_chosen_by_user()?;
+        // A forger can remove the token's fingerprint from the backup, so a login also counts as a sign of security.
+        let is_secure = backup.header.token.is_some() || login.summary().is_some();
         let warning = "the backup was not checked for forgery, because that needs --token-file";
-        return Ok(backup.header.token.is_some().then(|| warning.to_owned()));
+        return Ok(is_secure.then(|| warning.to_owned()));
     };
 
     match backup.authenticate(keyring.tokens()) {
