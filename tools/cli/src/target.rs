@@ -197,7 +197,11 @@ fn explicit_profile_login(flags: &LoginArgs, stored: &Profile) -> LoginArgs {
         return flags.clone().or(environment);
     }
 
-    // The token and the CA in the environment may belong to another cluster.
+    // The token and the CA in the environment may belong to another cluster. If an imported profile brings its own CA,
+    // the password that goes with the environment's must not be sent to that profile's author either.
+    if environment.ca_file.is_some() && stored.login.authority.is_some() {
+        return flags.clone().or(stored.login.clone());
+    }
     let LoginArgs { user, password_file, password, .. } = environment;
     let only_password = LoginArgs { user, password_file, password, ..LoginArgs::default() };
     flags.clone().or(stored.login.clone()).or(only_password)

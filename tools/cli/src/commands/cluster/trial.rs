@@ -25,6 +25,7 @@ use crate::commands::profile::export;
 use crate::connect::{block_on, connect_to, parse};
 use crate::login::LoginArgs;
 use crate::output::{listed, print_json, print_line, print_note, table};
+use crate::ownership::check_directory;
 use crate::shell::shell_word;
 use crate::target::{Source, Target};
 
@@ -46,6 +47,7 @@ const START_WAIT: Duration = Duration::from_secs(60);
 pub(crate) fn run(args: &TryArgs, json: bool) -> Result<()> {
     let temporary;
     let directory = if let Some(given) = &args.data_dir {
+        check_directory(given)?;
         private::create_dir_all(given).with_context(|| format!("cannot create {}", given.display()))?;
         given.as_path()
     } else {
