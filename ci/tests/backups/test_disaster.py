@@ -126,7 +126,7 @@ def test_five_secure_nodes_return_from_the_bucket_with_whole_transfers(testbed, 
         return deployment.ouzel("backup", "restore", "--from", url, "--data-dir", node.data, *flags)
 
     drill = deployment.node(start=False, settings={"remote.storage.url": url, "remote.storage.read.only": "true"})
-    assert "need the token" in recover(drill).stderr
+    assert "needs the token" in recover(drill).stderr
     advice = output_of(recover(drill, "--token-file", deployment.token_file, "--backup", time))
     assert f"--token-file {deployment.token_file}" in advice
     drill.start()

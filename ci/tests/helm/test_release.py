@@ -293,7 +293,7 @@ def test_a_restore_brings_everything_back_after_the_loss_of_all_volumes_and_secr
     release.kubectl("delete", "secrets", "ouzel-token", "ouzel-state")
 
     release.kubectl("create", "secret", "generic", "wrong", f"--from-literal=token=ouzel-token-1-{'A' * 43}")
-    for secret, error in ((None, "put the backup's token in a Secret"), ("wrong", "need the token")):
+    for secret, error in ((None, "put the backup's token in a Secret"), ("wrong", "needs the token")):
         output = release.apply(restore={"enabled": True}, security={"existingSecret": secret}, status=1)
         assert error in output and not release.pods() and "ouzel-token" not in release.all("secrets"), output
     release.apply(restore={"enabled": True})
