@@ -115,7 +115,7 @@ def test_backups_bring_a_topic_and_then_the_cluster_back(testbed, cluster, bucke
         steps.run(node)
 
     with Section(BACKUPS, "Expiry and deletion") as steps:
-        steps.run(node)
+        steps.run(node, replaced=real)
         assert 1 not in [backup["number"] for backup in bucket.listed()]
 
     cluster.application.drain()
