@@ -24,8 +24,8 @@ use crate::state::damage::DamagedRange;
 use crate::state::partition::{Phase, Segment, SharedPartition};
 use crate::store::Store;
 use crate::write::ack::Ack;
-use crate::write::output::{Output, OutputSize};
 use crate::write::removal::{remove_replaced, remove_segment_files};
+use crate::write::segment_writer::{SegmentWriter, WrittenSegment};
 use crate::write::sync::sync_partition;
 use crate::write::write_back::write_back_and_sync;
 
@@ -250,13 +250,13 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
     }
 
     /// Writes all batches from the log start up to `end` into a new segment, and makes it durable.
-    async fn write(&mut self, new: SegmentId, end: Offset, backlog_bytes: u64) -> Result<OutputSize, Halt> {
+    async fn write(&mut self, new: SegmentId, end: Offset, backlog_bytes: u64) -> Result<WrittenSegment, Halt> {
         let mut next = new.base.max(self.handle.borrow().log_start);
         if next >= end {
             return Err(Halt::Overtaken);
         }
         let open = self.core.segments.create_apart(new).await?;
-        let output = Output::new(Rc::clone(self.core), open, backlog_bytes);
+        let output = SegmentWriter::new(Rc::clone(self.core), open, backlog_bytes);
         let mut rewritten = Rewritten { output, reached: new.base, epoch: None };
         while next < end {
             let proven = self.read(next..end).await?;
@@ -339,9 +339,9 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
     }
 
     /// Replaces the old segment by the new one, unless retention has deleted it meanwhile.
-    fn replace(&self, old: &Segment, new: SegmentId, written: OutputSize) -> Result<(), Halt> {
+    fn replace(&self, old: &Segment, new: SegmentId, written: WrittenSegment) -> Result<(), Halt> {
         self.check_running()?;
-        let OutputSize { bytes, end_offset, max_timestamp } = written;
+        let WrittenSegment { bytes, end_offset, max_timestamp } = written;
         let SegmentId { base, generation, arrival, .. } = new;
         let segment =
             Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times: old.times, generation, arrival };
@@ -388,7 +388,7 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
 
 /// The new segment while it is written.
 struct Rewritten {
-    output: Output,
+    output: SegmentWriter,
     /// The offset after its last batch.
     reached: Offset,
     /// The leader epoch of its last batch.

@@ -42,8 +42,8 @@ use crate::format::segment_times::SegmentTimes;
 use crate::read::outcomes::Outcomes;
 use crate::segment::segment_dir;
 use crate::state::partition::{Partition, Phase, Segment, SharedPartition};
-use crate::write::output::{Output, OutputSize};
 use crate::write::removal::{remove_replaced, remove_segment_files};
+use crate::write::segment_writer::{SegmentWriter, WrittenSegment};
 use crate::write::write_back::write_back_and_sync;
 
 use keys::LatestOffsets;
@@ -323,10 +323,10 @@ impl<'a> Cleaner<'a> {
         group: &[Segment],
         new: SegmentId,
         old: &[SegmentId],
-        written: OutputSize,
+        written: WrittenSegment,
         is_last: bool,
-    ) -> Result<OutputSize, StorageError> {
-        let OutputSize { bytes, end_offset, max_timestamp } = written;
+    ) -> Result<WrittenSegment, StorageError> {
+        let WrittenSegment { bytes, end_offset, max_timestamp } = written;
         let SegmentId { base, generation, arrival, .. } = new;
         let times = group.iter().fold(SegmentTimes::NONE, |times, segment| times.join(segment.times));
         let segment = Segment { base, start: 0, end: bytes, end_offset, max_timestamp, times, generation, arrival };
@@ -350,9 +350,9 @@ impl<'a> Cleaner<'a> {
     }
 
     /// Writes the records that stay into a new segment, and makes it durable.
-    async fn write(&mut self, group: &[Segment], new: SegmentId) -> Result<OutputSize, StorageError> {
+    async fn write(&mut self, group: &[Segment], new: SegmentId) -> Result<WrittenSegment, StorageError> {
         let mut output =
-            Output::new(Rc::clone(self.core), self.core.segments.create_apart(new).await?, self.dirty_bytes);
+            SegmentWriter::new(Rc::clone(self.core), self.core.segments.create_apart(new).await?, self.dirty_bytes);
         for segment in group {
             let mut reader = self.read(segment).await?;
             while let Some(batch) = reader.next().await? {

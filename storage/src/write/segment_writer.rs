@@ -17,8 +17,8 @@ use crate::state::partition::{BatchRef, Slices, align_up};
 /// Size of a write while somebody appends. The fsync of the next commit makes the disk flush these bytes too.
 const BESIDE_TAIL_BYTES: usize = 64 * 1024;
 
-/// A segment that is being written.
-pub(crate) struct Output {
+/// A buffered writer for the new segment of a compaction or a repair.
+pub(crate) struct SegmentWriter {
     core: Rc<Core>,
     open: OpenSegment,
     /// Bytes that the whole run has to rewrite.
@@ -33,15 +33,15 @@ pub(crate) struct Output {
     max_timestamp: i64,
 }
 
-/// The size of a segment that was written, and of its records.
+/// The size, end offset and newest timestamp of a finished segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct OutputSize {
+pub(crate) struct WrittenSegment {
     pub(crate) bytes: u64,
     pub(crate) end_offset: Offset,
     pub(crate) max_timestamp: i64,
 }
 
-impl Output {
+impl SegmentWriter {
     pub(crate) fn new(core: Rc<Core>, open: OpenSegment, backlog_bytes: u64) -> Self {
         let end_offset = open.id.base;
         Self {
@@ -76,6 +76,7 @@ impl Output {
         self.written + self.chunk.len() as u64
     }
 
+    /// Writes the buffered chunk as background work. The next chunk is smaller if producers are active.
     async fn write(&mut self) -> Result<(), StorageError> {
         if self.core.background.is_tail_busy() {
             // A read and a write do not fit into one gap between commits.
@@ -85,11 +86,13 @@ impl Output {
         let next =
             TailChunk::with_capacity(if turn.is_beside_tail() { BESIDE_TAIL_BYTES } else { SEGMENT_WRITE_BYTES_MAX });
         let chunk = std::mem::replace(&mut self.chunk, next);
+
         let piece = chunk.slice(0..chunk.len());
         let checksums = block_checksums::of_bytes(&piece);
         let parts: Slices = [piece].into_iter().collect();
         self.open.write_blocks(self.written, parts, Growth::Steps).await?;
         self.open.note_blocks(self.written, &checksums, 0, &self.batches);
+
         self.core.background.spend(chunk.len() as u64);
         self.written += chunk.len() as u64;
         self.batches.clear();
@@ -97,7 +100,7 @@ impl Output {
     }
 
     /// Writes the remaining bytes and syncs the segment, but not its directory.
-    pub(crate) async fn finish(mut self) -> Result<OutputSize, StorageError> {
+    pub(crate) async fn finish(mut self) -> Result<WrittenSegment, StorageError> {
         let bytes = self.bytes();
         if !self.chunk.is_empty() {
             self.chunk.append(&[0; BLOCK][..(align_up(bytes) - bytes) as usize]);
@@ -106,6 +109,6 @@ impl Output {
         // The file has grown in steps.
         self.open.data.truncate(self.written).await.during("trim segment", &self.open.path)?;
         self.open.sync().await?;
-        Ok(OutputSize { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
+        Ok(WrittenSegment { bytes, end_offset: self.end_offset, max_timestamp: self.max_timestamp })
     }
 }
