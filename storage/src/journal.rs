@@ -1,10 +1,16 @@
-//! The shard's journal: its files, its queue of entries, and the two indexes that decide about acknowledgements. Lives
-//! on the owner shard. The commit loop (`write/commit.rs`) writes it, and recycling (`write/recycle.rs`) releases its
-//! files.
+//! The shard's write-ahead log: its queue of entries, its files, and the tasks that wait for an entry to reach the
+//! disk. This module only keeps the state, while the tasks in `write/` do the I/O. Lives on the owner shard.
 //!
-//! A journal belongs to one start of the node: its directory is named by the incarnation, its id is new, and its first
-//! commit is number 1. Files are used in order. A file is free again once a checkpoint says that replay starts after it
-//! (rule J5).
+//! An entry passes through these steps:
+//! 1. [`Journal::enqueue`] gives it the next *index*, which fixes its order.
+//! 2. [`Journal::build_commit`] packs it into a *commit* with the other queued entries. Commits have their own counter,
+//!    the *sequence*.
+//! 3. The commit loop (`write/commit.rs`) writes and syncs the commit, and calls [`Journal::note_written`] and
+//!    [`Journal::note_durable`], which wake the producers.
+//! 4. Once its records are synced in segments and a checkpoint says so, `write/recycle.rs` calls [`Journal::release`],
+//!    and the file can be reused (rule J5).
+//!
+//! Every start of the node creates a new journal, with its own directory and id, whose first commit has sequence 1.
 
 mod build;
 mod direct_writes;
@@ -34,7 +40,7 @@ use crate::state::entry::QueuedEntry;
 use crate::state::partition::SharedPartition;
 
 pub(crate) use build::LOOK_AHEAD;
-pub(crate) use direct_writes::DirectWrite;
+pub(crate) use direct_writes::{DirectWrite, DirectWriteCandidates};
 pub(crate) use queued_batches::{AppliedBatches, QueuedBatch};
 
 /// A file of the journal, open for writing.
@@ -77,18 +83,21 @@ impl UsedFile {
     }
 }
 
-/// A queued entry with its index. Earlier commits may hold a part of it.
+/// A queued entry with its index. An entry that doesn't fit into one commit is split into fragments, and stays at the
+/// front of the queue until the last one is in a commit (rule J14).
 struct IndexedEntry {
     index: u64,
     entry: QueuedEntry,
-    /// Payload bytes that earlier commits hold. Large batches are cut into fragments (rule J14).
+    /// Payload bytes that are already in earlier commits.
     sent_bytes: usize,
     first_sequence: u64,
+    /// The journal file with the first fragment, whose commit is `first_sequence`.
     first_file: u64,
 }
 
-/// The effect of an entry, applied when its last fragment is durable.
-pub(crate) struct Effect {
+/// What remains of an entry once it is in a commit: the facts needed to update its partition when that commit is
+/// durable. Most fields come from [`QueuedEntry`] and [`IndexedEntry`].
+pub(crate) struct EntryEffect {
     pub(crate) index: u64,
     pub(crate) kind: EntryKind,
     pub(crate) partition: Option<SharedPartition>,
@@ -98,6 +107,7 @@ pub(crate) struct Effect {
     pub(crate) batches: usize,
     pub(crate) first_sequence: u64,
     pub(crate) first_file: u64,
+    /// The deadline for the fdatasync, or `None` if a producer is waiting for it.
     pub(crate) sync_by: Option<Instant>,
     pub(crate) done: Option<oneshot::Sender<()>>,
 }
@@ -110,35 +120,40 @@ struct JournalState {
     search: direct_writes::DirectWriteSearch,
     /// Index of the newest queued entry. The first entry has index 1.
     queued_index: u64,
-    /// Index of the newest entry that somebody waits for.
+    /// Index of the newest entry that a task is waiting for. Entries up to it are committed without delay.
     urgent_index: u64,
     /// The write of every entry up to this index has completed.
     written_index: u64,
     /// Every entry up to this index is durable (rule J2). Visibility and acknowledgements at `disk` depend on this
     /// index alone.
     durable_index: u64,
+    /// Sequence of the newest commit that was built.
     sequence: u64,
+    /// Sequence of the newest durable commit.
     durable_sequence: u64,
     previous_checksum: u32,
     /// Oldest first. The last file takes commits.
     used: VecDeque<UsedFile>,
     free: Vec<JournalFile>,
-    numbers_used: u64,
+    /// The [`UsedFile::number`] that was assigned last.
+    last_file_number: u64,
     /// Set while another file is being created.
-    preparing: bool,
+    is_preparing_file: bool,
+    /// Tasks that are waiting for an entry, sorted by its index.
     written_waiters: VecDeque<(u64, Waker)>,
     durable_waiters: VecDeque<(u64, Waker)>,
     /// Buffer for wakers that are about to be woken. Otherwise empty.
     woken: Vec<Waker>,
 }
 
-/// The state of an entry that an acknowledgement waits for.
+/// How far an entry must get before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AckLevel {
     Written,
     Durable,
 }
 
+/// A shard's write-ahead log, shared by all of its partitions and replica sets.
 pub(crate) struct Journal {
     pub(crate) directory: PathBuf,
     pub(crate) id: u64,
@@ -150,8 +165,9 @@ pub(crate) struct Journal {
     pub(crate) recycle_work: Notify,
     /// One permit: checkpoints are written one at a time.
     checkpointing: Semaphore,
-    /// The checkpoint that was written last: its generation, and its size in bytes.
-    checkpoint: Cell<(u64, u64)>,
+    /// The generation and size of the last checkpoint.
+    checkpoint_generation: Cell<u64>,
+    checkpoint_bytes: Cell<u64>,
     /// Bytes of direct writes since the last checkpoint for them.
     direct_write_bytes: Cell<u64>,
     /// Files that the largest entry of this start has needed.
@@ -168,7 +184,8 @@ impl Journal {
             work: Notify::new(),
             recycle_work: Notify::new(),
             checkpointing: Semaphore::new(1),
-            checkpoint: Cell::new((0, 0)),
+            checkpoint_generation: Cell::new(0),
+            checkpoint_bytes: Cell::new(0),
             direct_write_bytes: Cell::new(0),
             files_needed: Cell::new(0),
         }
@@ -194,15 +211,15 @@ impl Journal {
         index
     }
 
-    /// Does the same as [`enqueue`](Self::enqueue), and returns the signal that the entry is durable. The signal fails
-    /// if the log is poisoned or closed before.
+    /// Queues an entry like [`enqueue`](Self::enqueue), and returns a receiver that fires once it is durable. The
+    /// receiver fails if the log is poisoned or closed first.
     pub(crate) fn enqueue_signalled(&self, entry: QueuedEntry, permit: Reservation) -> oneshot::Receiver<()> {
         let (sender, receiver) = oneshot::channel();
         self.enqueue(QueuedEntry { done: Some(sender), ..entry }, permit);
         receiver
     }
 
-    /// Makes all queued entries urgent. Returns the index of the newest entry.
+    /// Has the commit loop write all queued entries without delay. Returns the newest entry's index.
     pub(crate) fn hurry(&self) -> u64 {
         let mut state = self.state.borrow_mut();
         state.urgent_index = state.queued_index;
@@ -226,6 +243,7 @@ impl Journal {
             return true;
         }
 
+        // Keep the waiters sorted. A new one usually belongs at the back, so search from there.
         let later = waiters.iter().rev().take_while(|(other, _)| *other > index).count();
         waiters.insert(waiters.len() - later, (index, waker.clone()));
         false
@@ -247,7 +265,7 @@ impl Journal {
         state.queue.front().is_some_and(|first| first.index <= state.urgent_index)
     }
 
-    /// Drops all queued entries, because no commit will take them. This tells the tasks that wait for them.
+    /// Drops all queued entries after the commit loop has stopped, which fails their receivers.
     pub(crate) fn drop_queued(&self) {
         let dropped = std::mem::take(&mut self.state.borrow_mut().queue);
         drop(dropped);
@@ -311,8 +329,8 @@ impl Journal {
         self.work.notify_all();
     }
 
-    /// Returns the bytes that commits can still take in the existing files, without the most that queued entries will
-    /// take. See `space/capacity.rs`.
+    /// Returns the space left for new entries in the existing files, assuming that the queued entries take their
+    /// worst-case size. See `space/capacity.rs`.
     pub(crate) fn capacity_bytes(&self, config: &StoreConfig) -> u64 {
         let state = self.state.borrow();
         let current = state.used.back().map_or(0, UsedFile::bytes_left);
@@ -336,7 +354,7 @@ impl Journal {
         self.state.borrow().used.back().map_or(0, |used| used.number)
     }
 
-    /// Returns whether a file is full.
+    /// Returns whether there is a used file besides the current one, which recycling could release.
     pub(crate) fn has_full(&self) -> bool {
         self.state.borrow().used.len() > 1
     }
@@ -352,9 +370,11 @@ impl Journal {
     /// with `all`.
     pub(crate) fn recycling_target(&self, all: bool) -> Option<u64> {
         let state = self.state.borrow();
-        let full = state.used.len().saturating_sub(1);
-        let count = if all { full } else { state.used.len() / 2 };
-        count.checked_sub(1).and_then(|last| state.used.get(last)).map(|used| used.number)
+        let count = if all { state.used.len().saturating_sub(1) } else { state.used.len() / 2 };
+        if count == 0 {
+            return None;
+        }
+        Some(state.used[count - 1].number)
     }
 
     /// Returns the size of all used files up to `number`.
@@ -363,7 +383,8 @@ impl Journal {
         state.used.iter().filter(|used| used.number <= number).map(|used| used.journal_file.bytes).sum()
     }
 
-    /// Returns the number before the oldest used file. A checkpoint for this number releases no file.
+    /// Returns the file number just before the oldest used file. Pass it to `write_checkpoint` to save the shard's
+    /// state without moving the start of replay.
     pub(crate) fn before_oldest(&self) -> u64 {
         self.state.borrow().used.front().map_or(0, |used| used.number - 1)
     }
@@ -391,7 +412,7 @@ impl Journal {
     /// Returns the number of files, including the one that is being created.
     pub(crate) fn file_count(&self) -> usize {
         let state = self.state.borrow();
-        state.used.len() + state.free.len() + usize::from(state.preparing)
+        state.used.len() + state.free.len() + usize::from(state.is_preparing_file)
     }
 
     /// Returns the number of files that the journal may have.
@@ -406,26 +427,26 @@ impl Journal {
 
     /// Returns whether another file is being created, or may be.
     pub(crate) fn can_grow(&self, config: &StoreConfig) -> bool {
-        self.state.borrow().preparing || self.file_count() < self.files_max(config)
+        self.state.borrow().is_preparing_file || self.file_count() < self.files_max(config)
     }
 
-    /// Begins to create another file. Returns its position among the files, or `None` if another one is being created
-    /// or there are as many as there may be.
+    /// Claims the right to create another file, and returns its slot. Returns `None` if one is already being created,
+    /// or if the journal has reached its limit. The caller must follow up with [`Self::end_file`].
     pub(crate) fn begin_file(&self, config: &StoreConfig) -> Option<usize> {
         let slot = self.file_count();
         let mut state = self.state.borrow_mut();
-        if state.preparing || slot >= self.files_max(config) {
+        if state.is_preparing_file || slot >= self.files_max(config) {
             return None;
         }
 
-        state.preparing = true;
+        state.is_preparing_file = true;
         Some(slot)
     }
 
-    /// Ends the creation of a file: adds it, or gives it up.
+    /// Finishes creating or erasing a file, and adds it to the free files. `None` means that the attempt failed.
     pub(crate) fn end_file(&self, created: Option<JournalFile>) {
         let mut state = self.state.borrow_mut();
-        state.preparing = false;
+        state.is_preparing_file = false;
         state.free.extend(created);
     }
 
@@ -442,25 +463,26 @@ impl Journal {
 
     /// Returns the generation of the next checkpoint. Its parity selects the slot.
     pub(crate) fn next_checkpoint_generation(&self) -> u64 {
-        self.checkpoint.get().0 + 1
+        self.checkpoint_generation.get() + 1
     }
 
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
-        self.checkpoint.get().1
+        self.checkpoint_bytes.get()
     }
 
     pub(crate) fn note_checkpoint(&self, generation: u64, bytes: u64) {
-        self.checkpoint.set((generation, bytes));
+        self.checkpoint_generation.set(generation);
+        self.checkpoint_bytes.set(bytes);
     }
 
-    /// Starts to use a free file.
+    /// Makes a free file the current one. There always is one, because entries reserve space before they are queued.
     pub(crate) fn take_free(&self) {
         let mut state = self.state.borrow_mut();
         let journal_file = state.free.pop().expect("every permit has capacity in a file (rule J8)");
 
-        state.numbers_used += 1;
+        state.last_file_number += 1;
         let used = UsedFile {
-            number: state.numbers_used,
+            number: state.last_file_number,
             first_sequence: state.sequence + 1,
             previous_checksum: state.previous_checksum,
             journal_file,
@@ -471,6 +493,7 @@ impl Journal {
     }
 }
 
+/// Moves the wakers of all entries up to index `reached` into `wakers`.
 fn take_reached(waiters: &mut VecDeque<(u64, Waker)>, reached: u64, wakers: &mut Vec<Waker>) {
     while waiters.front().is_some_and(|(index, _)| *index <= reached) {
         wakers.extend(waiters.pop_front().map(|(_, waker)| waker));

@@ -1,11 +1,11 @@
-//! Builds commits from the queue of the journal. Lives on the owner shard.
+//! Packs the journal's queued entries into a group commit, in order. Lives on the owner shard.
 
 use std::time::Duration;
 
 use ouzel_runtime::{Instant, counting, prefetch};
 use smallvec::SmallVec;
 
-use super::{Effect, IndexedEntry, Journal, JournalFile};
+use super::{EntryEffect, IndexedEntry, Journal, JournalFile};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::{CommitHeaderFields, CommitWriter, EntryHeader, EntryKind};
 use crate::space::capacity::ENTRY_OVERHEAD;
@@ -25,18 +25,20 @@ pub(crate) struct BuiltCommit {
 }
 
 impl Journal {
-    /// Builds the next commit from the queue, in `image`. Adds the effects of its entries to `effects`.
+    /// Moves as many entries as fit from the queue into the next commit, and encodes it into `image`. For each entry
+    /// that the commit completes, pushes an effect that the caller must apply once the commit is durable.
     pub(crate) fn build_commit(
         &self,
         config: &StoreConfig,
         image: &mut [u8],
-        effects: &mut Vec<Effect>,
+        effects: &mut Vec<EntryEffect>,
         now: Instant,
         now_ms: i64,
     ) -> BuiltCommit {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         state.sequence += 1;
+
         let index_max = state.search.index_max();
         let used = state.used.back_mut().expect("the commit loop took a file");
         let remaining = used.bytes_left() as usize;
@@ -58,20 +60,24 @@ impl Journal {
             }
 
             let Some(indexed) = state.queue.front_mut() else { break };
-            let rest = indexed.entry.payload_bytes - indexed.sent_bytes;
+            let unsent_bytes = indexed.entry.payload_bytes - indexed.sent_bytes;
             let capacity = writer.capacity();
-            // A small entry waits for the next commit and is not cut. A large one fills the rest of this commit.
-            let fits = writer_fits(&writer, rest);
-            if !fits && (rest <= config.commit_bytes_max / 4 || capacity < BLOCK) && writer.entry_count() > 0 {
+
+            let fits = writer_fits(&writer, unsent_bytes);
+
+            // If an entry doesn't fit, a small one waits for the next commit, while a large one is split to fill this
+            // one.
+            let is_worth_splitting = unsent_bytes > config.commit_bytes_max / 4 && capacity >= BLOCK;
+            if !fits && !is_worth_splitting && writer.entry_count() > 0 {
                 break;
             }
-            let now_bytes = rest.min(capacity);
-            if now_bytes == 0 && rest > 0 {
+            let fragment_bytes = unsent_bytes.min(capacity);
+            if fragment_bytes == 0 && unsent_bytes > 0 {
                 break;
             }
 
-            push_fragment(&mut writer, indexed, now_bytes, state.sequence, used.number);
-            state.queued_bytes -= now_bytes;
+            push_fragment(&mut writer, indexed, fragment_bytes, state.sequence, used.number);
+            state.queued_bytes -= fragment_bytes;
             if indexed.sent_bytes == indexed.entry.payload_bytes {
                 let indexed = state.queue.pop_front().expect("front exists");
                 state.queued_bytes -= ENTRY_OVERHEAD as usize;
@@ -82,7 +88,7 @@ impl Journal {
             }
         }
 
-        state.queued_bytes -= state.search.release(state.queue.front());
+        state.queued_bytes -= state.search.take_saved_bytes(state.queue.front());
         let (padded, checksum) = writer.finish();
         assert!(padded <= remaining, "a commit lies within its file");
 
@@ -94,10 +100,12 @@ impl Journal {
     }
 }
 
+/// Returns whether the commit has room for a payload. An empty one still needs room for its header.
 fn writer_fits(writer: &CommitWriter<'_>, payload_bytes: usize) -> bool {
     writer.capacity() >= payload_bytes && (payload_bytes > 0 || writer.capacity() > 0)
 }
 
+/// Copies the next `bytes` of an entry's payload into commit `sequence`, which goes into journal file `file`.
 fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, bytes: usize, sequence: u64, file: u64) {
     assert!(indexed.sent_bytes + bytes <= indexed.entry.payload_bytes, "a fragment lies within its entry");
 
@@ -116,6 +124,7 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
         ..indexed.entry.header
     };
 
+    // The payload is scattered over several slices. Skip what earlier fragments took, and collect the next `bytes`.
     let mut skip = indexed.sent_bytes;
     let mut take = bytes;
     let mut parts: SmallVec<[&[u8]; 4]> = SmallVec::new();
@@ -129,7 +138,8 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
         }
     }
 
-    let checksum = indexed.entry.checksum.filter(|_| first && last);
+    // The precomputed checksum covers the whole payload, so a fragment can't use it.
+    let checksum = if first && last { indexed.entry.checksum } else { None };
     writer.push_with_checksum(&header, &parts, checksum).expect("capacity was asked for");
     // Only batches count as copied on the produce path. The statistics of the store count carried bytes.
     if indexed.entry.header.kind == EntryKind::Data {
@@ -145,9 +155,9 @@ fn push_fragment(writer: &mut CommitWriter<'_>, indexed: &mut IndexedEntry, byte
     }
 }
 
-fn effect_of(indexed: IndexedEntry, now: Instant) -> Effect {
+fn effect_of(indexed: IndexedEntry, now: Instant) -> EntryEffect {
     let entry = indexed.entry;
-    Effect {
+    EntryEffect {
         index: indexed.index,
         kind: entry.header.kind,
         partition: entry.partition,

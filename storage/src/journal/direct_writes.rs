@@ -1,12 +1,13 @@
-//! Finds direct writes in the queue of the journal, and replaces their entries by references. `write/direct.rs` makes
-//! them between these two steps. Lives on the owner shard.
+//! Finds runs of queued batches that are large enough to go straight into their segment. Once `write/direct.rs` has
+//! written and synced them, replaces their entries with small references, so that the records are only written once.
+//! Lives on the owner shard.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ouzel_protocol::{Offset, PartitionId};
 
-use super::{IndexedEntry, Journal, QueuedBatch};
+use super::{IndexedEntry, Journal, JournalState, QueuedBatch};
 use crate::config::{BLOCK, StoreConfig};
 use crate::format::commit::EntryKind;
 use crate::format::direct_write::DirectWriteRef;
@@ -44,12 +45,22 @@ impl DirectWrite {
     }
 }
 
+/// The result of one search of the queue.
+#[derive(Default)]
+pub(crate) struct DirectWriteCandidates {
+    /// Runs of unreplicated batches that are worth a direct write.
+    pub(crate) direct_writes: Vec<DirectWrite>,
+    /// Batches in Raft entries, whose locations in their segments are not known yet.
+    pub(crate) set_batches: Vec<QueuedBatch>,
+}
+
 /// The progress of the search, as indexes of entries.
 #[derive(Default)]
 pub(super) struct DirectWriteSearch {
     /// The newest entry that may end a direct write.
-    hinted: u64,
-    searched: u64,
+    hinted_index: u64,
+    /// The newest entry that a search has seen.
+    searched_index: u64,
     /// Bytes that references have saved. They count as queued until all searched entries are in commits.
     saved_bytes: usize,
     /// For each partition, the bytes of its batches in entries of replica sets since the queue was empty or searched.
@@ -60,22 +71,34 @@ impl DirectWriteSearch {
     /// Returns the last entry that the next commit may take. Without this limit, batches that arrive while their blocks
     /// are written would follow the references into the journal.
     pub(super) fn index_max(&self) -> u64 {
-        if self.saved_bytes > 0 && self.hinted > self.searched { self.searched } else { u64::MAX }
+        if self.saved_bytes > 0 && self.hinted_index > self.searched_index { self.searched_index } else { u64::MAX }
     }
 
-    /// Takes the saved bytes if the queue, which begins with `first`, has no searched entry any more.
-    pub(super) fn release(&mut self, first: Option<&IndexedEntry>) -> usize {
+    /// Returns the saved bytes and resets them, once all searched entries have left the queue. Until then, returns 0.
+    /// `first` is the front of the queue.
+    pub(super) fn take_saved_bytes(&mut self, first: Option<&IndexedEntry>) -> usize {
         if first.is_none() {
             self.set_batch_bytes.clear();
         }
-        if first.is_some_and(|first| first.index <= self.searched) { 0 } else { std::mem::take(&mut self.saved_bytes) }
+        if first.is_some_and(|first| first.index <= self.searched_index) {
+            0
+        } else {
+            std::mem::take(&mut self.saved_bytes)
+        }
+    }
+}
+
+impl JournalState {
+    /// Returns the position in the queue of the entry with this index.
+    fn position_of(&self, index: u64) -> usize {
+        self.queue.partition_point(|indexed| indexed.index < index)
     }
 }
 
 impl Journal {
     /// Notes that an entry may end a direct write. Without such an entry, the queue is not searched.
     pub(crate) fn hint_direct_write(&self, index: u64) {
-        self.state.borrow_mut().search.hinted = index;
+        self.state.borrow_mut().search.hinted_index = index;
     }
 
     /// Counts the batches of the newest entry, which belongs to a replica set. Gives a hint only if one partition has
@@ -86,12 +109,12 @@ impl Journal {
             let bytes = state.search.set_batch_bytes.entry(batch.partition).or_default();
             *bytes += batch.bytes.len();
             if config.may_write_directly(*bytes) {
-                state.search.hinted = batch.journal_index;
+                state.search.hinted_index = batch.journal_index;
             }
         }
     }
 
-    /// Returns whether direct writes have added as many bytes as the journal can hold. The count then begins anew.
+    /// Returns whether direct writes have added a journal's worth of bytes, and if so resets the count.
     pub(crate) fn take_checkpoint_due(&self, config: &StoreConfig) -> bool {
         let is_due = self.direct_write_bytes.get() >= config.journal_bytes_max;
         if is_due {
@@ -103,37 +126,41 @@ impl Journal {
     /// Returns whether the queue may have direct writes that no search has seen.
     pub(crate) fn may_have_direct_writes(&self) -> bool {
         let state = self.state.borrow();
-        state.search.hinted > state.search.searched
+        state.search.hinted_index > state.search.searched_index
     }
 
-    /// Searches the next part of the queue, and returns its direct writes and its batches of replica sets. No
-    /// commit may be built until they are written or given up.
-    pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> (Vec<DirectWrite>, Vec<QueuedBatch>) {
+    /// Searches the next part of the queue for direct writes. The caller must finish or abandon them before the next
+    /// commit is built.
+    pub(crate) fn find_direct_writes(&self, config: &StoreConfig) -> DirectWriteCandidates {
         let state = &mut *self.state.borrow_mut();
         if state.search.saved_bytes > 0 {
-            return (Vec::new(), Vec::new());
+            return DirectWriteCandidates::default();
         }
-        let mut of_sets = Vec::new();
+
+        let mut set_batches = Vec::new();
         let mut direct_writes = Vec::new();
-        let mut open = BTreeMap::<PartitionId, DirectWrite>::new();
+        let mut open_runs = BTreeMap::<PartitionId, DirectWrite>::new();
         let mut bytes = 0;
-        let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched);
-        state.search.searched = state.queued_index;
+        let first = state.queue.partition_point(|indexed| indexed.index <= state.search.searched_index);
+        state.search.searched_index = state.queued_index;
         state.search.set_batch_bytes.clear();
+
+        // Collect a run of batches for each partition. A new segment or any other kind of entry ends the run.
         for indexed in state.queue.range(first..) {
             let IndexedEntry { index, entry, sent_bytes, .. } = indexed;
             if bytes >= SEARCH_BYTES_MAX {
-                state.search.searched = index - 1;
+                state.search.searched_index = index - 1;
                 break;
             }
             bytes += entry.payload_bytes;
-            of_sets.extend(indexed.set_batches());
+            set_batches.extend(indexed.set_batches());
+
             let Some(partition) = &entry.partition else { continue };
             let id = entry.header.partition;
             let segment_base = entry.header.segment_base;
             let is_batch = entry.header.kind == EntryKind::Data && *sent_bytes == 0;
-            match open.get_mut(&id) {
-                _ if !is_batch => direct_writes.extend(open.remove(&id)),
+            match open_runs.get_mut(&id) {
+                _ if !is_batch => direct_writes.extend(open_runs.remove(&id)),
                 Some(direct) if direct.segment_base == segment_base => {
                     direct.end = entry.end;
                     direct.indexes.push(*index);
@@ -143,13 +170,14 @@ impl Journal {
                     let end = entry.end;
                     let direct =
                         DirectWrite { partition: partition.clone(), segment_base, start, end, indexes: vec![*index] };
-                    direct_writes.extend(open.insert(id, direct));
+                    direct_writes.extend(open_runs.insert(id, direct));
                 }
             }
         }
-        direct_writes.extend(open.into_values());
+
+        direct_writes.extend(open_runs.into_values());
         direct_writes.retain(|direct| direct.is_worthwhile(config));
-        (direct_writes, of_sets)
+        DirectWriteCandidates { direct_writes, set_batches }
     }
 
     /// Replaces batches in an entry of a replica set by their references. Each comes with its position in the body.
@@ -163,12 +191,14 @@ impl Journal {
         self.direct_write_bytes.set(self.direct_write_bytes.get() + bytes as u64);
 
         let state = &mut *self.state.borrow_mut();
-        let at = state.queue.partition_point(|indexed| indexed.index < journal_index);
+        let at = state.position_of(journal_index);
         let entry = &mut state.queue[at].entry;
         let (kind, body) = sparse_entry::encode(&entry.body, &references);
         state.search.saved_bytes += entry.payload_bytes - body.len();
         entry.header.kind = kind;
-        (entry.payload_bytes, entry.body, entry.checksum) = (body.len(), body.into(), None);
+        entry.payload_bytes = body.len();
+        entry.body = body.into();
+        entry.checksum = None;
     }
 
     /// Replaces the entries of direct writes by their references. Each reference takes the place of its direct write's
@@ -178,14 +208,16 @@ impl Journal {
         let state = &mut *self.state.borrow_mut();
         let mut merged = Vec::new();
         for (direct, reference) in written {
-            let slot = |index: u64| state.queue.partition_point(|indexed| indexed.index < index);
             let sync_within_ms =
-                direct.indexes.iter().map(|index| state.queue[slot(*index)].entry.sync_within_ms).min();
-            let first = slot(direct.indexes[0]);
+                direct.indexes.iter().map(|index| state.queue[state.position_of(*index)].entry.sync_within_ms).min();
+            let first = state.position_of(direct.indexes[0]);
+
             let body = Bytes::from(reference.encode());
             state.search.saved_bytes +=
                 direct.bytes() + (direct.indexes.len() - 1) * ENTRY_OVERHEAD as usize - body.len();
             self.direct_write_bytes.set(self.direct_write_bytes.get() + direct.bytes() as u64);
+
+            // Turn the run's first entry into the reference.
             let entry = &mut state.queue[first].entry;
             entry.header.kind = EntryKind::DirectWrite;
             entry.header.end_offset = reference.batches.last().expect("a direct write has batches").end_offset();
@@ -203,6 +235,9 @@ impl Journal {
             };
             merged.extend_from_slice(&direct.indexes[1..]);
         }
+
+        // Remove the run's other entries. Producers still wait for their indexes, so the preceding entry takes each one
+        // over, and the removed entry is then recognized by an index that is no longer new.
         merged.sort_unstable();
         let mut merged = merged.into_iter().peekable();
         let mut kept_index = 0;

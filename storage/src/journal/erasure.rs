@@ -1,7 +1,7 @@
 //! The state of an erasure: the journal files that may still hold removed records. `cleanup/erasure.rs` does the work.
 //! Lives on the owner shard.
 
-use super::{Journal, JournalFile, JournalState};
+use super::{Journal, JournalFile};
 use crate::config::StoreConfig;
 
 impl Journal {
@@ -31,18 +31,22 @@ impl Journal {
     /// Ends the current file if it is marked, so that the commit loop takes another one. `can_spare` returns whether
     /// the journal can do without that much capacity (rule J8).
     pub(crate) fn end_marked_current(&self, config: &StoreConfig, can_spare: impl Fn(u64) -> bool) {
-        let marked = |state: &JournalState| {
-            let current = state.used.back().filter(|used| used.journal_file.must_be_erased)?;
-            // A marked file would be the next one to end.
-            state.free.last().filter(|next| !next.must_be_erased).map(|_| current.bytes_left())
-        };
-        let Some(bytes_left) = marked(&self.state.borrow()) else { return };
+        let Some(bytes_left) = self.bytes_left_in_endable_file() else { return };
         if can_spare(config.file_capacity(bytes_left))
             && let Some(current) = self.state.borrow_mut().used.back_mut()
         {
             current.is_ended = true;
             self.work.notify_all();
         }
+    }
+
+    /// Returns the space left in the current file, if it is marked and the next free file is not. Switching to
+    /// another marked file would gain nothing.
+    fn bytes_left_in_endable_file(&self) -> Option<u64> {
+        let state = self.state.borrow();
+        let current = state.used.back()?;
+        let next = state.free.last()?;
+        if current.journal_file.must_be_erased && !next.must_be_erased { Some(current.bytes_left()) } else { None }
     }
 
     /// Takes a marked file that is free. It counts as being created until [`Self::end_file`] returns it. `can_spare` is
@@ -54,11 +58,12 @@ impl Journal {
     ) -> Option<JournalFile> {
         let at = self.state.borrow().free.iter().rposition(|file| file.must_be_erased)?;
         let bytes = self.state.borrow().free[at].bytes;
-        if self.state.borrow().preparing || !can_spare(config.file_capacity(bytes)) {
+        if self.state.borrow().is_preparing_file || !can_spare(config.file_capacity(bytes)) {
             return None;
         }
+
         let mut state = self.state.borrow_mut();
-        state.preparing = true;
+        state.is_preparing_file = true;
         Some(state.free.remove(at))
     }
 }

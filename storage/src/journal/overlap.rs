@@ -1,5 +1,5 @@
-//! Measures whether a disk serves several synced writes at once, as network disks do. Only then may commits overlap
-//! (`docs/design/journal.md`). Runs once at each start, on the owner shard.
+//! Measures whether a disk serves several synced writes concurrently, as network disks do. Only then may commits
+//! overlap (`docs/design/journal.md`). Runs once at each start, on the owner shard.
 
 use std::time::Duration;
 
@@ -17,34 +17,41 @@ const SLOW_WRITE: Duration = Duration::from_micros(400);
 /// The fastest of these rounds counts, because other work can only delay a write.
 const ROUNDS: usize = 8;
 
-/// Returns how many commits should be in flight. Writes zeros into a journal file that has no commit yet.
+/// Returns how many commits should be in flight, by timing a single write against four concurrent ones. Writes zeros,
+/// so the journal file must not have a commit yet.
 pub(crate) async fn measure(shard: &Shard, journal: &JournalFile) -> Result<usize, StorageError> {
-    let write = async |quarter: u64| {
-        let position = journal.bytes / BLOCK as u64 * quarter / 4 * BLOCK as u64;
-        let (written, _) = journal.file.write_synced_at(AlignedBuf::zeroed(BLOCK), position).await;
-        written.during("measure journal file", &journal.path)
-    };
-    let mut one = Duration::MAX;
-    let mut four = Duration::MAX;
+    let mut one_write = Duration::MAX;
+    let mut four_writes = Duration::MAX;
     for _ in 0..ROUNDS {
         let begun = shard.now();
-        write(0).await?;
-        one = one.min(shard.now() - begun);
-        if one < SLOW_WRITE {
+        write_block(journal, 0).await?;
+        one_write = one_write.min(shard.now() - begun);
+        if one_write < SLOW_WRITE {
             return Ok(1);
         }
         let begun = shard.now();
-        let ((a, b), (c, d)) = both(both(write(0), write(1)), both(write(2), write(3))).await;
+        let first_half = both(write_block(journal, 0), write_block(journal, 1));
+        let second_half = both(write_block(journal, 2), write_block(journal, 3));
+        let ((a, b), (c, d)) = both(first_half, second_half).await;
         a.and(b).and(c).and(d)?;
-        four = four.min(shard.now() - begun);
+        four_writes = four_writes.min(shard.now() - begun);
     }
-    // A disk that only merges cache flushes needs two writes' time for four. One larger commit does better there.
-    let commits = if four < one * 3 / 2 { COMMITS_IN_FLIGHT_MAX } else { 1 };
+
+    // A disk that only merges cache flushes takes twice as long for four writes, and does better with one larger
+    // commit.
+    let commits = if four_writes < one_write * 3 / 2 { COMMITS_IN_FLIGHT_MAX } else { 1 };
     tracing::debug!(
-        one_write_us = one.as_micros(),
-        four_writes_us = four.as_micros(),
+        one_write_us = one_write.as_micros(),
+        four_writes_us = four_writes.as_micros(),
         concurrent_commits = commits,
         "measured the disk's fsync latency"
     );
     Ok(commits)
+}
+
+/// Writes and syncs a block of zeros at the start of the given quarter of the file.
+async fn write_block(journal: &JournalFile, quarter: u64) -> Result<(), StorageError> {
+    let position = journal.bytes / BLOCK as u64 * quarter / 4 * BLOCK as u64;
+    let (written, _) = journal.file.write_synced_at(AlignedBuf::zeroed(BLOCK), position).await;
+    written.during("measure journal file", &journal.path)
 }

@@ -24,19 +24,33 @@ pub(crate) struct QueuedBatch {
     pub(crate) bytes: Bytes,
 }
 
-/// The queued entries that apply batches: for each origin the entry's index, its header, and the log position after it.
-pub(crate) struct AppliedBatches(BTreeMap<BatchOrigin, (u64, EntryHeader, u64)>);
+/// The batches that are already applied to their partitions while their Raft entry is still queued here. That happens
+/// when the other replicas form a majority first.
+pub(crate) struct AppliedBatches(BTreeMap<BatchOrigin, AppliedEntry>);
+
+/// The queued journal entry that records where a batch was applied.
+#[derive(Clone, Copy)]
+struct AppliedEntry {
+    journal_index: u64,
+    header: EntryHeader,
+    /// Log position after the batch.
+    end: u64,
+}
 
 impl AppliedBatches {
     /// Returns the location at which a batch was applied, and the log position after it.
     pub(crate) fn find(&self, batch: &QueuedBatch) -> Option<(BatchLocation, u64)> {
-        let (journal_index, header, end) = *self.0.get(&batch.origin)?;
+        let AppliedEntry { journal_index, header, end } = *self.0.get(&batch.origin)?;
         let EntryHeader { partition, segment_base, position, base_offset, leader_epoch, .. } = header;
+
         // A new leader may have put another batch at this origin.
         let is_same = (partition, base_offset, leader_epoch)
             == (batch.partition, batch.header.base_offset, batch.header.leader_epoch);
-        let location = BatchLocation { partition, segment_base, position, bytes: batch.bytes.len() };
-        (is_same && journal_index > batch.journal_index).then_some((location, end))
+        if !is_same || journal_index <= batch.journal_index {
+            return None;
+        }
+
+        Some((BatchLocation { partition, segment_base, position, bytes: batch.bytes.len() }, end))
     }
 }
 
@@ -49,7 +63,7 @@ impl Journal {
                 && let Ok(origin) = BatchOrigin::decode(&entry.body)
                 && DIRECT_BATCH_BYTES.contains(&origin.bytes)
             {
-                applied.insert(origin, (*index, entry.header, entry.end));
+                applied.insert(origin, AppliedEntry { journal_index: *index, header: entry.header, end: entry.end });
             }
         }
         AppliedBatches(applied)
@@ -62,6 +76,8 @@ impl IndexedEntry {
     pub(super) fn set_batches(&self) -> impl Iterator<Item = QueuedBatch> {
         let body = &self.entry.body;
         let header = self.entry.header;
+
+        // A Raft entry reuses the header's fields for its set, index, term and membership flag (`format/sets.rs`).
         let set = SetId(header.partition.0 as u32);
         let has_operations = header.kind == EntryKind::SetEntry && set != SetId::METADATA && header.position == 0;
         let is_searched = has_operations && self.sent_bytes == 0 && DIRECT_BATCH_BYTES.contains(&body.len());
@@ -69,7 +85,11 @@ impl IndexedEntry {
         let parsed = operations(if is_searched { body } else { &[] }).map_while(Result::ok);
         parsed.filter_map(move |(partition, operation)| {
             let Operation::Batch { header: batch, bytes, position } = operation else { return None };
-            DIRECT_BATCH_BYTES.contains(&bytes.len()).then(|| QueuedBatch {
+            if !DIRECT_BATCH_BYTES.contains(&bytes.len()) {
+                return None;
+            }
+
+            Some(QueuedBatch {
                 origin: BatchOrigin { set, index: header.base_offset.0, position, bytes: bytes.len() },
                 term: header.segment_base.0,
                 journal_index: self.index,

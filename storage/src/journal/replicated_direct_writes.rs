@@ -15,7 +15,7 @@ use crate::format::replicated_direct_write::BatchLocation;
 use crate::format::sets::BatchOrigin;
 use crate::state::partition::Partition;
 
-/// See the module.
+/// A batch in a Raft entry whose whole blocks are written to its future place in a segment, instead of the journal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicatedDirectWrite {
     pub(crate) origin: BatchOrigin,
@@ -32,6 +32,7 @@ pub(crate) struct ReplicatedDirectWrite {
     pub(crate) stage: Stage,
 }
 
+/// The progress of settling a direct write, which ends recovery's dependence on its blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
     /// Recovery needs the blocks.
@@ -57,20 +58,20 @@ impl ReplicatedDirectWrites {
         self.reserved_bytes.get()
     }
 
-    /// Makes the reserve responsible for the present direct writes and `more_bytes`.
+    /// Raises the disk reserve's target, so that a checkpoint could hold the current entries plus `more_bytes`.
     pub(crate) fn reserve(&self, more_bytes: u64) {
         let bytes = entry_bytes(self.direct_writes.borrow().values().copied());
         self.reserved_bytes.set(self.reserved_bytes.get().max(bytes + more_bytes));
     }
 
-    /// Makes the reserve responsible for the present direct writes only.
+    /// Lowers the disk reserve's target to what the current entries need.
     pub(crate) fn release_surplus(&self) {
         self.reserved_bytes.set(0);
         self.reserve(0);
     }
 
-    /// Adds the direct writes of adjacent batches. Adds none if another direct write has a part of their locations, or
-    /// is in another entry with one of their indexes. Returns whether they were added.
+    /// Adds the direct writes of adjacent batches, either all or none, and returns whether it did. They conflict with
+    /// an existing direct write if the locations overlap, or if it belongs to an older entry with the same Raft index.
     pub(crate) fn add(&self, adjacent: impl Iterator<Item = ReplicatedDirectWrite> + Clone) -> bool {
         for (added, direct) in adjacent.clone().enumerate() {
             let BatchOrigin { set, index, .. } = direct.origin;
@@ -93,11 +94,12 @@ impl ReplicatedDirectWrites {
         self.direct_writes.borrow().get(&origin).copied()
     }
 
-    /// Returns a wanted direct write. Visits all of them.
+    /// Returns the first direct write that matches `is_wanted`, by a linear search.
     pub(crate) fn find(&self, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) -> Option<ReplicatedDirectWrite> {
         self.direct_writes.borrow().values().copied().find(is_wanted)
     }
 
+    /// Returns the first direct write in the set's Raft entry `index` that matches `is_wanted`.
     pub(crate) fn find_in_entry(
         &self,
         set: SetId,
@@ -167,7 +169,7 @@ impl ReplicatedDirectWrites {
         self.get(origin).filter(|direct| direct.applied_end == Some(end))
     }
 
-    /// Moves the wanted direct writes on to a stage.
+    /// Advances the direct writes that match `is_wanted` to at least `stage`.
     pub(crate) fn raise(&self, stage: Stage, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) {
         let mut direct_writes = self.direct_writes.borrow_mut();
         direct_writes

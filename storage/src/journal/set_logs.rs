@@ -13,6 +13,7 @@ use crate::config::DIRECT_BATCH_BYTES;
 use crate::format::sets::{BatchOrigin, StoredSets};
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrites, Stage};
 
+/// The Raft state and unapplied entries of each replica set, kept so that checkpoints can include them.
 #[derive(Default)]
 pub(crate) struct SetLogs {
     /// The effect of all durable writes. Replay arrives at the same.
@@ -23,7 +24,7 @@ pub(crate) struct SetLogs {
     in_flight: RefCell<VecDeque<(SetId, Write)>>,
     /// Index in the journal of the newest entry.
     newest_entry: Cell<u64>,
-    /// Journal files up to this number are released, or will be soon.
+    /// The newest journal file that is released or about to be. Partitions must not refer to it or to older ones.
     releasing: Cell<u64>,
     pub(crate) direct_writes: ReplicatedDirectWrites,
 }
@@ -58,6 +59,9 @@ impl SetLogs {
         let (set, write) = self.in_flight.borrow_mut().pop_front().expect("the write was queued");
         let mut durable = self.durable.borrow_mut();
         let log = durable.entry(set).or_default();
+
+        // A new entry replaces the log from its index on, a snapshot replaces all of it, and a new state drops the
+        // applied entries. Their direct writes then no longer need protection.
         let removable = match &write {
             Write::Entry { index, .. } => *index..=log.last_entry().index.max(*index),
             Write::State { is_snapshot: true, .. } => 0..=u64::MAX,
@@ -70,8 +74,8 @@ impl SetLogs {
         });
     }
 
-    /// Follows the batches that continue a partition from `end` on. For the term and origin of each one with the size
-    /// for a direct write, returns the bytes of those before it.
+    /// Predicts where unapplied batches will land in a partition that now ends at offset `end`. For each batch that is
+    /// large enough for a direct write, maps its term and origin to the bytes that will be appended before it.
     pub(crate) fn growth_before(
         &self,
         set: SetId,
@@ -102,7 +106,7 @@ impl SetLogs {
     /// Returns the file that a partition must pin to refer to a batch; `None` if it is too late for that.
     pub(crate) fn file_of(&self, origin: BatchOrigin) -> Option<u64> {
         let file = self.queued.borrow().get(&origin.set)?.entries.get(&origin.index)?.0;
-        (file > self.releasing.get()).then_some(file)
+        if file > self.releasing.get() { Some(file) } else { None }
     }
 
     /// Ends new references to files up to `number`. Returns the index in the journal that must be durable before they
@@ -112,13 +116,15 @@ impl SetLogs {
         self.newest_entry.get()
     }
 
-    /// Returns the sets for a checkpoint after which replay does not read files up to `number`.
+    /// Returns the sets for a checkpoint that releases the files up to `number`. It only keeps the entries that replay
+    /// couldn't find otherwise: those in the released files, and those whose direct writes are being settled.
     pub(crate) fn for_checkpoint(&self, number: u64) -> StoredSets {
         let mut sets = self.durable();
         for (id, set) in &mut sets {
-            let settled_write =
-                |index| self.direct_writes.find_in_entry(*id, index, |direct| direct.stage > Stage::Needed);
-            set.entries.retain(|index, (file, _)| *file <= number || settled_write(*index).is_some());
+            set.entries.retain(|index, (file, _)| {
+                *file <= number
+                    || self.direct_writes.find_in_entry(*id, *index, |direct| direct.stage > Stage::Needed).is_some()
+            });
         }
         sets
     }

@@ -8,6 +8,8 @@ use ouzel_runtime::{File, Instant};
 
 use crate::format::witness::Witness;
 
+/// The state of the witness, a small file that names the last durable commit. Recovery uses it to tell a commit that
+/// was damaged later from one that a power cut tore.
 pub(crate) struct WitnessState {
     pub(crate) file: OnceCell<File>,
     /// The content of the newer slot.
@@ -16,10 +18,17 @@ pub(crate) struct WitnessState {
     pub(crate) writing: Semaphore,
     /// See [`crate::Store::note_metadata_version`].
     pub(crate) metadata_version: Cell<MetadataVersion>,
-    /// The times of the first and of the last change since a write has begun.
-    pub(crate) changes: Cell<Option<(Instant, Instant)>>,
+    /// The changes since the last write began, if any.
+    pub(crate) changes: Cell<Option<ChangeTimes>>,
     /// Signals the first of these changes, or that the store stops.
     pub(crate) work: Notify,
+}
+
+/// The times of the oldest and the newest change that the witness file is missing.
+#[derive(Clone, Copy)]
+pub(crate) struct ChangeTimes {
+    pub(crate) first: Instant,
+    pub(crate) last: Instant,
 }
 
 impl WitnessState {
@@ -36,9 +45,10 @@ impl WitnessState {
 
     /// Notes that a fact of the witness may have changed.
     pub(crate) fn note_change(&self, now: Instant) {
-        let first = self.changes.get().map(|(first, _)| first);
-        self.changes.set(Some((first.unwrap_or(now), now)));
-        if first.is_none() {
+        if let Some(changes) = self.changes.get() {
+            self.changes.set(Some(ChangeTimes { last: now, ..changes }));
+        } else {
+            self.changes.set(Some(ChangeTimes { first: now, last: now }));
             self.work.notify_all();
         }
     }

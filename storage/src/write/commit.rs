@@ -1,17 +1,20 @@
-//! The commit loop: all entries that are queued while a commit is in flight become the next commit. Lives on the owner
-//! shard.
+//! The commit loop, which makes journal entries durable by group commit: everything that is queued while one commit is
+//! in flight goes into the next. Lives on the owner shard.
 //!
-//! Each commit is one aligned write. Usually all its entries wait for the disk, and earlier commits are durable. The
-//! write then syncs itself, unless that is slow (`sync_way.rs`). Otherwise an fdatasync follows: at once if a producer
-//! waits for the disk. Commits that hold only `written` batches share an fdatasync, which ends within their flush
-//! interval if the disk is fast enough (`DiskTimings`). An fdatasync covers a commit only if it was issued after the
-//! commit's write had completed (rule J2). A failed write or fdatasync poisons the log.
+//! Each commit is one aligned write, and becomes durable in one of these ways:
+//! - Usually the write syncs itself, unless that has proved slow on this machine (`commit/sync_method.rs`).
+//! - Otherwise an fdatasync follows, immediately if a producer is waiting for it. It only covers writes that had
+//!   completed before it was issued (rule J2).
+//! - Commits that only hold batches at the level `written` share a later fdatasync, which is timed to finish within
+//!   their flush interval.
 //!
-//! On a disk that serves writes in parallel (`journal/overlap.rs`), further tasks write commits while the loop's own
-//! synced write is in flight. Their writes sync themselves too. Commits take effect in their order, whichever ends
-//! first. On a device that throttles, the commits of all shards take turns instead (`throttling.rs`).
+//! A failed write or fdatasync poisons the log.
+//!
+//! On a disk that serves writes in parallel (`journal/overlap.rs`), extra tasks write self-syncing commits while the
+//! loop's own is in flight, but commits still take effect in order. On a device that throttles, the commits of all
+//! shards take turns instead (`throttling.rs`).
 
-mod sync_way;
+mod sync_method;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -24,16 +27,17 @@ use ouzel_runtime::{AlignedBuf, Instant, prefetch, timeout_at};
 use crate::core::Core;
 use crate::error::{IoContext, StorageError};
 use crate::format::commit::EntryKind;
-use crate::journal::{Effect, JournalFile, LOOK_AHEAD};
+use crate::journal::{EntryEffect, JournalFile, LOOK_AHEAD};
 use crate::state::partitions::Condition;
 use crate::write::direct::{plan_direct_writes, write_directly};
-use sync_way::SyncWay;
+use sync_method::SyncMethod;
 
 /// Time after a commit for which entries that nobody waits for stay in the queue.
 const LINGER: Duration = Duration::from_millis(50);
 /// Size from which a commit does not wait for a turn on a device that throttles. It has no need to grow.
 const PACED_BYTES_MAX: usize = 256 * 1024;
 
+/// The commit loop's next action.
 enum Step {
     Commit,
     Sync,
@@ -43,22 +47,22 @@ enum Step {
     Stop,
 }
 
-/// The order among the commits in flight.
+/// The state that makes overlapping commits take effect in sequence.
 #[derive(Default)]
 struct CommitOrder {
-    /// Sequence of the last commit that was built, and of the last that has *landed*: its write and all earlier ones
-    /// have ended.
+    /// Sequence of the last commit that was built.
     built: Cell<u64>,
+    /// Sequence of the last commit that has *landed*, which means that its write and all earlier ones have finished.
     landed: Cell<u64>,
-    moved: Notify,
+    landed_changed: Notify,
     /// Set while other commits may join the synced write of the commit loop.
-    is_open: Cell<bool>,
+    may_overlap: Cell<bool>,
 }
 
 impl CommitOrder {
     async fn wait_landed(&self, sequence: u64) {
         while self.landed.get() < sequence {
-            self.moved.notified().await;
+            self.landed_changed.notified().await;
         }
     }
 }
@@ -73,15 +77,21 @@ enum Writer {
 /// Entries that were written and not yet synced.
 #[derive(Default)]
 struct UnsyncedEntries {
-    effects: Vec<Effect>,
+    effects: Vec<EntryEffect>,
     /// Time by which the fdatasync of all of them must have ended.
     sync_by: Option<Instant>,
-    pace: DiskTimings,
-    way: SyncWay,
-    /// The time of the write, if `way` has decided about this commit.
+    timings: DiskTimings,
+    method: SyncMethod,
+    /// When the write was issued, if `method` chose how to sync this commit and needs to learn how long it took.
     timed_from: Option<Instant>,
+    /// The newest commit that is written but not synced, if any.
+    last_commit: Option<WrittenCommit>,
+}
+
+/// A commit that is waiting for an fdatasync of its file.
+struct WrittenCommit {
     sequence: u64,
-    file: Option<JournalFile>,
+    file: JournalFile,
 }
 
 impl UnsyncedEntries {
@@ -89,12 +99,12 @@ impl UnsyncedEntries {
     /// trip through the kernel.
     fn may_sync_with_write(&self) -> bool {
         let is_mutated = [Mutation::NoFdatasync, Mutation::AckAtWrite].into_iter().any(Mutation::is_active);
-        self.sequence == 0 && self.effects.iter().all(|effect| effect.sync_by.is_none()) && !is_mutated
+        self.last_commit.is_none() && self.effects.iter().all(|effect| effect.sync_by.is_none()) && !is_mutated
     }
 }
 
-/// Recent durations of a commit's write and of an fdatasync on this disk. Each is the longest one of late, and decays
-/// slowly. An fdatasync with a deadline is issued earlier by the sum of both, because one more commit may precede it.
+/// The slowest recent journal write and fdatasync, each decaying slowly. An fdatasync with a deadline is issued earlier
+/// by their sum, because one more commit may get ahead of it.
 #[derive(Clone, Copy, Debug, Default)]
 struct DiskTimings {
     write: Duration,
@@ -111,27 +121,27 @@ impl DiskTimings {
     }
 
     /// Returns how long an fdatasync that has to end by `deadline` can be delayed.
-    fn spare(self, now: Instant, deadline: Instant) -> Duration {
+    fn slack(self, now: Instant, deadline: Instant) -> Duration {
         if deadline <= now { Duration::ZERO } else { (deadline - now).saturating_sub(self.write + self.sync) }
     }
 }
 
-/// Runs until the store is closed and drained, or poisoned.
+/// Writes and syncs the queued entries, one group commit after another, until the store is drained or poisoned.
 pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
-    let flight = Rc::new(CommitOrder::default());
+    let order = Rc::new(CommitOrder::default());
     for _ in 1..commits_in_flight {
-        core.shard.spawn(overlap_loop(core.clone(), flight.clone()));
+        core.shard.spawn(overlap_loop(core.clone(), order.clone()));
     }
 
     // All producers wait for this task.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
-    let mut quiet_since = core.shard.now();
+    let mut last_commit_at = core.shard.now();
     let watched = core.config.disk_watch.add_writer();
 
     loop {
-        let step = next_step(&core, &unsynced, quiet_since);
+        let step = next_step(&core, &unsynced, last_commit_at);
         let is_committing = matches!(step, Step::Commit | Step::Sync);
         core.background.set_committing(is_committing);
         if is_committing {
@@ -139,8 +149,8 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
         }
 
         let result = match step {
-            Step::Stop if flight.landed.get() < flight.built.get() => {
-                flight.moved.notified().await;
+            Step::Stop if order.landed.get() < order.built.get() => {
+                order.landed_changed.notified().await;
                 continue;
             }
             Step::Stop => break,
@@ -153,18 +163,18 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
                 continue;
             }
             Step::Sync => sync(&core, &mut unsynced).await,
-            Step::NextFile => prepare(&core, &flight, &mut unsynced).await,
+            Step::NextFile => prepare(&core, &order, &mut unsynced).await,
             Step::Commit => {
                 let mut result = wait_for_turn(&core, &mut unsynced).await;
                 if result.is_ok() {
-                    result = prepare(&core, &flight, &mut unsynced).await;
+                    result = prepare(&core, &order, &mut unsynced).await;
                 }
                 if result.is_ok() {
-                    flight.is_open.set(commits_in_flight > 1 && !core.pacer.is_pacing());
-                    (result, image) = commit(&core, &flight, Writer::Loop, image, &mut unsynced).await;
-                    flight.is_open.set(false);
+                    order.may_overlap.set(commits_in_flight > 1 && !core.pacer.is_pacing());
+                    (result, image) = commit(&core, &order, Writer::Loop, image, &mut unsynced).await;
+                    order.may_overlap.set(false);
                 }
-                quiet_since = core.shard.now();
+                last_commit_at = core.shard.now();
                 result
             }
         };
@@ -179,8 +189,8 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
     core.end();
 }
 
-/// Writes commits beside that of the commit loop. Runs until the store stops.
-async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
+/// Writes additional commits while the commit loop's own write is in flight. Runs until the store stops.
+async fn overlap_loop(core: Rc<Core>, order: Rc<CommitOrder>) {
     core.shard.prefer(true);
     let journal = &core.journal;
     let mut unsynced = UnsyncedEntries::default();
@@ -188,14 +198,14 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     let watched = core.config.disk_watch.add_writer();
 
     while core.lifecycle.is_running() {
-        if flight.is_open.get()
+        if order.may_overlap.get()
             && journal.has_urgent()
             && !journal.may_have_direct_writes()
             && journal.has_commit_capacity(&core.config)
         {
             watched.begin(core.shard.now());
             let result;
-            (result, image) = commit(&core, &flight, Writer::Overlap, image, &mut unsynced).await;
+            (result, image) = commit(&core, &order, Writer::Overlap, image, &mut unsynced).await;
             // A failure has poisoned the log.
             if result.is_ok() {
                 watched.finish();
@@ -206,24 +216,26 @@ async fn overlap_loop(core: Rc<Core>, flight: Rc<CommitOrder>) {
     }
 }
 
-fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant) -> Step {
+/// Decides what to do next. A sync whose deadline is near comes first, then queued entries, and then idle work.
+fn next_step(core: &Core, unsynced: &UnsyncedEntries, last_commit_at: Instant) -> Step {
     let now = core.shard.now();
     if core.lifecycle.is_poisoned() {
         return Step::Stop;
     }
 
-    let sync_in = unsynced.sync_by.map(|deadline| unsynced.pace.spare(now, deadline));
+    let sync_in = unsynced.sync_by.map(|deadline| unsynced.timings.slack(now, deadline));
     if sync_in == Some(Duration::ZERO) {
         return Step::Sync;
     }
 
     if core.journal.has_queued() {
-        let is_pressed = core.lifecycle.is_stopping() || core.permits.has_waiting() || unsynced.sequence > 0;
-        let is_due = core.journal.has_urgent() || is_pressed || now >= quiet_since + LINGER;
-        return if is_due { Step::Commit } else { Step::Wait(Some(quiet_since + LINGER)) };
+        // Entries that nobody waits for linger, in the hope of sharing a later commit.
+        let is_pressed = core.lifecycle.is_stopping() || core.permits.has_waiting() || unsynced.last_commit.is_some();
+        let is_due = core.journal.has_urgent() || is_pressed || now >= last_commit_at + LINGER;
+        return if is_due { Step::Commit } else { Step::Wait(Some(last_commit_at + LINGER)) };
     }
 
-    if unsynced.sequence > 0 {
+    if unsynced.last_commit.is_some() {
         return if core.lifecycle.is_stopping() { Step::Sync } else { Step::Wait(sync_in.map(|wait| now + wait)) };
     }
     if core.journal.is_current_ended() {
@@ -232,10 +244,11 @@ fn next_step(core: &Core, unsynced: &UnsyncedEntries, quiet_since: Instant) -> S
     if core.lifecycle.is_stopping() { Step::Stop } else { Step::Wait(None) }
 }
 
-/// Builds one commit from the queue, writes it, and acknowledges batches at `written`.
+/// Builds one commit from the queue, writes it, and acknowledges batches at the level `written`. If the write syncs
+/// itself, also applies the entries as durable. Hands the buffer `image` back for reuse.
 async fn commit(
     core: &Rc<Core>,
-    flight: &CommitOrder,
+    order: &CommitOrder,
     writer: Writer,
     mut image: AlignedBuf,
     unsynced: &mut UnsyncedEntries,
@@ -246,22 +259,26 @@ async fn commit(
     let built = core.journal.build_commit(&core.config, &mut image, &mut unsynced.effects, begun, core.shard.wall_ms());
     image.set_len(built.bytes);
 
+    // Choose between a write that syncs itself and a separate fdatasync.
     let mut is_synced = writer == Writer::Overlap || unsynced.may_sync_with_write();
     let issued = core.shard.now();
     // Commits can overlap only if they sync themselves.
-    if is_synced && writer == Writer::Loop && !flight.is_open.get() {
-        (is_synced, unsynced.timed_from) = (unsynced.way.is_self_synced(), Some(issued));
+    if is_synced && writer == Writer::Loop && !order.may_overlap.get() {
+        is_synced = unsynced.method.is_self_synced();
+        unsynced.timed_from = Some(issued);
     }
 
-    flight.built.set(built.sequence);
-    flight.is_open.set(flight.is_open.get() && is_synced);
-    if flight.is_open.get() && core.journal.has_urgent() {
+    // If overlapping is still allowed, wake the other writers for the entries that didn't fit.
+    order.built.set(built.sequence);
+    order.may_overlap.set(order.may_overlap.get() && is_synced);
+    if order.may_overlap.get() && core.journal.has_urgent() {
         core.journal.work.notify_all();
     }
 
-    let (written, image) = match is_synced {
-        true => built.file.file.write_synced_at(image, built.position).await,
-        false => built.file.file.write_at(image, built.position).await,
+    let (written, image) = if is_synced {
+        built.file.file.write_synced_at(image, built.position).await
+    } else {
+        built.file.file.write_at(image, built.position).await
     };
     if let Err(error) = written {
         core.poison(StorageError::io("journal write", &built.file.path, error));
@@ -269,10 +286,11 @@ async fn commit(
 
     core.pacer.note_write(issued, core.shard.now(), built.bytes);
 
-    flight.wait_landed(built.sequence - 1).await;
-    assert_eq!(flight.landed.get() + 1, built.sequence, "commits land in order");
-    flight.landed.set(built.sequence);
-    flight.moved.notify_all();
+    // Overlapping writes may finish in any order, but must take effect in sequence.
+    order.wait_landed(built.sequence - 1).await;
+    assert_eq!(order.landed.get() + 1, built.sequence, "commits land in order");
+    order.landed.set(built.sequence);
+    order.landed_changed.notify_all();
     // The failed commit may be another one.
     if let Err(error) = core.lifecycle.check_poison() {
         return (Err(error), image);
@@ -282,11 +300,10 @@ async fn commit(
         stats.journal_commits += 1;
         stats.journal_bytes += built.bytes as u64;
     });
-    unsynced.sequence = built.sequence;
-    unsynced.file = Some(built.file);
+    unsynced.last_commit = Some(WrittenCommit { sequence: built.sequence, file: built.file });
     let now = core.shard.now();
     core.metrics.journal_write.time(begun, now);
-    unsynced.pace.note_write(now - begun);
+    unsynced.timings.note_write(now - begun);
 
     let effects = &unsynced.effects[earlier..];
     let batches = effects.iter().map(|effect| effect.batches).sum::<usize>();
@@ -294,6 +311,7 @@ async fn commit(
         core.metrics.commit_batches.count(batches as u64);
     }
 
+    // The earliest deadline decides when to sync. An entry without one must be synced now.
     let sync_by = effects.iter().map(|effect| effect.sync_by.unwrap_or(now)).min().unwrap_or(now);
     unsynced.sync_by = Some(unsynced.sync_by.map_or(sync_by, |earlier| earlier.min(sync_by)));
     if let Some(last) = effects.last() {
@@ -302,7 +320,7 @@ async fn commit(
         core.journal.note_written(last.index);
     }
 
-    // Entries use less capacity than their permits covered.
+    // Permits cover the worst case, so the commit has probably left room for waiting producers.
     core.admit_waiting();
     if core.permits.has_waiting() {
         // A carry may have taken capacity that an entry still had when it began to wait for memory.
@@ -323,16 +341,16 @@ async fn wait_for_turn(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Resul
     let Some(turn) = core.pacer.take_turn(core.shard.now()) else { return Ok(()) };
 
     // The flush interval of earlier commits may end before the turn.
-    if unsynced.sync_by.is_some_and(|deadline| unsynced.pace.spare(turn, deadline).is_zero()) {
+    if unsynced.sync_by.is_some_and(|deadline| unsynced.timings.slack(turn, deadline).is_zero()) {
         sync(core, unsynced).await?;
     }
     core.shard.sleep_until(turn).await;
     core.lifecycle.check_poison()
 }
 
-/// Makes the direct writes of the next commit. Takes the next journal file if the current one has no capacity for the
-/// commit, because a commit never spans two files.
-async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
+/// Does the direct writes that must precede the next commit. Then switches to the next journal file if the current one
+/// is too full, because a commit never spans two files.
+async fn prepare(core: &Rc<Core>, order: &CommitOrder, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
     if core.journal.may_have_direct_writes() {
         let direct_writes = plan_direct_writes(core);
         if !direct_writes.is_empty() {
@@ -346,9 +364,9 @@ async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedE
         return Ok(());
     }
 
-    flight.wait_landed(flight.built.get()).await;
+    order.wait_landed(order.built.get()).await;
     // An fdatasync covers one file, so the old file is synced before the new one is written.
-    if unsynced.sequence > 0 {
+    if unsynced.last_commit.is_some() {
         sync(core, unsynced).await?;
     }
 
@@ -361,7 +379,7 @@ async fn prepare(core: &Rc<Core>, flight: &CommitOrder, unsynced: &mut UnsyncedE
 
 /// Issues one fdatasync for all commits that were written.
 async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), StorageError> {
-    let Some(journal_file) = &unsynced.file else { return Ok(()) };
+    let Some(WrittenCommit { file: journal_file, .. }) = &unsynced.last_commit else { return Ok(()) };
     let issued = core.shard.now();
     if !Mutation::NoFdatasync.is_active() {
         journal_file.file.fdatasync().await.during("journal fdatasync", &journal_file.path)?;
@@ -372,21 +390,21 @@ async fn sync(core: &Rc<Core>, unsynced: &mut UnsyncedEntries) -> Result<(), Sto
     Ok(())
 }
 
-/// Applies, in order, the effects of all entries that were written. Their sync began at `issued`, and has ended.
+/// Finishes a sync that began at `issued`: applies the written entries in order, and wakes their producers.
 fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant) {
     let ended = core.shard.now();
     core.metrics.journal_sync.time(issued, ended);
-    unsynced.pace.note_sync(ended - issued);
+    unsynced.timings.note_sync(ended - issued);
     if let Some(written) = unsynced.timed_from.take() {
-        unsynced.way.note(ended - written);
+        unsynced.method.note(ended - written);
     }
     core.metrics.count(|stats| {
         stats.fdatasyncs += 1;
         stats.synced_at = Some(ended);
     });
 
-    let sequence = std::mem::take(&mut unsynced.sequence);
-    (unsynced.sync_by, unsynced.file) = (None, None);
+    let sequence = unsynced.last_commit.take().map_or(0, |commit| commit.sequence);
+    unsynced.sync_by = None;
 
     let mut durable_index = None;
     let mut effects = unsynced.effects.drain(..);
@@ -408,7 +426,10 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
     core.write_back_if_ready();
 }
 
-fn apply(core: &Rc<Core>, effect: Effect) {
+/// Updates the partition or replica set of an entry that has become durable. For batches, this advances the durable
+/// end, which makes them visible to consumers and eligible for write-back.
+fn apply(core: &Rc<Core>, effect: EntryEffect) {
+    // Only the entries of replica sets have no partition.
     let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file, effect.index) };
     {
         let mut partition = partition.borrow_mut();
@@ -465,16 +486,16 @@ mod tests {
     #[test]
     fn an_fdatasync_begins_early_enough_to_end_in_time() {
         let ms = Duration::from_millis;
-        let mut pace = DiskTimings::default();
+        let mut timings = DiskTimings::default();
         let now = Instant::from_nanos(1_000_000_000);
-        assert_eq!(pace.spare(now, now + ms(10)), ms(10));
-        pace.note_write(ms(1));
-        pace.note_sync(ms(4));
-        assert_eq!(pace.spare(now, now + ms(10)), ms(5));
-        pace.note_sync(ms(40));
-        assert_eq!(pace.spare(now, now + ms(10)), Duration::ZERO, "a slow disk is synced without a pause");
-        (0..40).for_each(|_| pace.note_sync(ms(1)));
-        assert!(pace.spare(now, now + ms(10)) > ms(7), "a hiccup is forgotten");
-        assert_eq!(pace.spare(now, now - ms(1)), Duration::ZERO);
+        assert_eq!(timings.slack(now, now + ms(10)), ms(10));
+        timings.note_write(ms(1));
+        timings.note_sync(ms(4));
+        assert_eq!(timings.slack(now, now + ms(10)), ms(5));
+        timings.note_sync(ms(40));
+        assert_eq!(timings.slack(now, now + ms(10)), Duration::ZERO, "a slow disk is synced without a pause");
+        (0..40).for_each(|_| timings.note_sync(ms(1)));
+        assert!(timings.slack(now, now + ms(10)) > ms(7), "a hiccup is forgotten");
+        assert_eq!(timings.slack(now, now - ms(1)), Duration::ZERO);
     }
 }

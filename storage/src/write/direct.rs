@@ -19,8 +19,8 @@ use crate::core::Core;
 use crate::error::StorageError;
 use crate::format::check::SegmentId;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
-use crate::journal::DirectWrite;
 use crate::journal::replicated_direct_writes::entry_bytes;
+use crate::journal::{DirectWrite, DirectWriteCandidates};
 use crate::segment::Growth;
 use crate::state::partition::{Phase, Slices, align_down};
 use crate::write::sync::for_each_limited;
@@ -32,59 +32,63 @@ const DIRECT_WRITES_IN_FLIGHT: usize = 16;
 /// A direct write that precedes the next commit.
 #[derive(Clone)]
 pub(crate) enum PlannedWrite {
-    OfPartition(DirectWrite),
-    OfSet(AdjacentBatches),
+    Partition(DirectWrite),
+    ReplicaSet(AdjacentBatches),
 }
 
 /// Returns the direct writes at the front of the queue, if they are worth a second sync. [`write_directly`] must follow
 /// before the next commit.
 pub(crate) fn plan_direct_writes(core: &Core) -> Vec<PlannedWrite> {
-    let (direct_writes, queued) = core.journal.find_direct_writes(&core.config);
-    let mut of_sets = AdjacentBatches::find(core, queued);
-    if !of_sets.is_empty()
-        && !core.reserve_for_replicated_writes(entry_bytes(of_sets.iter().flat_map(AdjacentBatches::direct_writes)))
+    let DirectWriteCandidates { direct_writes, set_batches } = core.journal.find_direct_writes(&core.config);
+    let mut set_writes = AdjacentBatches::find(core, set_batches);
+    if !set_writes.is_empty()
+        && !core.reserve_for_replicated_writes(entry_bytes(set_writes.iter().flat_map(AdjacentBatches::direct_writes)))
     {
-        of_sets.clear();
+        set_writes.clear();
     }
+
     let bytes: usize = direct_writes
         .iter()
         .map(DirectWrite::bytes)
-        .chain(of_sets.iter().map(|batches| batches.location().bytes))
+        .chain(set_writes.iter().map(|batches| batches.location().bytes))
         .sum();
-    // A slot for another open segment would take a sync of many others.
+
+    // Use the journal if there is too little to pay for an extra sync, if the disk is full, or if opening another
+    // segment would force many others to be synced and closed.
     if bytes / 2 < core.config.direct_write_bytes_min
         || core.space.is_full()
         || !core.segments.crowding_out().is_empty()
     {
         return Vec::new();
     }
-    let of_sets = of_sets.into_iter().filter(|batches| core.sets.direct_writes.add(batches.direct_writes()));
-    direct_writes.into_iter().map(PlannedWrite::OfPartition).chain(of_sets.map(PlannedWrite::OfSet)).collect()
+
+    let set_writes = set_writes.into_iter().filter(|batches| core.sets.direct_writes.add(batches.direct_writes()));
+    direct_writes.into_iter().map(PlannedWrite::Partition).chain(set_writes.map(PlannedWrite::ReplicaSet)).collect()
 }
 
-/// Makes and syncs the planned direct writes. If one fails, the journal takes its batches. Fails only if the log
-/// is poisoned.
+/// Writes and syncs the planned batches into their segments, and then replaces their queued entries with references. If
+/// a write fails, its batches go through the journal as usual, so this only fails if the log is poisoned.
 pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWrite>) -> Result<(), StorageError> {
     let written = Rc::new(RefCell::new(Vec::new()));
-    let written_of_sets = Rc::new(RefCell::new(BTreeMap::<u64, Vec<_>>::new()));
+    let set_references = Rc::new(RefCell::new(BTreeMap::<u64, Vec<_>>::new()));
     let write = |core: Rc<Core>, direct: PlannedWrite| {
         let written = written.clone();
-        let written_of_sets = written_of_sets.clone();
+        let set_references = set_references.clone();
         async move {
             match direct {
-                PlannedWrite::OfPartition(direct) => {
+                PlannedWrite::Partition(direct) => {
                     write_for_partition(&core, &direct).await?;
                     let reference =
                         direct.partition.borrow_mut().note_direct_write(direct.start..direct.end, core.shard.now());
                     written.borrow_mut().push((direct, reference));
                 }
-                PlannedWrite::OfSet(batches) => {
+                PlannedWrite::ReplicaSet(batches) => {
                     let table = &core.sets.direct_writes;
                     let references = write_for_set(&core, &batches)
                         .await
                         .inspect_err(|_| batches.direct_writes().for_each(|direct| table.remove(direct.origin)))?;
 
-                    let mut written = written_of_sets.borrow_mut();
+                    let mut written = set_references.borrow_mut();
                     for (direct, reference) in batches.direct_writes().zip(references) {
                         table.note_written(direct.origin, reference.shared_checksum);
                         written.entry(direct.journal_index).or_default().push((direct.origin.position, reference));
@@ -94,6 +98,7 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
             Ok(())
         }
     };
+
     if let Err(error) = for_each_limited(core, direct_writes, DIRECT_WRITES_IN_FLIGHT, write).await {
         tracing::debug!(
             shard = core.shard_index, %error,
@@ -101,13 +106,16 @@ pub(crate) async fn write_directly(core: &Rc<Core>, direct_writes: Vec<PlannedWr
         );
     }
     core.lifecycle.check_poison()?;
-    for (journal_index, references) in written_of_sets.take() {
+
+    // The blocks are durable, so the journal may now refer to them.
+    for (journal_index, references) in set_references.take() {
         core.journal.refer_to_replicated(journal_index, references);
     }
     core.journal.refer_to(written.take());
     Ok(())
 }
 
+/// Writes the blocks that an unreplicated partition's batches complete, straight from its tail.
 async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), StorageError> {
     let from = align_down(direct.start);
     let to = align_down(direct.end);
@@ -120,6 +128,7 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
         let segment = segment.expect("a segment stays until its bytes are synced");
         (segment.id(partition.id), from - segment.start, partition.tail.slices(from, to))
     };
+
     core.settled(write_synced(core, id, position, parts).await)?;
     core.metrics.count(|stats| {
         stats.payload_bytes += direct.bytes() as u64;
@@ -128,6 +137,7 @@ async fn write_for_partition(core: &Core, direct: &DirectWrite) -> Result<(), St
     Ok(())
 }
 
+/// Writes the inner blocks of batches that are not applied yet, and returns a reference for each batch.
 async fn write_for_set(core: &Core, batches: &AdjacentBatches) -> Result<Vec<ReplicatedDirectWriteRef>, StorageError> {
     let location = batches.location();
     let (blocks, references) = batches.split(core).await;

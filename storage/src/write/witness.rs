@@ -19,7 +19,7 @@ const BUSY_DELAY_FACTOR: u32 = 10;
 /// Creates the file with both slots, and syncs it. The caller syncs its directory.
 pub(crate) async fn create_witness(core: &Core) -> Result<(), StorageError> {
     let path = path_of(core);
-    let witness = present(core, false);
+    let witness = current_witness(core, false);
     let mut slots = AlignedBuf::zeroed(FILE_BYTES);
     slots.copy_from_slice(&witness.encode().repeat(2));
 
@@ -37,11 +37,13 @@ pub(crate) async fn create_witness(core: &Core) -> Result<(), StorageError> {
 pub(crate) async fn witness_loop(core: Rc<Core>) {
     let quiet = Duration::from_millis(core.config.witness_after_ms);
     while core.lifecycle.is_running() {
-        let Some((first, last)) = core.witness.changes.get() else {
+        let Some(changes) = core.witness.changes.get() else {
             core.witness.work.notified().await;
             continue;
         };
-        let due = (last + quiet).min(first + quiet * BUSY_DELAY_FACTOR);
+
+        // Wait for a quiet moment, but not for ever if the changes keep coming.
+        let due = (changes.last + quiet).min(changes.first + quiet * BUSY_DELAY_FACTOR);
         if core.shard.now() < due {
             let _ = timeout_at(&core.shard, due, core.witness.work.notified()).await;
         } else if let Err(error) = write_witness(&core, false).await {
@@ -51,12 +53,13 @@ pub(crate) async fn witness_loop(core: Rc<Core>) {
     }
 }
 
-/// Makes the present facts durable in the older slot, unless the newer one has them.
+/// Writes and syncs the witness, unless nothing has changed. Overwrites the older of its two slots, so that a torn
+/// write leaves the newer one intact.
 pub(crate) async fn write_witness(core: &Core, is_closed: bool) -> Result<(), StorageError> {
     let _one_at_a_time = core.witness.writing.acquire(1).await;
     core.lifecycle.check_poison()?;
     core.witness.changes.set(None);
-    let mut witness = present(core, is_closed);
+    let mut witness = current_witness(core, is_closed);
     if witness == *core.witness.written.borrow() {
         return Ok(());
     }
@@ -79,8 +82,8 @@ fn path_of(core: &Core) -> PathBuf {
     core.journal.directory.join(FILE_NAME)
 }
 
-/// Returns the present facts, with the generation of the last write.
-fn present(core: &Core, is_closed: bool) -> Witness {
+/// Returns the up-to-date witness, with the generation of the last write.
+fn current_witness(core: &Core, is_closed: bool) -> Witness {
     Witness {
         generation: core.witness.written.borrow().generation,
         journal_id: core.journal.id,

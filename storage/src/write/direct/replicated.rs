@@ -13,9 +13,10 @@ use ouzel_runtime::TailChunk;
 use crate::config::{BLOCK, CHUNK_BYTES_MAX, SEGMENT_WRITE_BYTES_MAX, StoreConfig};
 use crate::core::Core;
 use crate::format::replicated_direct_write::{BatchLocation, ReplicatedDirectWriteRef};
+use crate::format::sets::BatchOrigin;
 use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
 use crate::journal::{AppliedBatches, QueuedBatch};
-use crate::state::partition::{Phase, Slices};
+use crate::state::partition::{Partition, Phase, Slices};
 
 /// Batches that follow each other in one segment, each with its bytes. There is at least one.
 #[derive(Clone)]
@@ -66,8 +67,11 @@ impl AdjacentBatches {
             bytes_in_turn += batch.len();
 
             let [head, inner, _] = direct.location.split(batch);
-            let before = references.last().filter(|_| !head.is_empty());
-            let shared = before.map(|before| [&before.remainder, head].concat());
+            // A batch that starts within a block shares that block with the end of the previous batch.
+            let shared = match references.last() {
+                Some(previous) if !head.is_empty() => Some([&previous.remainder, head].concat()),
+                _ => None,
+            };
             blocks.append(shared.as_deref().unwrap_or_default(), core);
             blocks.append(inner, core);
             references.push(ReplicatedDirectWriteRef::new(direct.location, direct.batch, batch, shared.as_deref()));
@@ -121,30 +125,39 @@ fn locate(
     }
 
     let growth_before = core.sets.growth_before(set, id, partition.end_offset);
-    let locate_one = |queued: QueuedBatch| {
-        let QueuedBatch { origin, term, journal_index, entry_bytes, header: batch, .. } = queued;
-        let (location, applied_end) = if batch.base_offset < partition.end_offset {
-            // The other replicas were faster.
-            let (location, end) = applied.find(&queued)?;
-            assert!(end - origin.bytes as u64 >= partition.durable, "a direct write precedes its commit");
-            (location, Some(end))
-        } else {
-            let before = growth_before.get(&(term, origin))?;
-            (partition.location_after(*before, origin.bytes, &core.config)?, None)
-        };
+    batches.into_iter().filter_map(|queued| locate_batch(core, &partition, queued, applied, &growth_before)).collect()
+}
 
-        let direct = ReplicatedDirectWrite {
-            origin,
-            term,
-            journal_index,
-            entry_bytes,
-            batch,
-            location,
-            shared_checksum: None,
-            applied_end,
-            stage: Stage::Needed,
-        };
-        Some((direct, queued.bytes))
+/// Returns the direct write of one batch, with its bytes, or `None` if we can't tell where the batch will be stored.
+fn locate_batch(
+    core: &Core,
+    partition: &Partition,
+    queued: QueuedBatch,
+    applied: &AppliedBatches,
+    growth_before: &BTreeMap<(u64, BatchOrigin), u64>,
+) -> Option<(ReplicatedDirectWrite, Bytes)> {
+    let QueuedBatch { origin, term, journal_index, entry_bytes, header: batch, .. } = queued;
+    let (location, applied_end) = if batch.base_offset < partition.end_offset {
+        // The other replicas formed a majority first, so the batch is already applied and its location is known.
+        let (location, end) = applied.find(&queued)?;
+        assert!(end - origin.bytes as u64 >= partition.durable, "a direct write precedes its commit");
+        (location, Some(end))
+    } else {
+        // Predict the location from the batches that will be applied before this one.
+        let before = growth_before.get(&(term, origin))?;
+        (partition.location_after(*before, origin.bytes, &core.config)?, None)
     };
-    batches.into_iter().filter_map(locate_one).collect()
+
+    let direct = ReplicatedDirectWrite {
+        origin,
+        term,
+        journal_index,
+        entry_bytes,
+        batch,
+        location,
+        shared_checksum: None,
+        applied_end,
+        stage: Stage::Needed,
+    };
+    Some((direct, queued.bytes))
 }

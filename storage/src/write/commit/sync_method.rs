@@ -11,23 +11,24 @@ const WINDOW: usize = 32;
 /// Windows between two trials of the fdatasync. Such a trial costs little.
 const WINDOWS_SELF_SYNCED: u32 = 8;
 /// Windows between two trials of the write that syncs itself. They are less than 1 % of the commits.
-const WINDOWS_APART: u32 = 128;
+const WINDOWS_FDATASYNC: u32 = 128;
 
+/// The choice between the two methods. Uses the preferred one, and now and then tries the other for one window.
 #[derive(Debug, Default)]
-pub(super) struct SyncWay {
+pub(super) struct SyncMethod {
     /// Set if the fdatasync has won the last trial.
-    is_apart: bool,
-    /// Durations in the present window.
+    prefers_fdatasync: bool,
+    /// Commit latencies in the current window.
     window: Vec<Duration>,
-    /// Windows since the last trial, and the upper quartile of the last one.
-    windows: u32,
+    windows_since_trial: u32,
+    /// The upper quartile of the last window that used the preferred method.
     usual: Duration,
 }
 
-impl SyncWay {
+impl SyncMethod {
     /// Returns whether the write of the next commit should sync itself.
     pub(super) fn is_self_synced(&self) -> bool {
-        self.is_apart == self.is_trial()
+        if self.is_trial() { self.prefers_fdatasync } else { !self.prefers_fdatasync }
     }
 
     /// Notes the time from the write of a commit until it was durable.
@@ -36,20 +37,24 @@ impl SyncWay {
         if self.window.len() < WINDOW {
             return;
         }
+
         self.window.sort_unstable();
         let quartile = self.window[WINDOW * 3 / 4];
         self.window.clear();
         if self.is_trial() {
-            let (self_synced, apart) = if self.is_apart { (quartile, self.usual) } else { (self.usual, quartile) };
+            let self_synced = if self.prefers_fdatasync { quartile } else { self.usual };
+            let fdatasync = if self.prefers_fdatasync { self.usual } else { quartile };
             // The margin is larger than the usual noise.
-            (self.is_apart, self.windows) = (self_synced > apart + apart / 2, 0);
+            self.prefers_fdatasync = self_synced > fdatasync + fdatasync / 2;
+            self.windows_since_trial = 0;
         } else {
-            (self.usual, self.windows) = (quartile, self.windows + 1);
+            self.usual = quartile;
+            self.windows_since_trial += 1;
         }
     }
 
     fn is_trial(&self) -> bool {
-        self.windows == if self.is_apart { WINDOWS_APART } else { WINDOWS_SELF_SYNCED }
+        self.windows_since_trial == if self.prefers_fdatasync { WINDOWS_FDATASYNC } else { WINDOWS_SELF_SYNCED }
     }
 }
 
@@ -59,11 +64,11 @@ mod tests {
 
     #[test]
     fn writes_stop_syncing_themselves_only_while_that_is_slow() {
-        let mut way = SyncWay::default();
+        let mut method = SyncMethod::default();
         let mut self_synced_of_10_000 = |self_synced_us| {
             let commit = |_: &usize| {
-                let is_self_synced = way.is_self_synced();
-                way.note(Duration::from_micros(if is_self_synced { self_synced_us } else { 400 }));
+                let is_self_synced = method.is_self_synced();
+                method.note(Duration::from_micros(if is_self_synced { self_synced_us } else { 400 }));
                 is_self_synced
             };
             (0..10_000).filter(commit).count()
