@@ -1,4 +1,4 @@
-//! The bounds of a partition for its readers. Plain values, any core.
+//! The offsets that bound what consumers can read from a partition. Plain values that any thread may use.
 
 use std::ops::Range;
 

@@ -127,9 +127,14 @@ impl Store {
         let mut partition = partition.0.borrow_mut();
         check_batch(&self.0, &partition, header)?;
         assert!(epoch >= partition.leader_epoch, "epochs never fall (rule G10)");
-        // Another home may have appended batches since (rule V8).
-        let is_current = |end: &Offset| *end > partition.end_offset || Mutation::StagedIsTrusted.is_active();
-        let next = partition.staged.map(|(_, end)| end).filter(is_current).unwrap_or(partition.end_offset);
+
+        // Continue after the last staged batch, unless that offset is stale because the partition has moved away and
+        // grown in the meantime (rule V8).
+        let next = match partition.staged {
+            Some((_, end)) if end > partition.end_offset || Mutation::StagedIsTrusted.is_active() => end,
+            _ => partition.end_offset,
+        };
+
         let first = admit_producer(&self.0, &mut partition, leader, header, next)?;
         let (base_offset, max_timestamp) =
             first.map_or((next, header.max_timestamp), |first| (first.base_offset, first.max_timestamp));
@@ -185,7 +190,9 @@ impl Store {
         if header.end_offset() <= self.end_offset(id)? {
             return Ok(());
         }
-        // No handle is held during the wait. If the partition is dropped, a handle would keep the awaited memory.
+
+        // Reserve memory, and make sure that the batch won't overwrite a direct write that recovery needs. Hold no
+        // handle meanwhile, because it would keep a dropped partition's memory, which we may be waiting for.
         let mut reservation = core.reserve_first(batch.len(), origin.is_some()).await?;
         while is_direct_write_in_the_way(core, id, header, origin) {
             drop(reservation);
@@ -196,6 +203,8 @@ impl Store {
         }
         let handle = core.partitions.find(id)?;
         let mut partition = handle.borrow_mut();
+
+        // The partition may have changed during the waits, so check it again.
         if partition.phase != Phase::Open {
             return Err(StorageError::UnknownPartition { partition: id });
         }
@@ -205,13 +214,18 @@ impl Store {
         if header.base_offset != partition.end_offset {
             return Err(partition.out_of_range(header.base_offset, partition.end_offset));
         }
+
+        // The leader already recorded the producer when it staged the batch.
         if partition.staged.is_none_or(|(_, end)| end <= header.base_offset) {
             follow_producer(core, &mut partition, header, idle_ms);
         }
+
         partition.is_replica = true;
         let source = source_of(core, &partition, header, origin);
         let mut entry = append_to_tail(core, &handle, &mut partition, header.leader_epoch, header, batch);
-        if let Some(Source { origin, file, direct }) = source {
+
+        // If the journal already has the bytes in a Raft entry, keep that file and only journal a reference to it.
+        if let Some(BatchSource { origin, file, direct }) = source {
             if let Some(direct) = direct {
                 core.sets.direct_writes.note_applied(direct.origin, entry.end);
             }
@@ -228,10 +242,12 @@ impl Store {
             };
             core.metrics.count(|stats| stats.payload_bytes += batch.len() as u64);
         }
+
         partition.moved.notify_all();
         let may_end_direct_write =
             entry.header.kind == EntryKind::Data && partition.may_have_direct_write(&core.config);
         drop(partition);
+
         let index = core.journal.enqueue(entry, reservation);
         if may_end_direct_write {
             core.journal.hint_direct_write(index);
@@ -418,23 +434,31 @@ fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader,
 }
 
 /// The journal entry that has the bytes of a committed batch.
-struct Source {
+struct BatchSource {
     origin: BatchOrigin,
     /// The journal file that the partition must pin.
     file: u64,
     direct: Option<ReplicatedDirectWrite>,
 }
 
-/// Returns the entry that the next batch of a partition can refer to. A replicated direct write serves only at its own
-/// location.
-fn source_of(core: &Core, partition: &Partition, header: &BatchHeader, origin: Option<BatchOrigin>) -> Option<Source> {
-    let file = core.sets.file_of(origin?)?;
+/// Returns the Raft entry that the partition's next batch can refer to, or `None` if the batch must be journaled in
+/// full. That is the case if the entry's file is being released, or if a direct write mispredicted its location.
+fn source_of(
+    core: &Core,
+    partition: &Partition,
+    header: &BatchHeader,
+    origin: Option<BatchOrigin>,
+) -> Option<BatchSource> {
     let origin = origin?;
+    let file = core.sets.file_of(origin)?;
+
     let direct = core.sets.direct_writes.get(origin).filter(|direct| direct.batch == *header);
-    let is_at_location = |direct: ReplicatedDirectWrite| {
-        partition.location_after(0, header.total_bytes(), &core.config) == Some(direct.location)
-    };
-    direct.is_none_or(is_at_location).then_some(Source { origin, file, direct })
+    if let Some(direct) = direct
+        && partition.location_after(0, header.total_bytes(), &core.config) != Some(direct.location)
+    {
+        return None;
+    }
+    Some(BatchSource { origin, file, direct })
 }
 
 /// Returns whether the next batch of a partition would overwrite a replicated direct write that recovery needs.
@@ -445,6 +469,7 @@ fn is_direct_write_in_the_way(core: &Core, id: PartitionId, header: &BatchHeader
     let Ok(handle) = core.partitions.find(id) else { return false };
     let partition = handle.borrow();
     let Some(location) = partition.location_after(0, header.total_bytes(), &core.config) else { return false };
+
     let own = source_of(core, &partition, header, origin).and_then(|source| source.direct).map(|direct| direct.origin);
     let is_needed = |direct: &ReplicatedDirectWrite| direct.stage < Stage::Settled && Some(direct.origin) != own;
     header.base_offset == partition.end_offset && core.sets.direct_writes.find_at(location, is_needed).is_some()

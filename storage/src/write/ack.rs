@@ -55,6 +55,8 @@ impl Future for Ack {
             Durability::Disk | Durability::Replicated => AckLevel::Durable,
             Durability::Written => AckLevel::Written,
         };
+
+        // Check the entry first, so that a batch that made it is acknowledged even if the store has stopped since.
         if self.core.journal.poll_reached(self.index, level, ctx.waker()) {
             return Poll::Ready(Ok(self.durability));
         }

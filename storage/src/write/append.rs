@@ -38,7 +38,8 @@ impl std::fmt::Debug for PartitionHandle {
     }
 }
 
-/// See [`crate::Store::append_to`].
+/// Appends a batch to an unreplicated partition: checks it, copies it into the tail, and queues its journal entry. A
+/// retried batch gets the offsets and the acknowledgement of its first copy. See [`crate::Store::append_to`].
 pub(crate) fn append(
     core: &Rc<Core>,
     reservation: Reservation,
@@ -55,22 +56,24 @@ pub(crate) fn append(
     // The partition may have moved here. Its replica was durable at the cutover (rule V3).
     partition.is_replica = false;
 
-    // A power cut must not take one part of a transaction back (rule X2).
-    let is_bound = header.is_transactional() && !Mutation::TransactionAtWritten.is_active();
-    let durability = if is_bound { Durability::Disk } else { partition.config.durability };
+    // Transactions always wait for the fsync, or a power cut could undo part of one (rule X2).
+    let needs_disk = header.is_transactional() && !Mutation::TransactionAtWritten.is_active();
+    let durability = if needs_disk { Durability::Disk } else { partition.config.durability };
     let log_start = partition.log_start;
     let base_offset = partition.end_offset;
-    let ack = |index| Ack { core: core.clone(), index, durability };
 
     if let Some(first) = admit_producer(core, &mut partition, leader, header, base_offset)? {
         let base_offset = first.base_offset;
         let last_offset = first.last_offset();
         let max_timestamp = first.max_timestamp;
-        return Ok(AppendResult { base_offset, last_offset, max_timestamp, log_start, ack: ack(first.journal_index) });
+        let ack = Ack { core: core.clone(), index: first.journal_index, durability };
+        return Ok(AppendResult { base_offset, last_offset, max_timestamp, log_start, ack });
     }
 
     let mut entry = append_to_tail(core, handle, &mut partition, epoch, header, batch);
-    entry.sync_within_ms = (durability == Durability::Written).then_some(partition.config.flush_interval_ms);
+    if durability == Durability::Written {
+        entry.sync_within_ms = Some(partition.config.flush_interval_ms);
+    }
     let last_offset = Offset(partition.end_offset.0 - 1);
     let may_end_direct_write = partition.may_have_direct_write(&core.config);
     drop(partition);
@@ -84,10 +87,12 @@ pub(crate) fn append(
     // commit.
     core.admit_waiting();
     core.evict();
-    Ok(AppendResult { base_offset, last_offset, max_timestamp: header.max_timestamp, log_start, ack: ack(index) })
+
+    let ack = Ack { core: core.clone(), index, durability };
+    Ok(AppendResult { base_offset, last_offset, max_timestamp: header.max_timestamp, log_start, ack })
 }
 
-/// Checks that the partition takes a batch of this size now. No marker is too large.
+/// Checks that the partition is open and the batch is within its size limit. Transaction markers have no limit.
 pub(crate) fn check_batch(core: &Core, partition: &Partition, header: &BatchHeader) -> Result<(), StorageError> {
     core.check_appends()?;
 
@@ -127,9 +132,8 @@ pub(crate) fn append_to_tail(
     entry
 }
 
-/// Judges a batch. If its producer is idempotent and the batch is new, it is remembered as the next entry of the
-/// journal, so the caller must append it before anything else. Returns the first copy of the batch if it is in the
-/// log already.
+/// Checks a batch against its producer's epoch and sequence, and returns the first copy if it is a duplicate. A new
+/// batch is remembered under the journal's next index, so the caller must append it before anything else.
 pub(crate) fn admit_producer(
     core: &Core,
     partition: &mut Partition,
@@ -156,7 +160,10 @@ pub(crate) fn admit_producer(
     let count_max = partition.producers.len().max(OWN_PRODUCER_COUNT);
     match core.change_producers(partition, |producers| producers.admit(leader, stamp, header, context, limits)) {
         Admission::Append => {
-            if let Some(holder) = leader.holder.filter(|_| partition.producers.len() > count_max) {
+            // Producers beyond the partition's own allowance use the shard's shared pool, so charge them to the client.
+            if let Some(holder) = leader.holder
+                && partition.producers.len() > count_max
+            {
                 core.producer_holders.borrow_mut().charge(holder, &mut partition.producers, producer);
             }
             Ok(None)

@@ -16,11 +16,12 @@ use crate::state::partition::{Partition, align_up};
 /// Bytes that are copied in one turn.
 const SLICE_BYTES: usize = 1024 * 1024;
 
-/// Writes the state of every partition into the older checkpoint slot. Replay then starts after file `number`.
-pub(crate) async fn write_checkpoint(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
+/// Saves the state of every partition, and makes replay start after journal file `released_file`. Overwrites the older
+/// of two slots, so that a torn write leaves the previous checkpoint intact.
+pub(crate) async fn write_checkpoint(core: &Rc<Core>, released_file: u64) -> Result<(), StorageError> {
     let _one_at_a_time = core.journal.checkpoint_turn().await;
     core.lifecycle.check_poison()?;
-    core.settled(core.with_space(async || checkpoint_after(core, number).await).await)
+    core.settled(core.with_space(async || checkpoint_after(core, released_file).await).await)
 }
 
 /// Rewrites both slots, and cuts off the older, longer content behind them. Entries of replica sets may have put
@@ -40,13 +41,14 @@ fn slot_path(core: &Core, generation: u64) -> PathBuf {
     core.journal.directory.join(format!("checkpoint.{}", generation % 2))
 }
 
-async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
+/// Captures, writes and syncs a checkpoint. The caller holds the checkpoint permit.
+async fn checkpoint_after(core: &Rc<Core>, released_file: u64) -> Result<(), StorageError> {
     let generation = core.journal.next_checkpoint_generation();
     // This block must not yield: a checkpoint is the state of one moment.
     let (checkpoint, compacted) = {
         // With a known length, the long list below is allocated once.
         let handles = core.partitions.all();
-        let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(number);
+        let (replay_sequence, replay_previous_checksum) = core.journal.replay_start_after(released_file);
         let checkpoint = Checkpoint {
             generation,
             journal_id: core.journal.id,
@@ -54,23 +56,28 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
             shard: ShardIndex(core.shard_index),
             replay_sequence,
             replay_previous_checksum,
-            replay_file: (number + 1).min(u64::from(u32::MAX)) as u32,
+            replay_file: (released_file + 1).min(u64::from(u32::MAX)) as u32,
             durable_sequence: core.journal.durable_sequence(),
             // Other files may have been released while this checkpoint waited for its turn.
-            sets: core.sets.for_checkpoint(number.max(core.journal.before_oldest())),
+            sets: core.sets.for_checkpoint(released_file.max(core.journal.before_oldest())),
             partitions: handles
                 .iter()
-                .inspect(|handle| assert_unpinned(&handle.borrow(), number))
+                .inspect(|handle| assert_unpinned(&handle.borrow(), released_file))
                 .map(|handle| partition_checkpoint(core, &handle.borrow()))
                 .collect(),
         };
         if checkpoint.sets.values().any(|set| !set.entries.is_empty()) {
-            tracing::debug!(shard = core.shard_index, number, "a checkpoint holds entries that are not applied");
+            tracing::debug!(
+                shard = core.shard_index,
+                number = released_file,
+                "a checkpoint holds entries that are not applied"
+            );
         }
         let compacted = checkpoint.partitions.iter().map(|partition| (partition.partition, partition.compacted_to));
         let compacted: Vec<_> = compacted.filter(|(_, to)| *to > Offset::ZERO).collect();
         (checkpoint, compacted)
     };
+
     let copy = Box::pin(encode(core, checkpoint)).await;
     let path = slot_path(core, generation);
     let fs = core.shard.fs();
@@ -84,12 +91,15 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     };
     // A log that was poisoned while the file was opened must not claim anything.
     core.lifecycle.check_poison()?;
+
     // Written twice, because a damaged checkpoint would keep every partition of the shard closed.
     let image_bytes = 2 * copy.len() as u64;
     file.write_parts_at(vec![copy.clone(), copy], 0).await.during("write checkpoint", &path)?;
     if !Mutation::NoFdatasync.is_active() {
         file.fdatasync().await.during("fdatasync checkpoint", &path)?;
     }
+
+    // The checkpoint is durable, and so is the compaction progress that it records.
     core.journal.note_checkpoint(generation, image_bytes);
     for (id, to) in compacted {
         // The partition may have been dropped meanwhile.
@@ -102,7 +112,8 @@ async fn checkpoint_after(core: &Rc<Core>, number: u64) -> Result<(), StorageErr
     Ok(())
 }
 
-/// Encodes and frees a checkpoint in slices (rule T4). Avoids `pace`, at which the caller could be cancelled.
+/// Encodes and frees a checkpoint, yielding regularly so that a large one doesn't stall the shard (rule T4). Avoids
+/// `pace`, at which the caller could be cancelled.
 async fn encode(core: &Core, mut checkpoint: Checkpoint) -> SharedSlice {
     let shard = &core.shard;
     let encoded = checkpoint.encode_in_slices(|| shard.yield_now()).await;
@@ -124,9 +135,9 @@ async fn encode(core: &Core, mut checkpoint: Checkpoint) -> SharedSlice {
     SharedSlice::from(copy)
 }
 
-fn assert_unpinned(partition: &Partition, number: u64) {
+fn assert_unpinned(partition: &Partition, released_file: u64) {
     if !Mutation::RecycleBeforeCheckpoint.is_active() {
-        assert!(!partition.is_pinned_by(number), "a file is given back only when nothing needs it");
+        assert!(!partition.is_pinned_by(released_file), "a file is given back only when nothing needs it");
     }
 }
 

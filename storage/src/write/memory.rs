@@ -24,24 +24,28 @@ const COMPLETED_SHARE: usize = 32;
 /// Pause if nothing could be freed. Commits and responses in flight will free memory, but do not signal it here.
 const RETRY: Duration = Duration::from_millis(10);
 
-/// Runs until the store stops.
+/// Frees tail memory whenever the cache is over its budget. Runs until the store stops.
 pub(crate) async fn reclaimer(core: Rc<Core>) {
     while core.lifecycle.is_running() {
-        // Clean chunks are evicted first. Segments are written only if that is not enough.
+        // Evict clean chunks first, and only write segments if that is not enough.
         core.evict();
         core.cache.ledger().trim();
         core.check_excess();
         core.admit();
+
         let completed = complete_blocks(&core);
         if completed.is_empty() && !core.wants_memory() {
             pause(&core).await;
             continue;
         }
-        match if completed.is_empty() { reclaim(&core).await } else { release(&core, completed).await } {
+
+        let result = if completed.is_empty() { reclaim(&core).await } else { release(&core, completed).await };
+        match result {
             Ok(()) => {}
             Err(StorageError::Closing) => break,
             Err(error) => core.background_failed(error).await,
         }
+
         // Some memory cannot be freed now: open chunks, and bytes that responses hold. The next append checks again.
         if core.permits.batches.has_waiting() {
             core.shard.sleep(RETRY).await;
@@ -68,11 +72,15 @@ fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     let mut remainders = Vec::new();
     core.partitions.visit(Condition::OnlyRemainder, |partition| {
         let partition = partition.borrow();
-        remainders.extend(partition.is_quiet().then(|| (partition.appended % BLOCK as u64, Reverse(partition.id))));
+        if partition.is_quiet() {
+            remainders.push((partition.appended % BLOCK as u64, Reverse(partition.id)));
+        }
     });
+
     let mut remainders = BinaryHeap::from(remainders);
     let largest = std::iter::from_fn(|| remainders.pop()).map(|(_, Reverse(id))| id);
     let ids: Vec<_> = largest.take((core.config.cache_bytes_max / COMPLETED_SHARE).div_ceil(BLOCK)).collect();
+
     for partition in ids.iter().filter_map(|id| core.partitions.find(*id).ok()) {
         core.complete_block(&mut partition.borrow_mut());
     }
@@ -102,15 +110,17 @@ async fn reclaim(core: &Rc<Core>) -> Result<(), StorageError> {
         })
         .collect();
     biggest.sort_by_key(|(bytes, _)| Reverse(*bytes));
-    let mut enough = (core.cache.live_bytes() / 2) as u64;
+
+    let mut bytes_wanted = (core.cache.live_bytes() / 2) as u64;
     let mut write_back = Vec::new();
     for (bytes, id) in biggest {
-        if enough == 0 {
+        if bytes_wanted == 0 {
             break;
         }
-        enough = enough.saturating_sub(bytes);
+        bytes_wanted = bytes_wanted.saturating_sub(bytes);
         write_back.push(id);
     }
+
     write_back_partitions(core, write_back, WRITE_BACKS_IN_FLIGHT, Timing::InTurn).await?;
     sync_segments(core).await
 }

@@ -34,9 +34,10 @@ const REMAINDER_BYTES_MAX: usize = BLOCK + 8;
 /// Size of a group of carries that are queued at once. Batches of producers can be queued between two groups.
 const CARRY_GROUP_BYTES: usize = 512 * 1024;
 
-/// Runs until the store stops.
+/// Releases old journal files whenever space runs low or an erasure needs them. Runs until the store stops.
 pub(crate) async fn recycler(core: Rc<Core>) {
-    let mut granted = None;
+    // How many permits had been granted when the previous recycling began, or `None` after an idle period.
+    let mut grants_at_last_run = None;
     while core.lifecycle.is_running() {
         if core.journal.take_checkpoint_due(&core.config) {
             if let Err(error) = checkpoint_direct_writes(&core).await {
@@ -44,19 +45,20 @@ pub(crate) async fn recycler(core: Rc<Core>) {
             }
             continue;
         }
+
         // No file can be created on a full disk, so the existing ones must be free for the remaining entries.
         let is_due = core.space.is_full() || core.awaits_recycling() || core.journal.is_recycling_due(&core.config);
-        // The previous recycling granted no permit although somebody waits for capacity, so this one releases all full
-        // files.
-        let is_urgent = core.lacks_journal_capacity() && granted == Some(core.permits.granted());
+        // If the previous recycling didn't unblock anyone who is waiting for space, release all full files this time.
+        let is_urgent = core.lacks_journal_capacity() && grants_at_last_run == Some(core.permits.granted());
         let is_erasing = core.journal.has_full_to_erase();
         let target = if is_due || is_erasing { recycling_target(&core, is_urgent || is_erasing) } else { None };
         let Some(number) = target else {
-            granted = None;
+            grants_at_last_run = None;
             core.journal.recycle_work.notified().await;
             continue;
         };
-        granted = Some(core.permits.granted());
+
+        grants_at_last_run = Some(core.permits.granted());
         match recycle(&core, number).await {
             Ok(()) => {}
             Err(StorageError::Closing) => return,
@@ -99,7 +101,7 @@ fn pending_bytes(partition: &Partition) -> usize {
 
 /// Releases every used file up to `number`. Needs no capacity in the journal (rule J8); see `space/capacity.rs`.
 pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageError> {
-    // The limit applies to all turns together: a recycling releases more than it takes.
+    // All passes share one budget for carries, so that recycling frees more space than it uses.
     let mut carry_bytes_left = core.config.carry_budget(core.journal.bytes_up_to(number));
     // Partitions whose carry found no capacity. The next turn writes them back, even if its estimate says that they
     // fit.
@@ -107,34 +109,40 @@ pub(crate) async fn recycle(core: &Rc<Core>, number: u64) -> Result<(), StorageE
     if Mutation::RecycleBeforeCheckpoint.is_active() {
         core.journal.release(number);
     }
+
+    // Queued Raft entries may begin in these files, and the checkpoint can only take them over once they are durable.
     Ack { core: core.clone(), index: core.sets.begin_release(number), durability: Durability::Disk }.await?;
+
+    // Repeat until no partition needs the files any more.
     loop {
         let pinned = pinned_by(core, number);
         let plan = RecyclePlan::of(&pinned, carry_bytes_left.min(core.journal_bytes_left()), &refused);
         if plan.is_empty() {
             break;
         }
+
         let write_back_count = plan.write_back.len();
         let carry_count = plan.carry;
         let begun = core.shard.now();
-        let since = || (core.shard.now() - begun).as_millis();
         let write_backs =
             if core.permits.has_waiting() { WRITE_BACKS_IN_FLIGHT_PRESSED } else { WRITE_BACKS_IN_FLIGHT };
         write_back_partitions(core, plan.write_back, write_backs, Timing::Spread).await?;
-        let written_ms = since();
+        let written_ms = (core.shard.now() - begun).as_millis();
         // The other partitions gather more bytes until their turn.
         sync_where(core, |partition| partition.is_pinned_by(number)).await?;
-        let synced_ms = since();
+        let synced_ms = (core.shard.now() - begun).as_millis();
         refused.extend(carry_forward(core, &pinned, number, &mut carry_bytes_left).await?);
         let shard = core.shard_index;
-        let carried_ms = since();
+        let carried_ms = (core.shard.now() - begun).as_millis();
         tracing::debug!(shard, number, write_back_count, carry_count, written_ms, synced_ms, carried_ms, "recycling");
+
         if pinned.iter().any(|partition| partition.borrow().is_pinned_by(number)) {
             // The partition waits for a commit in flight, which ends by itself.
             core.shard.sleep(std::time::Duration::from_millis(1)).await;
         }
         core.lifecycle.check_poison()?;
     }
+
     write_checkpoint(core, number).await?;
     if !Mutation::RecycleBeforeCheckpoint.is_active() {
         core.journal.release(number);
@@ -168,6 +176,9 @@ impl RecyclePlan {
                 write_back.push(partition.id);
             }
         }
+
+        // Set aside a block for every partition's remainder, and spend the rest of the budget on the smallest
+        // partitions.
         small.sort_unstable();
         let mut left = (carry_bytes_left as usize).saturating_sub(BLOCK * (write_back.len() + small.len()));
         let mut carry = 0;
@@ -179,6 +190,7 @@ impl RecyclePlan {
             left -= beyond_remainder;
             carry += 1;
         }
+
         write_back.extend(small.iter().skip(carry).map(|(_, id)| *id));
         Self { write_back, carry }
     }
@@ -202,6 +214,7 @@ async fn carry_forward(
     let mut group_bytes = 0;
     let mut smallest: Vec<_> = pinned.iter().collect();
     smallest.sort_by_cached_key(|partition| pending_bytes(&partition.borrow()));
+
     for partition in smallest {
         if !partition.borrow().is_pinned_by(number) || partition.borrow().phase != Phase::Open {
             continue;
@@ -209,6 +222,8 @@ async fn carry_forward(
         let Some(entry) = QueuedEntry::carry(partition) else { continue };
         let carried = entry.payload_bytes;
         let bytes = EntryTotals::one(carried).bytes();
+
+        // Never wait for a permit here, because the space may be what this very recycling has to free.
         let is_reckless = Mutation::CarryWithoutCapacity.is_active();
         let has_capacity = |_, bytes| is_reckless || core.has_journal_capacity(EntryTotals::one(bytes), 0);
         let is_within = is_reckless || bytes <= *carry_bytes_left;
@@ -220,6 +235,7 @@ async fn carry_forward(
             refused.push(partition.borrow().id);
             continue;
         };
+
         *carry_bytes_left = carry_bytes_left.saturating_sub(bytes);
         group_bytes += carried;
         waits.push(core.journal.enqueue_signalled(entry, permit));
@@ -227,6 +243,7 @@ async fn carry_forward(
             stats.carries += 1;
             stats.carry_bytes += carried as u64;
         });
+
         if group_bytes >= CARRY_GROUP_BYTES {
             core.all_durable(std::mem::take(&mut waits)).await?;
             group_bytes = 0;

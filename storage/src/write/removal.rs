@@ -40,14 +40,17 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
     if replaced.is_empty() {
         return Ok(());
     }
+
+    // The last checkpoint may still name these segments, so write a new one before removing their files.
     if let Err(error) = write_checkpoint(core, core.journal.before_oldest()).await {
         core.replaced.add(&replaced, 0);
         return Err(error);
     }
+
     for id in replaced {
         // The assignment epoch may have ended.
-        let handle = core.partitions.find(id.partition).ok();
-        if let Some(handle) = handle.filter(|handle| handle.borrow().leaving.contains(&id)) {
+        let Ok(handle) = core.partitions.find(id.partition) else { continue };
+        if handle.borrow().leaving.contains(&id) {
             remove_leaving(core, &handle, &[id]).await?;
         }
     }
@@ -90,6 +93,7 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
     }
     let fs = core.shard.fs();
     let path = segment_path(&core.data_dir, id, SPARE_KIND);
+
     let is_kept = fs.free_bytes(&core.data_dir).await.is_ok_and(|free| free / SPARE_FREE_FACTOR >= bytes)
         && fs.rename(&segment_path(&core.data_dir, id, "segment"), &path).await.is_ok();
     if is_kept {
@@ -127,6 +131,8 @@ pub(crate) async fn remove_partition_files(
 ) -> Result<(), StorageError> {
     remove_spares(core).await;
     let id = handle.borrow().id;
+
+    // Keep large segments open, so that removing the directory doesn't free all of their blocks in one long stall.
     let large: Vec<SegmentId> = {
         let partition = handle.borrow();
         let large = partition.segments.iter().filter(|segment| segment.end - segment.start > FREED_WHOLE_BYTES_MAX);
@@ -136,6 +142,7 @@ pub(crate) async fn remove_partition_files(
     for segment in large {
         deleted.extend(take_segment(core, segment).await);
     }
+
     core.segments.forget(id);
     core.segments.forget_directory(id);
     core.write_back.ended.notify_all();
@@ -164,7 +171,8 @@ async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     Some(DeletedSegment { file, bytes, open, _counted: counted })
 }
 
-/// Runs until the store stops. The remaining segments are then freed by closing their files.
+/// Frees the blocks of deleted segments in small steps, so that commits don't stall behind the file system. Runs until
+/// the store stops, and then closes the remaining files, which frees them whole.
 pub(crate) async fn freer(core: Rc<Core>) {
     let mut steps = StepSizes::default();
     while core.lifecycle.is_running() {
@@ -191,6 +199,7 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     // A backlog that is larger than the free space is freed without pauses, before producers need its space.
     let free_bytes = core.shard.fs().free_bytes(&core.data_dir).await.unwrap_or(0);
     let is_short = free_bytes < core.freeing.bytes();
+
     while left > STEP_BYTES && !core.lifecycle.is_stopping() && !core.space.is_full() {
         // Freeing transfers no bytes, and producers may need the space.
         let turn = core.background.urgent_turn().await;

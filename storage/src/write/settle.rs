@@ -17,7 +17,9 @@ fn is_needed(core: &Core, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) ->
     core.sets.direct_writes.find(|direct| direct.stage < Stage::Settled && is_wanted(direct)).is_some()
 }
 
-/// Waits until no wanted direct write is needed. Takes no capacity in the journal. Cancel-safe.
+/// Waits until recovery no longer depends on the blocks of the direct writes that match `is_wanted`, so that the caller
+/// may overwrite or remove them. If necessary, copies their entries into a checkpoint, which takes no journal space.
+/// Cancel-safe.
 pub(crate) async fn settle(
     core: &Rc<Core>,
     is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool,
@@ -26,6 +28,7 @@ pub(crate) async fn settle(
         // A checkpoint holds only durable entries. The queue may also replace the direct writes, which is enough.
         let index = core.journal.hurry();
         Ack { core: core.clone(), index, durability: Durability::Disk }.await?;
+
         let is_durable = |direct: &ReplicatedDirectWrite| direct.journal_index <= index && is_wanted(direct);
         if is_needed(core, is_durable) {
             tracing::debug!(shard = core.shard_index, "settling a replicated direct write");

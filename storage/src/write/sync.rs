@@ -38,12 +38,14 @@ pub(crate) async fn sync_partition(core: &Rc<Core>, id: PartitionId) -> Result<(
     sync_where(core, |partition| partition.id == id).await
 }
 
-/// Does the same as [`sync_segments`] for the wanted partitions.
+/// Syncs the segments of the partitions that match `wanted`, and advances their `synced` positions.
 pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> bool) -> Result<(), StorageError> {
     let _one_at_a_time = core.segments.sync_turn().await;
     // The previous task may have failed and left files marked as synced that are not. Nothing may be claimed as synced
     // then.
     core.lifecycle.check_poison()?;
+
+    // Note how far each partition is written now, because the sync doesn't cover writes that finish later.
     let mut targets = BTreeMap::new();
     for handle in core.partitions.that_are(Condition::Unsynced) {
         let partition = handle.borrow();
@@ -51,9 +53,11 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
             targets.insert(partition.id, (handle.clone(), partition.written));
         }
     }
+
     let dirty = core.segments.dirty(|id| targets.contains_key(&id));
     let limit = if core.permits.has_waiting() { SYNCS_IN_FLIGHT_PRESSED } else { SYNCS_IN_FLIGHT };
     core.settled(sync_all_of(core, dirty, limit).await)?;
+
     for (handle, written) in targets.into_values() {
         let mut partition = handle.borrow_mut();
         partition.sync_to(written);
@@ -100,6 +104,7 @@ async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(
     result
 }
 
+/// Writes the segments' side files, and then makes everything durable with one `syncfs`.
 async fn sync_file_system(
     core: &Rc<Core>,
     file_system: &FileSystem,
@@ -117,6 +122,7 @@ async fn sync_file_system(
         }
     })
     .await?;
+
     let Some(file) = last.take() else { return Ok(()) };
     if !Mutation::NoFdatasync.is_active() {
         let begun = core.shard.now();
@@ -180,6 +186,8 @@ where
             drop(permit);
         });
     }
+
+    // All permits are free again once the last task has finished.
     drop(slots.acquire(limit).await);
     let error = failure.borrow_mut().take();
     error.map_or(Ok(()), Err)

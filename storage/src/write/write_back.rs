@@ -35,15 +35,16 @@ const PAUSE_STEP: Duration = Duration::from_millis(10);
 /// The moment at which a write goes to the disk while the journal has capacity.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timing {
-    /// In its turn among all background work.
+    /// Takes turns with other background work.
     InTurn,
-    /// The same, and a pause follows that spreads the write-backs of many partitions.
+    /// Takes turns, and then pauses to spread the write-backs of many partitions over time.
     Spread,
+    /// Writes immediately.
     AtOnce,
 }
 
 /// Returns how many write-back tasks may work now.
-fn allowed(core: &Core) -> usize {
+fn tasks_allowed(core: &Core) -> usize {
     let pressure = core.journal.occupancy(&core.config).max(core.dirty_share());
     match pressure {
         pressure if pressure < 0.5 => 1,
@@ -55,7 +56,7 @@ fn allowed(core: &Core) -> usize {
 /// Runs until the store stops. The write-back task of rank 0 always works, higher ranks only under pressure.
 pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
     while core.lifecycle.is_running() {
-        let next = if rank < allowed(&core) { core.write_back.next() } else { None };
+        let next = if rank < tasks_allowed(&core) { core.write_back.next() } else { None };
         let Some(id) = next else {
             core.write_back.work.notified().await;
             continue;
@@ -112,6 +113,7 @@ pub(crate) async fn write_back_partitions(
     for_each_limited(core, ids, limit, with(timing)).await
 }
 
+/// Writes one partition back, after any write-back of it that is in progress. Returns the bytes written.
 async fn write_back(core: &Rc<Core>, id: PartitionId, timing: Timing) -> Result<u64, StorageError> {
     let Ok(partition) = core.partitions.find(id) else { return Ok(0) };
     while partition.borrow().is_writing_back {
@@ -144,10 +146,12 @@ fn may_spread(core: &Core) -> bool {
     !is_awaited && core.lifecycle.is_running() && core.background.is_tail_busy()
 }
 
+/// Returns whether the journal or the dirty budget is half full, or producers are waiting for space.
 fn is_pressed(core: &Core) -> bool {
-    allowed(core) > 1 || core.permits.has_waiting()
+    tasks_allowed(core) > 1 || core.permits.has_waiting()
 }
 
+/// Writes a partition's durable blocks piece by piece until none are left. Returns the bytes written.
 async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timing) -> Result<u64, StorageError> {
     let mut total = 0;
     loop {
@@ -166,25 +170,30 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
             let id = segment.id(partition.id);
             (piece, id, segment.start, partition.written)
         };
+
         free_slot_for_segment(core).await?;
         let segment = core.settled(core.open_segment(id).await)?;
         let bytes = piece.end - written_before;
+
+        // A piece has no parts if a direct write has already put its blocks into the segment.
         if let Some(parts) = piece.parts {
             let write = async || {
                 let growth = if core.space.is_full() { Growth::Exact } else { Growth::Steps };
                 segment.write_blocks(piece.position, parts.clone(), growth).await
             };
             core.write_back.note_write(core.shard.now(), bytes);
-            let takes_turn = timing != Timing::AtOnce && allowed(core) == 1;
+            let takes_turn = timing != Timing::AtOnce && tasks_allowed(core) == 1;
             let _turn = if takes_turn { Some(core.background.urgent_turn().await) } else { None };
             core.settled(core.with_space(write).await)?;
             core.background.spend_urgently(bytes);
             core.metrics.count(|stats| stats.segment_bytes += bytes);
         }
+
         segment.note_blocks(piece.position, &piece.checksums, start, &piece.batches);
         if piece.is_last && segment.surplus() > 0 {
             core.shard.spawn(trim(core.clone(), segment));
         }
+
         core.lifecycle.forget_failures();
         total += bytes;
         {
