@@ -1,6 +1,6 @@
 //! The start of a node: reads the journals of the last start, replays them, and creates the stores of the new one.
 
-mod agreement;
+mod consistency;
 pub(crate) mod create;
 pub(crate) mod history;
 pub(crate) mod metadata;

@@ -23,8 +23,8 @@
 //! All fields that decide about the chain are in one 512-byte sector, so they are never torn. Entries follow, each
 //! 8-byte aligned. See [`EntryHeader`] for their fields.
 
+mod bit_repair;
 mod entry;
-mod mend;
 mod salvage;
 
 use ouzel_protocol::Incarnation;
@@ -32,10 +32,10 @@ use ouzel_protocol::crc;
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+pub use bit_repair::{RepairedCommit, mend};
 pub(crate) use entry::carried_prefix;
 use entry::{ENTRY_ALIGN, EntryBytes};
 pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind, split_carried};
-pub use mend::{RepairedCommit, mend};
 pub use salvage::{ReadableParts, salvage};
 
 use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};

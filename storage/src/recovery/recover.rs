@@ -14,7 +14,7 @@
 //! | # | Checkpoint slots | Commit `N` | `D` | Decision | Why |
 //! |---|---|---|---|---|---|
 //! | 1 | none valid (each holds its content twice) | any | any | refuse | a committed start has synced slot 1 before its node state |
-//! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/mend.rs`) |
+//! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/bit_repair.rs`) |
 //! | 2b | one valid or both | anything else | `D >= N` | refuse, naming file and byte | `N` was acknowledged: damage, not a torn write (J4) |
 //! | 2c | as 2b, and the operator accepts losses | | | continue after the *gap*; each partition ends where it misses records (`replay/gaps.rs`) | every lost range is reported |
 //! | 3 | valid | blank or of an older lap | `D < N` | clean end | nothing was being written, or nothing of it reached the disk |
@@ -58,7 +58,7 @@
 //! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
 //! | r | data or a direct write at the next block boundary, with the next offset | complete the block with padding first |
 //!
-//! At the end, the parts of every partition must agree (`agreement.rs`), or the start is refused.
+//! At the end, the parts of every partition must agree (`consistency.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
 use std::collections::BTreeMap;
@@ -73,7 +73,7 @@ use crate::config::{PartitionConfig, StoreConfig};
 use crate::copies::list_replicas;
 use crate::error::{IoContext, NEWER_FORMAT, StorageError, is_lost};
 use crate::format::witness::{self, SegmentDamage, Witness};
-use crate::recovery::agreement;
+use crate::recovery::consistency;
 use crate::recovery::replay::{Replay, ReplayedJournal};
 use crate::recovery::scan::{JournalScan, LossPolicy, scan_journal};
 use crate::space::reserve::remove_reserves_but;
@@ -195,7 +195,7 @@ fn check_partitions(
 ) -> Result<(), StorageError> {
     for recovered in partitions {
         let id = recovered.id;
-        agreement::check(recovered)
+        consistency::check(recovered)
             .map_err(|error| StorageError::corrupt("partition", directory, 0, format!("partition {id}: {error}")))?;
         // In a shard transfer, two journals have the same records (rule J16).
         if earlier.get(&id).is_some_and(|other| {

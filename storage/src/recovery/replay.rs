@@ -24,7 +24,7 @@ use crate::format::direct_write::DirectWriteRef;
 use crate::format::padding;
 use crate::format::replicated_direct_write::ReplicatedDirectWriteRef;
 use crate::format::sets::StoredSets;
-use crate::recovery::agreement;
+use crate::recovery::consistency;
 use crate::recovery::scan::{CommitRef, LossPolicy};
 use crate::segment::SegmentFiles;
 use crate::state::partition::{BatchRef, align_down, align_up};
@@ -199,7 +199,8 @@ impl<'a> Replay<'a> {
             if self.last_gap.is_none() {
                 partition.complete();
             }
-            if self.last_gap.is_some() || (losses != LossPolicy::Refuse && agreement::check(&partition.state).is_err())
+            if self.last_gap.is_some()
+                || (losses != LossPolicy::Refuse && consistency::check(&partition.state).is_err())
             {
                 lost.extend(gaps::cut(&self.files, partition, self.last_gap.unwrap_or(0)).await?);
             }
