@@ -94,8 +94,8 @@ fn placer<'a>(image: &MetadataImage, topic: Option<&Topic>, counts: &'a ShardCou
 }
 
 /// Returns the moves that spread the partitions of `node` evenly over `shards`, topic by topic. Returns none if the
-/// number of shards has not changed. A move during a start costs nothing, because recovery has drained every journal to
-/// segments (rule J7).
+/// number of shards has not changed. A move during a start costs nothing, because every start carries each partition's
+/// tail into a new journal anyway, whichever shard owns it (rule J7).
 pub(super) fn rebalance(image: &MetadataImage, node: NodeId, shards: u16) -> Vec<ShardMove> {
     let Some(known) = image.node(node) else { return Vec::new() };
     // In a cluster, only a move changes the slot of a partition.
