@@ -86,7 +86,7 @@ impl Store {
         let state = |handle: &SharedPartition| {
             let checkpoint = partition_checkpoint(core, &handle.borrow());
             let mut state = without_entries(&checkpoint).expect("the checkpoint was made here");
-            state.assignment_epoch = state.assignment_epoch.handed_over();
+            state.assignment_epoch = state.assignment_epoch.after_shard_transfer();
             for segment in &mut state.segments {
                 let place = (state.id, segment.base);
                 let known = damaged.iter().find(|range| (range.partition, range.segment.base) == place);

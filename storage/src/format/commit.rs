@@ -1,7 +1,8 @@
-//! The journal commit: one aligned write that holds the appends of many partitions, all or nothing.
+//! The format of a journal commit: one aligned write that holds the entries of many partitions, and that is replayed
+//! either completely or not at all.
 //!
-//! Owns the bytes of a commit and of its entries. Never reads a file, and never decides about a break in the chain:
-//! recovery does. Any thread may call these functions.
+//! Commits form a chain, in which each one repeats the checksum of the previous one. This module only encodes and
+//! decodes single commits, and leaves it to recovery to decide what a break in the chain means. Any thread may use it.
 //!
 //! A journal file consists of commits at multiples of 4 KiB from byte 0, followed by old bytes or zeros.
 //!
@@ -32,7 +33,7 @@ use ouzel_protocol::crc;
 use zerocopy::byteorder::little_endian::{I64, U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-pub use bit_repair::{RepairedCommit, mend};
+pub use bit_repair::{RepairedCommit, repair_flipped_bit};
 pub(crate) use entry::carried_prefix;
 use entry::{ENTRY_ALIGN, EntryBytes};
 pub use entry::{ENTRY_HEADER_BYTES, Entries, EntryHeader, EntryKind, split_carried};
@@ -44,14 +45,14 @@ use super::{BLOCK, FormatError, checksum_with_hole, is_blank, padded_to_block};
 pub const COMMIT_MAGIC: [u8; 4] = *b"OZJC";
 /// The version of a commit without direct writes.
 pub const COMMIT_VERSION: u16 = 1;
-/// The version of a commit with a direct write. Older readers would take the unknown entry for damage, and might cut
-/// it.
+/// The version of a commit with a direct write. Such a commit needs its own version, because an older reader would
+/// mistake the unknown entry for damage and might cut it off. The same goes for the next two.
 const COMMIT_VERSION_WITH_DIRECT_WRITES: u16 = 2;
 const COMMIT_VERSION_WITH_REPLICATED_DIRECT_WRITES: u16 = 3;
 const COMMIT_VERSION_WITH_SPARSE_ENTRIES: u16 = 4;
 /// Size of the header of a commit.
 pub const COMMIT_HEADER_BYTES: usize = 64;
-/// Largest padded commit that a reader accepts. This limits the bytes that are read because of a damaged length.
+/// Largest padded commit that a reader accepts, which limits how much a damaged length field can make us read.
 pub const COMMIT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 const FLAG_SYNC_MARKER: u16 = 1;
@@ -81,7 +82,7 @@ pub struct CommitHeaderFields {
 #[expect(missing_docs, reason = "the top of this file describes the fields")]
 pub struct CommitHeader {
     pub fields: CommitHeaderFields,
-    /// Set in a commit without entries, which is written when the journal is idle.
+    /// Whether the commit has no entries. Only older versions wrote such commits, when the journal was idle.
     pub sync_marker: bool,
     pub checksum: u32,
     pub length: u32,
@@ -95,7 +96,7 @@ impl CommitHeader {
     }
 }
 
-/// The entry does not fit into the rest of the commit. Nothing was written.
+/// The error for an entry that does not fit into the rest of the commit. Nothing was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the commit is full")]
 pub struct CommitFull;
@@ -120,20 +121,21 @@ pub enum CommitError {
     Damaged(#[from] FormatError),
 }
 
-/// Bytes that are copied before their checksum is computed. They fit into a core's first-level cache.
+/// How many bytes we copy before we checksum them, chosen to fit into a core's L1 cache.
 const CHECKSUM_PIECE_BYTES: usize = 16 * 1024;
 
-/// Builds one commit in place. The old content of the buffer does not matter.
+/// A builder that encodes one commit in the caller's buffer, which does not have to be zeroed.
 #[derive(Debug)]
 pub struct CommitWriter<'a> {
     buf: &'a mut [u8],
     fields: CommitHeaderFields,
-    /// End of the last entry; always a multiple of [`ENTRY_ALIGN`].
-    at: usize,
+    /// Bytes used so far, including the header. Between entries, this is a multiple of [`ENTRY_ALIGN`].
+    length: usize,
+    /// The lowest format version that supports all entries so far.
     version: u16,
     entry_count: u32,
     /// Checksum of the bytes after the header so far, computed while they are in the core's cache.
-    checksum: u32,
+    body_checksum: u32,
 }
 
 impl<'a> CommitWriter<'a> {
@@ -143,12 +145,12 @@ impl<'a> CommitWriter<'a> {
         assert!(!buf.is_empty() && buf.len().is_multiple_of(BLOCK) && buf.len() <= COMMIT_BYTES_MAX);
         assert!(fields.sequence >= 1 && fields.durable_sequence < fields.sequence, "{fields:?}");
         assert!(fields.sequence > 1 || fields.previous_checksum == 0, "{fields:?}");
-        Self { buf, fields, at: COMMIT_HEADER_BYTES, version: COMMIT_VERSION, entry_count: 0, checksum: 0 }
+        Self { buf, fields, length: COMMIT_HEADER_BYTES, version: COMMIT_VERSION, entry_count: 0, body_checksum: 0 }
     }
 
     /// Returns the payload bytes that fit into one more entry. Also returns 0 if no entry fits at all.
     pub fn capacity(&self) -> usize {
-        (self.buf.len() - self.at).saturating_sub(ENTRY_HEADER_BYTES)
+        (self.buf.len() - self.length).saturating_sub(ENTRY_HEADER_BYTES)
     }
 
     /// Returns the number of entries so far.
@@ -164,7 +166,8 @@ impl<'a> CommitWriter<'a> {
         self.push_with_checksum(header, payload, None)
     }
 
-    /// Does the same as [`push`](Self::push), and saves a pass over the payload if its `checksum` is known.
+    /// Appends an entry like [`push`](Self::push), but saves a pass over the payload if the caller already knows its
+    /// `checksum`.
     pub(crate) fn push_with_checksum(
         &mut self,
         header: &EntryHeader,
@@ -172,21 +175,24 @@ impl<'a> CommitWriter<'a> {
         checksum: Option<u32>,
     ) -> Result<(), CommitFull> {
         assert!(!header.kind.carries_batches() || header.base_offset <= header.end_offset, "{header:?}");
+
         let length: usize = payload.iter().map(|part| part.len()).sum();
         let padded = length.checked_next_multiple_of(ENTRY_ALIGN).ok_or(CommitFull)?;
-        let left = self.buf.len() - self.at;
-        if left < ENTRY_HEADER_BYTES || left - ENTRY_HEADER_BYTES < padded {
+        let free_bytes = self.buf.len() - self.length;
+        if free_bytes < ENTRY_HEADER_BYTES || free_bytes - ENTRY_HEADER_BYTES < padded {
             return Err(CommitFull);
         }
+
         let bytes = EntryBytes::of(header, length as u32);
-        self.put(bytes.as_bytes());
+        self.copy_and_checksum(bytes.as_bytes());
         if let Some(checksum) = checksum {
             payload.iter().for_each(|part| self.copy(part));
-            self.checksum = crc::crc32c_combine(self.checksum, checksum, length);
+            self.body_checksum = crc::crc32c_combine(self.body_checksum, checksum, length);
         } else {
-            payload.iter().for_each(|part| self.put(part));
+            payload.iter().for_each(|part| self.copy_and_checksum(part));
         }
-        self.put(&[0; ENTRY_ALIGN][..padded - length]);
+        self.copy_and_checksum(&[0; ENTRY_ALIGN][..padded - length]);
+
         self.entry_count += 1;
         self.version = self.version.max(match header.kind {
             EntryKind::DirectWrite => COMMIT_VERSION_WITH_DIRECT_WRITES,
@@ -200,10 +206,11 @@ impl<'a> CommitWriter<'a> {
     /// Completes the commit with zeros and its checksum. Returns the number of bytes to write, and the checksum for the
     /// next commit. A commit without entries is a sync marker.
     pub fn finish(self) -> (usize, u32) {
-        let padded_bytes = padded_to_block(self.at);
+        let padded_bytes = padded_to_block(self.length);
         let commit = &mut self.buf[..padded_bytes];
-        commit[self.at..].fill(0);
-        let behind = crc::crc32c_append(self.checksum, &commit[self.at..]);
+        commit[self.length..].fill(0);
+        let body_checksum = crc::crc32c_append(self.body_checksum, &commit[self.length..]);
+
         let mut header = HeaderBytes {
             magic: COMMIT_MAGIC,
             version: U16::new(self.version),
@@ -214,27 +221,32 @@ impl<'a> CommitWriter<'a> {
             durable_sequence: U64::new(self.fields.durable_sequence),
             previous_checksum: U32::new(self.fields.previous_checksum),
             checksum: U32::ZERO,
-            length: U32::new(self.at as u32),
+            length: U32::new(self.length as u32),
             entry_count: U32::new(self.entry_count),
             written_at_ms: I64::new(self.fields.written_at_ms),
         };
-        let checksum = crc::crc32c_combine(crc::crc32c(header.as_bytes()), behind, padded_bytes - COMMIT_HEADER_BYTES);
+
+        // The checksum covers the header with a zero in its checksum field, followed by the body.
+        let checksum =
+            crc::crc32c_combine(crc::crc32c(header.as_bytes()), body_checksum, padded_bytes - COMMIT_HEADER_BYTES);
         header.checksum = U32::new(checksum);
         commit[..COMMIT_HEADER_BYTES].copy_from_slice(header.as_bytes());
         (padded_bytes, checksum)
     }
 
-    fn put(&mut self, bytes: &[u8]) {
-        // Piece by piece, so that the checksum reads bytes that are still in the cache.
+    /// Appends bytes and adds them to the checksum, piece by piece so that they are still in the cache when we read
+    /// them.
+    fn copy_and_checksum(&mut self, bytes: &[u8]) {
         for piece in bytes.chunks(CHECKSUM_PIECE_BYTES) {
             self.copy(piece);
-            self.checksum = crc::crc32c_append(self.checksum, piece);
+            self.body_checksum = crc::crc32c_append(self.body_checksum, piece);
         }
     }
 
+    /// Appends bytes, and leaves it to the caller to update the checksum.
     fn copy(&mut self, bytes: &[u8]) {
-        self.buf[self.at..self.at + bytes.len()].copy_from_slice(bytes);
-        self.at += bytes.len();
+        self.buf[self.length..self.length + bytes.len()].copy_from_slice(bytes);
+        self.length += bytes.len();
     }
 }
 
@@ -263,8 +275,8 @@ impl<'a> Commit<'a> {
     }
 }
 
-/// Reads the header of a commit without its checksum. Checks only the magic and the limits of the length, so that the
-/// caller learns how many bytes [`parse_commit`] needs. The commit may be a sync marker or an old one.
+/// Decodes a commit's header without verifying the checksum. It only checks the magic and the bounds of the length, so
+/// that the caller learns how many bytes [`parse_commit`] needs.
 ///
 /// # Errors
 /// The errors of [`parse_commit`], but never `NeedMore` or `UnknownVersion`.
@@ -274,6 +286,7 @@ pub fn peek_header(bytes: &[u8; COMMIT_HEADER_BYTES]) -> Result<CommitHeader, Co
         let got = u32::from_le_bytes(raw.magic);
         return Err(if is_blank(bytes) { CommitError::Blank } else { CommitError::NotACommit { got } });
     }
+
     let length = raw.length.get();
     FormatError::at_least("length of commit (at least)", COMMIT_HEADER_BYTES as u64, length)?;
     FormatError::at_most("length of commit (at most)", COMMIT_BYTES_MAX as u64, length)?;
@@ -295,17 +308,21 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     let computed = checksum_with_hole(commit, CHECKSUM_AT).ok_or(CommitError::NeedMore { bytes: padded_bytes })?;
     FormatError::equal("checksum of commit", computed, header.checksum)?;
 
+    // Only now can we trust the version. Before the checksum has matched, an unknown one may just be damage.
     let raw = HeaderBytes::read_from_bytes(first).map_err(|_| CommitError::NeedMore { bytes: BLOCK })?;
     if !(COMMIT_VERSION..=COMMIT_VERSION_WITH_SPARSE_ENTRIES).contains(&raw.version.get()) {
         return Err(CommitError::UnknownVersion { got: raw.version.get() });
     }
+
     let fields = &header.fields;
-    FormatError::equal("flags of commit", if header.entry_count == 0 { FLAG_SYNC_MARKER } else { 0 }, raw.flags.get())?;
+    let expected_flags = if header.entry_count == 0 { FLAG_SYNC_MARKER } else { 0 };
+    FormatError::equal("flags of commit", expected_flags, raw.flags.get())?;
     FormatError::at_least("sequence of commit (at least)", 1u8, fields.sequence)?;
     FormatError::at_most("durable sequence of commit (at most)", fields.sequence - 1, fields.durable_sequence)?;
     if fields.sequence == 1 {
         FormatError::equal("previous checksum of the first commit", 0u8, fields.previous_checksum)?;
     }
+
     let (body, padding) = commit
         .get(COMMIT_HEADER_BYTES..)
         .and_then(|rest| rest.split_at_checked(header.length as usize - COMMIT_HEADER_BYTES))
@@ -313,6 +330,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     if !is_blank(padding) {
         return Err(FormatError::new("padding of commit", 0u8, 1u8).into());
     }
+
     let parsed = Commit { header, body };
     let mut entries = parsed.entries();
     for entry in entries.by_ref() {
@@ -322,6 +340,7 @@ pub fn parse_commit(bytes: &[u8]) -> Result<Commit<'_>, CommitError> {
     Ok(parsed)
 }
 
+/// A commit's header as it is laid out on disk.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct HeaderBytes {

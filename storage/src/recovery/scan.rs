@@ -16,8 +16,8 @@ use crate::config::BLOCK;
 use crate::error::{IoContext, NEWER_FORMAT, StorageError};
 use crate::format::checkpoint::{Checkpoint, VERSION_RULE};
 use crate::format::commit::{
-    COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, ReadableParts, mend,
-    parse_commit, peek_header, salvage,
+    COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, Commit, CommitError, CommitHeader, EntryKind, ReadableParts, parse_commit,
+    peek_header, repair_flipped_bit, salvage,
 };
 use crate::format::is_blank;
 use crate::format::witness::Witness;
@@ -298,7 +298,7 @@ async fn mend_next(
     let bytes = (end - position).min(COMMIT_BYTES_MAX as u64) as usize;
     let (read, buf) = file.file.read_new(bytes, *position).await.during("read journal", &file.path)?;
     let checksum = found.get(&(chain.next + 1)).map(|commit| commit.previous_checksum);
-    let Some(mended) = mend(buf.get(..read).unwrap_or(&[]), checksum) else { return Ok(None) };
+    let Some(mended) = repair_flipped_bit(buf.get(..read).unwrap_or(&[]), checksum) else { return Ok(None) };
     let Ok(commit) = parse_commit(&mended.commit) else { return Ok(None) };
     let reference = CommitRef::new(*index, *position, &commit);
     if (reference.sequence, reference.previous_checksum) != (chain.next, chain.previous_checksum) {

@@ -1,18 +1,18 @@
-//! Repairs one flipped bit of a commit. Pure functions over bytes; any thread may call them.
+//! Repairs a commit in which a single bit has flipped. These are pure functions, which any thread may call.
 //!
-//! A commit holds acknowledged records of many partitions that exist nowhere else. Its checksum, which the next commit
-//! repeats, shows which bit was flipped, if it was only one. For each bit that a repair may change, other damage passes
-//! for a flipped bit with a chance of one in `2^32`. So batches that match their own checksums are excluded, and the
-//! rest must be small: see [`SUSPECT_BYTES_MAX`].
+//! A commit may hold the only copy of acknowledged records, so it is worth repairing. If exactly one bit has flipped,
+//! the difference between the expected and the actual CRC tells us which one. The risk is that other damage looks like
+//! a flipped bit, with a chance of one in `2^32` for each bit that we consider. To keep that risk low, we only accept a
+//! repair if few bytes depend on it, not counting batches that match their own checksums ([`SUSPECT_BYTES_MAX`]).
 //!
-//! Use it only on a commit that is known to have been durable. A torn commit was never complete.
+//! Only use this on a commit that is known to have been durable, because a torn commit was never complete.
 
 use ouzel_protocol::{check_batch, crc};
 
 use super::{CHECKSUM_AT, COMMIT_BYTES_MAX, COMMIT_HEADER_BYTES, checksum_with_hole, parse_commit};
 use crate::format::padded_to_block;
 
-/// Most bytes of a repaired commit that no batch checksum proves. With this size, other damage to them passes for a
+/// The most bytes in a repaired commit that no batch checksum confirms. At this size, we mistake other damage for a
 /// flipped bit once in 8,192 times.
 const SUSPECT_BYTES_MAX: usize = 64 * 1024;
 
@@ -23,64 +23,94 @@ const LENGTH_AT: usize = 48;
 pub struct RepairedCommit {
     /// The whole padded commit.
     pub commit: Vec<u8>,
-    /// Byte of the commit in which a bit was flipped.
+    /// The position in the commit of the byte that had the flipped bit.
     pub byte: usize,
 }
 
-/// Repairs the commit that starts at the first byte. `checksum` is the previous checksum in the next commit, if that
-/// one exists. Ignores bytes after the commit. Returns `None` if the damage is more than one flipped bit.
-pub fn mend(bytes: &[u8], checksum: Option<u32>) -> Option<RepairedCommit> {
-    let field = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?));
-    let length = field(LENGTH_AT)?;
-    let stored = field(CHECKSUM_AT)?;
-    // The last commit has no next one, and the flipped bit may be in its own checksum.
-    let computed = || checksum_with_hole(&commit_of(bytes, length)?, CHECKSUM_AT);
-    let checksum = checksum.or_else(|| computed().filter(|sum| (sum ^ stored).is_power_of_two())).unwrap_or(stored);
-    // If the length is damaged, the checksum may cover another number of bytes, or the length may be invalid. So each
-    // bit of the length is tried first.
-    let mut of_length = (0..u32::BITS).filter_map(|bit| {
-        let right = length ^ (1 << bit);
-        let mut commit = commit_of(bytes, right)?;
-        commit[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&right.to_le_bytes());
-        Some(RepairedCommit { commit, byte: LENGTH_AT + bit as usize / 8 })
-    });
-    let by_length = of_length.find(|mended| checksum_with_hole(&mended.commit, CHECKSUM_AT) == Some(checksum));
-    by_length.or_else(|| by_checksum(commit_of(bytes, length)?, checksum)).and_then(|mut mended| {
-        mended.commit[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum.to_le_bytes());
-        (suspect_bytes(&mended)? <= SUSPECT_BYTES_MAX).then_some(mended)
-    })
+/// Repairs the commit at the start of `bytes`, or returns `None` if the damage is more than one flipped bit.
+/// `chained_checksum` is the copy of its checksum in the next commit, if there is a next commit.
+pub fn repair_flipped_bit(bytes: &[u8], chained_checksum: Option<u32>) -> Option<RepairedCommit> {
+    let length = read_u32(bytes, LENGTH_AT)?;
+    let stored_checksum = read_u32(bytes, CHECKSUM_AT)?;
+    let checksum = chained_checksum.unwrap_or_else(|| infer_checksum(bytes, length, stored_checksum));
+
+    // The length decides which bytes the checksum covers, so we have to rule out a flip in the length first.
+    let mut repaired = match repair_length(bytes, length, checksum) {
+        Some(repaired) => repaired,
+        None => repair_by_checksum(copy_commit(bytes, length)?, checksum)?,
+    };
+    repaired.commit[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum.to_le_bytes());
+
+    if suspect_bytes(&repaired)? > SUSPECT_BYTES_MAX {
+        return None;
+    }
+    Some(repaired)
 }
 
-/// Returns the padded commit, if its length is possible.
-fn commit_of(bytes: &[u8], length: u32) -> Option<Vec<u8>> {
-    let length = length as usize;
-    let is_possible = (COMMIT_HEADER_BYTES..=COMMIT_BYTES_MAX).contains(&length);
-    bytes.get(..padded_to_block(length)).filter(|_| is_possible).map(<[u8]>::to_vec)
+/// Works out the original checksum of a commit that has no successor to repeat it. That is the stored checksum, unless
+/// it differs from the computed one in a single bit, in which case the flip is in the checksum field itself.
+fn infer_checksum(bytes: &[u8], length: u32, stored: u32) -> u32 {
+    if let Some(commit) = copy_commit(bytes, length)
+        && let Some(computed) = checksum_with_hole(&commit, CHECKSUM_AT)
+        && (computed ^ stored).is_power_of_two()
+    {
+        return computed;
+    }
+    stored
 }
 
-fn by_checksum(mut commit: Vec<u8>, checksum: u32) -> Option<RepairedCommit> {
+/// Flips each bit of the length field in turn, and returns the first commit that matches `checksum`.
+fn repair_length(bytes: &[u8], length: u32, checksum: u32) -> Option<RepairedCommit> {
+    for bit in 0..u32::BITS {
+        let candidate = length ^ (1 << bit);
+        let Some(mut commit) = copy_commit(bytes, candidate) else { continue };
+        commit[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&candidate.to_le_bytes());
+        if checksum_with_hole(&commit, CHECKSUM_AT) == Some(checksum) {
+            return Some(RepairedCommit { commit, byte: LENGTH_AT + bit as usize / 8 });
+        }
+    }
+    None
+}
+
+/// Locates the flipped bit from the difference between the commit's actual checksum and `checksum`, and flips it back.
+fn repair_by_checksum(mut commit: Vec<u8>, checksum: u32) -> Option<RepairedCommit> {
     let difference = checksum_with_hole(&commit, CHECKSUM_AT)? ^ checksum;
     if difference == 0 {
-        // Only the checksum itself is damaged.
+        // Only the checksum field is damaged, and the caller overwrites it.
         return Some(RepairedCommit { commit, byte: CHECKSUM_AT });
     }
+
     let (byte, mask) = crc::flipped_bit(commit.len(), difference)?;
     *commit.get_mut(byte)? ^= mask;
     Some(RepairedCommit { commit, byte })
 }
 
-/// Returns the number of bytes that only the checksum of the commit proves, or `None` if the bytes are no commit.
-fn suspect_bytes(mended: &RepairedCommit) -> Option<usize> {
-    let commit = parse_commit(&mended.commit).ok()?;
-    let mut suspect = mended.commit.len();
+/// Counts the bytes that only the commit's checksum confirms, which excludes intact batches that the repair did not
+/// touch. Returns `None` if the repair did not produce a valid commit.
+fn suspect_bytes(repaired: &RepairedCommit) -> Option<usize> {
+    let commit = parse_commit(&repaired.commit).ok()?;
+    let mut suspect = repaired.commit.len();
     for (_, payload) in commit.entries().flatten() {
-        let at = payload.as_ptr().addr() - mended.commit.as_ptr().addr();
-        let is_touched = (at..at + payload.len()).contains(&mended.byte);
+        let at = payload.as_ptr().addr() - repaired.commit.as_ptr().addr();
+        let is_touched = (at..at + payload.len()).contains(&repaired.byte);
         if !is_touched && check_batch(payload).is_ok() {
             suspect -= payload.len();
         }
     }
     Some(suspect)
+}
+
+/// Copies the padded commit out of `bytes`, assuming that it has this length. Returns `None` if it cannot have it.
+fn copy_commit(bytes: &[u8], length: u32) -> Option<Vec<u8>> {
+    let length = length as usize;
+    if !(COMMIT_HEADER_BYTES..=COMMIT_BYTES_MAX).contains(&length) {
+        return None;
+    }
+    bytes.get(..padded_to_block(length)).map(<[u8]>::to_vec)
+}
+
+fn read_u32(bytes: &[u8], at: usize) -> Option<u32> {
+    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?))
 }
 
 #[cfg(test)]
@@ -129,19 +159,20 @@ mod tests {
     #[test]
     fn every_flipped_bit_is_repaired() {
         // The second one is a sync marker, the shortest commit. One bit less, and its length is invalid.
-        for sound in [commit(&[100, 3000, 2000]), commit(&[])] {
-            let checksum = parse_commit(&sound).expect("whole").header().checksum;
-            let mut file = sound.clone();
+        for intact in [commit(&[100, 3000, 2000]), commit(&[])] {
+            let checksum = parse_commit(&intact).expect("whole").header().checksum;
+            let mut file = intact.clone();
             file.extend([9; BLOCK]);
             let header = (0..COMMIT_HEADER_BYTES).flat_map(|at| (0..8).map(move |bit| (at, 1 << bit)));
-            let behind = (COMMIT_HEADER_BYTES..sound.len()).filter(|at| *at < 300 || at % 7 == 0);
-            for (at, mask) in header.chain(behind.map(|at| (at, 1 << (at % 8)))) {
+            let body = (COMMIT_HEADER_BYTES..intact.len()).filter(|at| *at < 300 || at % 7 == 0);
+            for (at, mask) in header.chain(body.map(|at| (at, 1 << (at % 8)))) {
                 file[at] ^= mask;
-                let mended = mend(&file, Some(checksum)).unwrap_or_else(|| panic!("byte {at}, bits {mask:#x}"));
-                assert!(mended.commit == sound, "byte {at}");
+                let repaired =
+                    repair_flipped_bit(&file, Some(checksum)).unwrap_or_else(|| panic!("byte {at}, bits {mask:#x}"));
+                assert!(repaired.commit == intact, "byte {at}");
                 let is_checksum = (CHECKSUM_AT..CHECKSUM_AT + 4).contains(&at);
-                assert_eq!(mended.byte, if is_checksum { CHECKSUM_AT } else { at });
-                assert_eq!(mend(&file, None), Some(mended), "byte {at}, without a next commit");
+                assert_eq!(repaired.byte, if is_checksum { CHECKSUM_AT } else { at });
+                assert_eq!(repair_flipped_bit(&file, None), Some(repaired), "byte {at}, without a next commit");
                 file[at] ^= mask;
             }
         }
@@ -149,15 +180,15 @@ mod tests {
 
     #[test]
     fn other_damage_and_a_flipped_bit_in_too_many_bytes_are_not_repaired() {
-        let sound = commit(&[100, 3000]);
-        let mut torn = sound.clone();
+        let intact = commit(&[100, 3000]);
+        let mut torn = intact.clone();
         torn[1024..1536].fill(0);
-        assert_eq!(mend(&torn, None), None);
-        assert_eq!(mend(&sound[..BLOCK / 2], None), None);
-        for (batches, is_mended) in [(vec![30_000; 4], true), (vec![70_000], false)] {
+        assert_eq!(repair_flipped_bit(&torn, None), None);
+        assert_eq!(repair_flipped_bit(&intact[..BLOCK / 2], None), None);
+        for (batches, is_repaired) in [(vec![30_000; 4], true), (vec![70_000], false)] {
             let mut large = commit(&batches);
             large[2_000] ^= 4;
-            assert_eq!(mend(&large, None).is_some(), is_mended, "{batches:?}");
+            assert_eq!(repair_flipped_bit(&large, None).is_some(), is_repaired, "{batches:?}");
         }
     }
 }

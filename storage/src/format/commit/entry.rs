@@ -1,7 +1,7 @@
-//! The entries of a journal commit: one change of one partition each.
+//! The entries of a journal commit, each of which describes one change to a partition or a replica set.
 //!
-//! Owns the bytes of an entry. Never applies one: replay does. Any thread may call these functions. An entry starts at
-//! a multiple of 8 within its commit: a header of 56 bytes, the payload, zeros to a multiple of 8.
+//! This module only encodes and decodes entries, and any thread may use it. An entry starts at a multiple of 8 within
+//! its commit, and consists of a 56-byte header, the payload, and zeros up to the next multiple of 8.
 //!
 //! | Bytes | Entry field | Why here |
 //! |---|---|---|
@@ -40,7 +40,7 @@ const _: () = assert!(size_of::<EntryBytes>() == ENTRY_HEADER_BYTES);
 pub enum EntryKind {
     /// Appended batches, or a fragment of one.
     Data = 1,
-    /// Bytes of an earlier commit, carried forward so that its file may be reused (J9).
+    /// A copy of a partition's last bytes from earlier commits, so that their journal file can be reused (rule J9).
     Carry = 2,
     /// The log start moved.
     LogStart = 4,
@@ -50,7 +50,8 @@ pub enum EntryKind {
     SetEntry = 7,
     /// The vote of a replica, and how far it has applied its log.
     SetState = 8,
-    /// An appended batch whose bytes are in an earlier [`EntryKind::SetEntry`].
+    /// A batch that a replica has appended to its partition. The payload only points to the batch, whose bytes are in
+    /// an earlier [`EntryKind::SetEntry`].
     Applied = 9,
     /// Appended batches whose whole blocks are in their segment already (J12).
     DirectWrite = 10,
@@ -61,12 +62,12 @@ pub enum EntryKind {
 }
 
 impl EntryKind {
-    /// Returns whether the payload consists of bytes of the log, whose offsets must be in order.
+    /// Returns whether the payload holds bytes of a partition's log, so that the entry's offsets must form a range.
     pub fn carries_batches(self) -> bool {
         matches!(self, Self::Data | Self::Carry)
     }
 
-    /// Returns whether the entry names a replica set in place of a partition.
+    /// Returns whether the entry belongs to a replica set, in which case its `partition` field holds the set's id.
     pub fn is_of_set(self) -> bool {
         matches!(self, Self::SetEntry | Self::SetState) || self.is_sparse()
     }
@@ -99,9 +100,10 @@ impl EntryKind {
 #[expect(missing_docs, reason = "the top of this file describes the fields")]
 pub struct EntryHeader {
     pub kind: EntryKind,
-    /// The payload begins the entry's content, and no earlier fragment exists.
+    /// Whether this is the first fragment. A large entry is split across commits, and any other entry is both its own
+    /// first and last fragment.
     pub first_fragment: bool,
-    /// The payload ends the entry's content, and no later fragment exists.
+    /// Whether this is the last fragment, which completes the entry.
     pub last_fragment: bool,
     pub partition: PartitionId,
     pub base_offset: Offset,
@@ -113,39 +115,44 @@ pub struct EntryHeader {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Returns the first bytes in the payload of a carry: the position of the first batch in the stored bytes (u32), and
-/// four zeros.
+/// Encodes the prefix of a carry's payload. The carried bytes may begin in the middle of a batch, so the prefix says
+/// where the first batch starts in them, as a u32 followed by four zeros.
 pub(crate) fn carried_prefix(first_batch: u64) -> [u8; 8] {
     let first_batch = u32::try_from(first_batch).expect("segments are addressed by 32 bits");
     u64::from(first_batch).to_le_bytes()
 }
 
-/// Splits the payload of a carry into the position of the first batch and the stored bytes.
+/// Splits a carry's payload into the position of the first batch and the carried bytes. Returns `None` if the prefix is
+/// invalid.
 pub fn split_carried(payload: &[u8]) -> Option<(usize, &[u8])> {
     let (first_batch, rest) = payload.split_first_chunk::<4>()?;
     let (zeros, bytes) = rest.split_first_chunk::<4>()?;
     let first_batch = usize::try_from(u32::from_le_bytes(*first_batch)).ok()?;
-    (is_blank(zeros) && first_batch <= bytes.len()).then_some((first_batch, bytes))
+    if !is_blank(zeros) || first_batch > bytes.len() {
+        return None;
+    }
+    Some((first_batch, bytes))
 }
 
 /// Iterator over the entries of a commit. Stops after the first error.
 #[derive(Clone, Debug)]
 pub struct Entries<'a> {
     rest: &'a [u8],
-    left: u32,
+    entries_left: u32,
 }
 
 impl<'a> Iterator for Entries<'a> {
     type Item = Result<(EntryHeader, &'a [u8]), FormatError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.left == 0 {
+        if self.entries_left == 0 {
             return None;
         }
-        self.left -= 1;
+
+        self.entries_left -= 1;
         let entry = self.parse_next();
         if entry.is_err() {
-            self.left = 0;
+            self.entries_left = 0;
         }
         Some(entry)
     }
@@ -153,7 +160,7 @@ impl<'a> Iterator for Entries<'a> {
 
 impl<'a> Entries<'a> {
     pub(super) fn new(body: &'a [u8], entry_count: u32) -> Self {
-        Self { rest: body, left: entry_count }
+        Self { rest: body, entries_left: entry_count }
     }
 
     /// Returns the number of bytes after the entries that were returned so far.
@@ -162,21 +169,26 @@ impl<'a> Entries<'a> {
     }
 
     fn parse_next(&mut self) -> Result<(EntryHeader, &'a [u8]), FormatError> {
-        let short = |bytes: usize| FormatError::new("bytes of journal entry", ENTRY_HEADER_BYTES as u64, bytes as u64);
-        let (raw, rest) = EntryBytes::read_from_prefix(self.rest).map_err(|_| short(self.rest.len()))?;
+        let Ok((raw, after_header)) = EntryBytes::read_from_prefix(self.rest) else {
+            return Err(FormatError::new("bytes of journal entry", ENTRY_HEADER_BYTES as u64, self.rest.len() as u64));
+        };
+
         let length = raw.length.get() as usize;
-        let cut = |_: ()| FormatError::new("payload of journal entry (at most)", rest.len() as u64, length as u64);
-        let (payload, rest) = rest.split_at_checked(length).ok_or(()).map_err(cut)?;
-        let padding = length.next_multiple_of(ENTRY_ALIGN) - length;
-        let (zeros, rest) = rest.split_at_checked(padding).ok_or(()).map_err(cut)?;
+        let Some((padded, rest)) = after_header.split_at_checked(length.next_multiple_of(ENTRY_ALIGN)) else {
+            let available = after_header.len() as u64;
+            return Err(FormatError::new("payload of journal entry (at most)", available, length as u64));
+        };
+        let (payload, zeros) = padded.split_at(length);
         if !is_blank(zeros) {
             return Err(FormatError::new("padding of journal entry", 0u8, 1u8));
         }
+
         self.rest = rest;
         Ok((raw.header()?, payload))
     }
 }
 
+/// An entry's header as it is laid out on disk.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct EntryBytes {
@@ -212,6 +224,7 @@ impl EntryBytes {
         }
     }
 
+    /// Validates the fields and decodes them.
     fn header(&self) -> Result<EntryHeader, FormatError> {
         FormatError::at_most("flags of journal entry (at most)", FRAGMENT_FIRST | FRAGMENT_LAST, self.flags)?;
         FormatError::equal("reserved bytes of journal entry", 0u8, self.reserved.get())?;
@@ -221,6 +234,7 @@ impl EntryBytes {
             let end = self.end_offset.get();
             FormatError::at_least("end offset of journal entry (at least)", base, end)?;
         }
+
         Ok(EntryHeader {
             kind,
             first_fragment: self.flags & FRAGMENT_FIRST != 0,

@@ -1,6 +1,6 @@
-//! The readable parts of a damaged commit: its identity, and its partitions and offsets. Recovery uses the identity to
-//! find the commit's position in the chain, and the rest to name lost offsets. No record is ever taken from here. Pure
-//! functions over bytes; any thread may call them.
+//! Reads what it can from a damaged commit. Recovery uses the header to find the commit's place in the chain, and the
+//! entries to report which offsets are lost. It never takes records from here. These are pure functions, which any
+//! thread may call.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use zerocopy::FromBytes;
 use super::{COMMIT_HEADER_BYTES, COMMIT_MAGIC, Entries, EntryHeader, EntryKind, HeaderBytes};
 use crate::format::direct_write::DirectWriteRef;
 
-/// Partitions that a report names. The others are only counted.
+/// The most partitions that a report lists. It only counts the others.
 const NAMED_MAX: usize = 16;
 
 /// The readable parts of one damaged commit.
@@ -21,13 +21,15 @@ pub struct ReadableParts {
     pub sequence: u64,
     /// Checksum of the commit before it, as in the header.
     pub previous_checksum: u32,
-    /// Partition and end offset of each entry that has this offset twice, so that damage would show.
+    /// The partition and end offset of each entry whose end offset we can trust, because a second copy confirms it.
     pub ends: Vec<(PartitionId, Offset)>,
+    /// The number of entries according to the header.
     entry_count: u32,
+    /// The number of entries that could be parsed.
     entries_read: u32,
     /// Entries whose batch matches its own checksum.
-    batches_whole: u32,
-    /// First offset, and offset after the last one, in the readable entries of each partition.
+    batches_intact: u32,
+    /// For each partition, the start and the exclusive end of the offsets in its readable entries.
     offsets: BTreeMap<PartitionId, (Offset, Offset)>,
 }
 
@@ -38,9 +40,31 @@ impl ReadableParts {
         self.sequence == sequence || self.previous_checksum == previous_checksum
     }
 
-    /// Returns the first offset, and the offset after the last one, in the readable entries of each partition.
+    /// Returns for each partition the start and the exclusive end of the offsets in its readable entries.
     pub fn offsets(&self) -> &BTreeMap<PartitionId, (Offset, Offset)> {
         &self.offsets
+    }
+
+    /// Adds an entry that could be parsed, although its fields and its payload may still be damaged.
+    fn note_entry(&mut self, entry: &EntryHeader, payload: &[u8]) {
+        self.entries_read += 1;
+        if entry.kind.is_of_set() {
+            return;
+        }
+
+        let from = entry.base_offset.min(entry.end_offset);
+        let (start, end) = self.offsets.entry(entry.partition).or_insert((from, entry.end_offset));
+        *start = from.min(*start);
+        *end = entry.end_offset.max(*end);
+        if repeated_end(entry, payload) == Some(entry.end_offset) {
+            self.ends.push((entry.partition, entry.end_offset));
+        }
+
+        if entry.kind == EntryKind::Data
+            && check_batch(payload).is_ok_and(|batch| batch.base_offset == entry.base_offset)
+        {
+            self.batches_intact += 1;
+        }
     }
 }
 
@@ -53,37 +77,25 @@ pub fn salvage(bytes: &[u8], journal_id: u64, incarnation: Incarnation) -> Optio
     if matches.iter().filter(|matches| **matches).count() < 2 {
         return None;
     }
-    let mut salvage = ReadableParts {
+
+    let mut parts = ReadableParts {
         sequence: raw.sequence.get(),
         previous_checksum: raw.previous_checksum.get(),
         ends: Vec::new(),
         entry_count: raw.entry_count.get(),
         entries_read: 0,
-        batches_whole: 0,
+        batches_intact: 0,
         offsets: BTreeMap::new(),
     };
-    // The length or the entry count may be damaged, so the first invalid entry ends the loop.
-    let body = bytes.get(COMMIT_HEADER_BYTES..).unwrap_or(&[]);
-    let body = (raw.length.get() as usize)
-        .checked_sub(COMMIT_HEADER_BYTES)
-        .and_then(|length| body.get(..length))
-        .unwrap_or(body);
-    for (entry, payload) in Entries::new(body, salvage.entry_count).map_while(Result::ok) {
-        salvage.entries_read += 1;
-        if entry.kind.is_of_set() {
-            continue;
-        }
-        let from = entry.base_offset.min(entry.end_offset);
-        let offsets = salvage.offsets.entry(entry.partition).or_insert((from, entry.end_offset));
-        *offsets = (offsets.0.min(from), offsets.1.max(entry.end_offset));
-        if repeated_end(&entry, payload) == Some(entry.end_offset) {
-            salvage.ends.push((entry.partition, entry.end_offset));
-        }
-        let is_whole = entry.kind == EntryKind::Data
-            && check_batch(payload).is_ok_and(|batch| batch.base_offset == entry.base_offset);
-        salvage.batches_whole += u32::from(is_whole);
+
+    // The length and the entry count may be damaged too, so we ignore an impossible length, and stop at the first entry
+    // that does not parse.
+    let after_header = bytes.get(COMMIT_HEADER_BYTES..).unwrap_or(&[]);
+    let body = bytes.get(COMMIT_HEADER_BYTES..raw.length.get() as usize).unwrap_or(after_header);
+    for (entry, payload) in Entries::new(body, parts.entry_count).map_while(Result::ok) {
+        parts.note_entry(&entry, payload);
     }
-    Some(salvage)
+    Some(parts)
 }
 
 /// Returns the second copy of an entry's end offset, if the entry has one.
@@ -103,11 +115,13 @@ impl fmt::Display for ReadableParts {
         if self.entry_count == 0 && self.entries_read == 0 {
             return write!(f, "a damaged commit without entries");
         }
-        let Self { entry_count, entries_read, batches_whole, .. } = self;
+
+        let Self { entry_count, entries_read, batches_intact, .. } = self;
         write!(
             f,
-            "a damaged commit, {entries_read} of {entry_count} entries readable, {batches_whole} batches intact"
+            "a damaged commit, {entries_read} of {entry_count} entries readable, {batches_intact} batches intact"
         )?;
+
         for (partition, (from, end)) in self.offsets.iter().take(NAMED_MAX) {
             write!(f, ", partition {partition} offsets {from}..{end}")?;
         }

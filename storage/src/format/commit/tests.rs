@@ -60,8 +60,8 @@ fn entries(commit: &Commit<'_>) -> Vec<(EntryHeader, Vec<u8>)> {
     commit.entries().map(|entry| entry.unwrap()).map(|(header, payload)| (header, payload.to_vec())).collect()
 }
 
-/// Recomputes the checksum, so that the test reaches the rules that are checked after it.
-fn reseal(bytes: &mut [u8]) {
+/// Recomputes the checksum, so that the test reaches the checks that come after it.
+fn update_checksum(bytes: &mut [u8]) {
     let checksum = checksum_with_hole(bytes, CHECKSUM_AT).unwrap();
     bytes[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum.to_le_bytes());
 }
@@ -93,7 +93,7 @@ fn the_bytes_of_version_1_are_the_golden_ones() {
     // The second entry of the golden commit has kind 3, which is reserved now.
     let mut bytes = sample();
     bytes[64 + 56 + 16] = 3;
-    reseal(&mut bytes);
+    update_checksum(&mut bytes);
     assert_eq!(bytes, GOLDEN);
     assert_eq!(sync_marker(), GOLDEN_SYNC_MARKER);
 }
@@ -144,15 +144,15 @@ fn an_unknown_version_is_named_only_when_the_checksum_holds() {
     let mut bytes = sample();
     bytes[4] = 5;
     assert!(matches!(parse_commit(&bytes).unwrap_err(), CommitError::Damaged(_)));
-    reseal(&mut bytes);
+    update_checksum(&mut bytes);
     assert_eq!(parse_commit(&bytes).unwrap_err(), CommitError::UnknownVersion { got: 5 });
 }
 
 #[test]
 fn every_rule_behind_the_checksum_is_checked() {
-    // (byte, value): each breaks one rule of a commit that is otherwise sealed correctly.
+    // (byte, value): each breaks one rule of a commit that is otherwise valid.
     let broken: &[(usize, u8, &str)] = &[
-        (6, 1, "seal flag with entries"),
+        (6, 1, "sync marker flag with entries"),
         (6, 2, "unknown flag"),
         (24, 0, "sequence below durable sequence"),
         (32, 77, "durable sequence not below sequence"),
@@ -160,7 +160,7 @@ fn every_rule_behind_the_checksum_is_checked() {
         (48, 184, "length before the last entry ends"),
         (52, 1, "one entry too few"),
         (52, 3, "one entry too many"),
-        (52, 0, "entries in a seal"),
+        (52, 0, "entries in a sync marker"),
         (64, 0, "entry kind 0"),
         (64, 3, "reserved entry kind 3"),
         (64, 6, "reserved entry kind 6"),
@@ -180,13 +180,13 @@ fn every_rule_behind_the_checksum_is_checked() {
         let mut bytes = sample();
         assert_ne!(bytes[*position], *value, "{rule}");
         bytes[*position] = *value;
-        reseal(&mut bytes);
+        update_checksum(&mut bytes);
         assert!(matches!(parse_commit(&bytes), Err(CommitError::Damaged(_))), "{rule}: {:?}", parse_commit(&bytes));
     }
     let mut first = sample();
     first[24..40].fill(0);
     first[24] = 1;
-    reseal(&mut first);
+    update_checksum(&mut first);
     assert!(matches!(parse_commit(&first), Err(CommitError::Damaged(_))), "previous checksum in the first commit");
 }
 
