@@ -1,30 +1,32 @@
-//! The check that ends every recovery: the offsets, segments, tail, leader epoch and producers of a partition describe
-//! the same log. A pure function that reads no file.
+//! The check at the end of every recovery: a partition's offsets, segments, tail, leader epoch and producers must all
+//! describe the same log. It reads no files.
 //!
-//! Side files and indexes need no check here. A segment ignores their slots beyond its valid bytes when it is opened.
+//! Side files and indexes need no check here, because opening a segment ignores their slots beyond its valid bytes.
+
+use std::ops::Range;
 
 use ouzel_protocol::{LeaderEpoch, Offset};
 
 use crate::format::padding;
 use crate::state::recovered::RecoveredPartition;
 
-/// The first fact of a recovered partition that contradicts another one.
+/// The first contradiction that we found in a recovered partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Disagreement {
+pub(super) enum Inconsistency {
     #[error("{what} is at offset {offset}, beyond the end offset {end}")]
     BeyondEnd { what: &'static str, offset: Offset, end: Offset },
     #[error("{what} ends at offset {offset}, but the end offset is {end}")]
-    OtherEnd { what: &'static str, offset: Offset, end: Offset },
+    EndMismatch { what: &'static str, offset: Offset, end: Offset },
     #[error("the segment or batch at offset {base} begins below offset {expected}")]
     Overlap { base: Offset, expected: Offset },
     #[error("the tail does not consist of whole batches of the last segment")]
-    Tail,
+    MalformedTail,
     #[error("the last batch has leader epoch {got}, but the partition has {expected}")]
     LeaderEpoch { expected: LeaderEpoch, got: LeaderEpoch },
 }
 
 /// Checks that all parts of a partition agree.
-pub(super) fn check(partition: &RecoveredPartition) -> Result<(), Disagreement> {
+pub(super) fn check(partition: &RecoveredPartition) -> Result<(), Inconsistency> {
     let end = partition.end_offset;
     let offsets = [
         ("the log start", partition.log_start),
@@ -32,48 +34,61 @@ pub(super) fn check(partition: &RecoveredPartition) -> Result<(), Disagreement> 
         ("the state of a producer", partition.producers.end_offset()),
     ];
     if let Some((what, offset)) = offsets.into_iter().find(|(_, offset)| *offset > end) {
-        return Err(Disagreement::BeyondEnd { what, offset, end });
+        return Err(Inconsistency::BeyondEnd { what, offset, end });
     }
-    let segments = partition.segments.iter().map(|segment| (segment.base, segment.end_offset));
+
+    let segments = partition.segments.iter().map(|segment| segment.base..segment.end_offset);
     check_order("the last segment", segments, Offset::ZERO, end)?;
     check_tail(partition)
 }
 
-fn check_tail(partition: &RecoveredPartition) -> Result<(), Disagreement> {
+/// Checks that the tail consists of whole batches, which lie in the last segment and end at the partition's end offset.
+fn check_tail(partition: &RecoveredPartition) -> Result<(), Inconsistency> {
     if partition.tail.is_empty() {
         return Ok(());
     }
-    // The first bytes of a tail may complete a batch that begins in the segment's file.
-    let segment = partition.segments.last().filter(|segment| segment.bytes > 0 || partition.tail_first_batch == 0);
-    let (segment, bytes) = segment.zip(partition.tail.get(partition.tail_first_batch..)).ok_or(Disagreement::Tail)?;
-    let headers: Result<Vec<_>, _> = padding::batches(bytes).map(|batch| batch.map(|(_, header)| header)).collect();
-    let headers = headers.map_err(|_| Disagreement::Tail)?;
-    let ranges = headers.iter().map(|header| (header.base_offset, header.end_offset()));
-    check_order("the last batch", ranges, segment.base, partition.end_offset)?;
-    match headers.last().map(|last| last.leader_epoch) {
-        Some(got) if got > partition.leader_epoch => {
-            Err(Disagreement::LeaderEpoch { expected: partition.leader_epoch, got })
-        }
-        _ => Ok(()),
+
+    // The tail may begin with the rest of a batch, but only if the segment's file can hold the start of that batch.
+    let segment = partition.segments.last().ok_or(Inconsistency::MalformedTail)?;
+    if segment.bytes == 0 && partition.tail_first_batch > 0 {
+        return Err(Inconsistency::MalformedTail);
     }
+
+    let bytes = partition.tail.get(partition.tail_first_batch..).ok_or(Inconsistency::MalformedTail)?;
+    let batches: Result<Vec<_>, _> = padding::batches(bytes).collect();
+    let batches = batches.map_err(|_| Inconsistency::MalformedTail)?;
+    let ranges = batches.iter().map(|(_, batch)| batch.base_offset..batch.end_offset());
+    check_order("the last batch", ranges, segment.base, partition.end_offset)?;
+
+    if let Some((_, last)) = batches.last()
+        && last.leader_epoch > partition.leader_epoch
+    {
+        return Err(Inconsistency::LeaderEpoch { expected: partition.leader_epoch, got: last.leader_epoch });
+    }
+    Ok(())
 }
 
-/// Checks that ranges of offsets rise from `from` on, and that the last one ends at `end`.
+/// Checks that the offset ranges start at `from` or later and do not overlap, and that the last one, which an error
+/// calls `what`, ends at `end`. Holes are allowed, because compaction leaves them.
 fn check_order(
     what: &'static str,
-    ranges: impl Iterator<Item = (Offset, Offset)>,
+    ranges: impl Iterator<Item = Range<Offset>>,
     from: Offset,
     end: Offset,
-) -> Result<(), Disagreement> {
-    let mut reached = None;
-    for (base, next) in ranges {
-        let expected = reached.unwrap_or(from);
-        if base < expected {
-            return Err(Disagreement::Overlap { base, expected });
+) -> Result<(), Inconsistency> {
+    let mut previous_end = None;
+    for range in ranges {
+        let expected = previous_end.unwrap_or(from);
+        if range.start < expected {
+            return Err(Inconsistency::Overlap { base: range.start, expected });
         }
-        reached = Some(next);
+        previous_end = Some(range.end);
     }
-    reached.filter(|offset| *offset != end).map_or(Ok(()), |offset| Err(Disagreement::OtherEnd { what, offset, end }))
+
+    match previous_end {
+        Some(offset) if offset != end => Err(Inconsistency::EndMismatch { what, offset, end }),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
@@ -92,12 +107,12 @@ mod tests {
 
     #[test]
     fn every_part_that_disagrees_with_the_others_is_found() {
-        let mut sound =
+        let mut consistent =
             RecoveredPartition { leader_epoch: LeaderEpoch(3), ..RecoveredPartition::empty(PartitionId(1)) };
-        sound.skip_to(Offset(5));
-        sound.skip_to(Offset(10));
-        remember(&mut sound, 5, 10);
-        assert_eq!(check(&sound), Ok(()));
+        consistent.skip_to(Offset(5));
+        consistent.skip_to(Offset(10));
+        remember(&mut consistent, 5, 10);
+        assert_eq!(check(&consistent), Ok(()));
         let changes: [fn(&mut RecoveredPartition); 11] = [
             |partition| partition.end_offset = Offset(11),
             |partition| partition.log_start = Offset(11),
@@ -112,7 +127,7 @@ mod tests {
             |partition| partition.tail_first_batch = partition.tail.len() / 2,
         ];
         for (index, change) in changes.into_iter().enumerate() {
-            let mut changed = sound.clone();
+            let mut changed = consistent.clone();
             change(&mut changed);
             assert!(check(&changed).is_err(), "change {index}");
         }

@@ -1,4 +1,5 @@
-//! The file with the history of a cluster's member. `format/history.rs` has its bytes. Used by one shard.
+//! Reads and writes the file in which a cluster node records its recent starts. The file has two slots with the same
+//! content, so that one survives a torn write. `format/history.rs` has the layout. Used by one shard.
 
 use std::path::{Path, PathBuf};
 
@@ -10,13 +11,13 @@ use crate::format::padded_to_block;
 use crate::recovery::node_state::open_or_create;
 use crate::space::reserve::with_reserves_of_before;
 
-/// The open file. Writing it needs no disk space.
+/// The open history file. It is preallocated, so writes succeed on a full disk.
 #[derive(Debug)]
 pub struct HistoryFile {
     file: File,
     path: PathBuf,
-    /// The index of a slot that is whole, if any is.
-    sound: usize,
+    /// The index of a slot that is intact, unless neither is. It is overwritten last, because it may be the only one.
+    intact_slot: usize,
 }
 
 impl HistoryFile {
@@ -28,7 +29,8 @@ impl HistoryFile {
         let path = data_dir.join(FILE_NAME);
         let open = async || open_or_create(shard, &path, 2 * SLOT_BYTES).await.during("open history", &path);
         let file = with_reserves_of_before(shard, data_dir, open).await?;
-        // The process that wrote the file may have ended before its sync.
+
+        // The previous process may have died before its fsync, and we must not act on bytes that can still be lost.
         file.fdatasync().await.during("sync history", &path)?;
         shard.fs().sync_dir(data_dir).await.during("sync directory", data_dir)?;
 
@@ -37,25 +39,26 @@ impl HistoryFile {
         for error in slots.iter().filter_map(|slot| slot.err()) {
             tracing::warn!(path = %path.display(), %error, "rewriting an incomplete slot in the history file");
         }
+
         let contents = slots.map(Result::unwrap_or_default);
-        let sound = usize::from(contents[0].is_none());
-        Ok((Self { file, path, sound }, contents[sound].map(<[u8]>::to_vec)))
+        let intact_slot = if contents[0].is_some() { 0 } else { 1 };
+        Ok((Self { file, path, intact_slot }, contents[intact_slot].map(<[u8]>::to_vec)))
     }
 
-    /// Writes both slots durably, so that one flipped bit never brings an older content back. After an error or a power
-    /// cut, the file has the old content or the new one. A later write may follow an error, because it repeats all
-    /// bytes.
+    /// Writes both slots durably, one after the other, so that damage to one slot never brings back older content.
+    /// After an error or a power cut, the file has either the old content or the new one. It is safe to call this again
+    /// after an error, because it rewrites all bytes.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the disk fails.
     pub async fn write(&mut self, content: &[u8]) -> Result<(), StorageError> {
         let slot = encode(content);
-        for index in [1 - self.sound, self.sound] {
+        for index in [1 - self.intact_slot, self.intact_slot] {
             let mut blocks = AlignedBuf::zeroed(padded_to_block(slot.len()));
             blocks[..slot.len()].copy_from_slice(&slot);
             self.file.write_at(blocks, (index * SLOT_BYTES) as u64).await.0.during("write history", &self.path)?;
             self.file.fdatasync().await.during("sync history", &self.path)?;
-            self.sound = index;
+            self.intact_slot = index;
         }
         Ok(())
     }
@@ -87,7 +90,7 @@ mod tests {
                 let _ = run_sim(seed + u64::from(start), disk.clone(), async |shard| {
                     let (mut file, content) = HistoryFile::open(&shard, Path::new("/")).await.expect("the file opens");
                     assert!(content.map_or(0, |content| content[0]) >= written.get(), "seed {seed}");
-                    file.write(&[start; 6000]).await.expect("a sound disk");
+                    file.write(&[start; 6000]).await.expect("a healthy disk");
                     written.set(start);
                 });
                 disk.spare();

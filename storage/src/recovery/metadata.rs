@@ -1,4 +1,4 @@
-//! Opens the metadata log for a start, also on a full disk. Used by one shard, while the node starts.
+//! Opens the metadata log at startup, even if the disk is full. Runs on one shard.
 
 use std::path::Path;
 
@@ -9,10 +9,11 @@ use crate::error::StorageError;
 use crate::metadata_log::{LoadedLog, MetadataLog};
 use crate::space::reserve::with_reserves_of_before;
 
-/// Room for the entries of a start.
+/// Space for the metadata entries that a start appends.
 const START_BYTES: u64 = 4 * BLOCK as u64;
 
-/// Opens the log in `dir`, and makes room for the entries of a start. On a full disk, uses the reserves in `data_dir`.
+/// Opens the log in `dir`, and allocates space for the entries that this start will append. If the disk is full, it
+/// releases the reserves in `data_dir` and tries again.
 ///
 /// # Errors
 /// Those of [`MetadataLog::open`]. [`StorageError::DiskFull`] if the reserves are not enough.

@@ -1,5 +1,6 @@
-//! The file with the state of a node. Writing it switches from the journals of one start to those of the next, without
-//! the metadata log. `format/node_state.rs` has its bytes. Used by one shard, while the node starts.
+//! Reads and writes the node state file, which says which start's journals are current. Writing it switches atomically
+//! from the old journals to the new ones, without involving the metadata log. `format/node_state.rs` has the layout.
+//! Used by one shard at startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,9 +30,11 @@ impl NodeStateFile {
         let path = data_dir.join(FILE_NAME);
         let open = async || open_or_create(shard, &path, FILE_BYTES).await.during("open node state", &path);
         let file = with_reserves_of_before(shard, data_dir, open).await?;
-        // The process that wrote the state may have ended before its sync.
+
+        // The previous process may have died before its fsync, and we must not act on a state that can still be lost.
         file.fdatasync().await.during("sync node state", &path)?;
         shard.fs().sync_dir(data_dir).await.during("sync directory", data_dir)?;
+
         let (bytes, buf) = file.read_new(FILE_BYTES, 0).await.during("read node state", &path)?;
         let slots = decode(&buf[..bytes]);
         for (slot, position) in slots.iter().zip([0, BLOCK as u64]) {
@@ -62,23 +65,27 @@ impl NodeStateFile {
         NodeState::newest(&self.slots)
     }
 
-    /// Returns the start whose journals are in force. `announced` is the last start that the metadata knows. It counts
-    /// only if it is newer: then this file was lost, or that start was by a version of ouzel without this file.
+    /// Returns the start whose journals are current. That is normally the one in this file. `announced` is the last
+    /// start in the metadata, which is only newer if this file was lost, or if that start ran a version of ouzel
+    /// without it.
     pub fn committed(&self, announced: Option<CommittedStart>) -> Option<CommittedStart> {
         let own = self.state().map(|NodeState { incarnation, shards, .. }| CommittedStart { incarnation, shards });
         own.into_iter().chain(announced).max_by_key(|start| start.incarnation)
     }
 
-    /// Writes a newer state into both slots, durably. One flipped bit can then never bring back a start whose journals
-    /// are gone. After an error, a cancellation or a power cut, the file has the old state or the new one.
+    /// Writes a newer state durably into both slots, so that damage to one slot never brings back a start whose
+    /// journals are gone. After an error, a cancellation or a power cut, the file has either the old state or the new
+    /// one.
     ///
     /// # Errors
     /// [`StorageError::Io`] if the disk fails.
     pub async fn write(self, state: &NodeState) -> Result<Self, StorageError> {
         let old = self.state();
         assert!(old.is_none_or(|old| old.progress() < state.progress()), "{state:?} after {old:?}");
+
         // A slot with the old state is written last, because it may be the only one.
-        let positions = if old.map(Slot::Valid) == Some(self.slots[0]) { [BLOCK, 0] } else { [0, BLOCK] };
+        let is_old_in_first_slot = old.is_some_and(|old| self.slots[0] == Slot::Valid(old));
+        let positions = if is_old_in_first_slot { [BLOCK, 0] } else { [0, BLOCK] };
         for position in positions {
             let mut block = AlignedBuf::zeroed(BLOCK);
             block.copy_from_slice(&state.encode());
@@ -89,12 +96,13 @@ impl NodeStateFile {
     }
 }
 
-/// Opens a file of a fixed size. Also allocates it, so that a write needs no disk space.
+/// Opens or creates a fixed-size file, and preallocates it so that later writes succeed on a full disk.
 pub(super) async fn open_or_create(shard: &Shard, path: &Path, bytes: usize) -> io::Result<File> {
     let file = match shard.fs().open(path, OpenMode::ReadWrite).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => shard.fs().open(path, OpenMode::Create).await,
         opened => opened,
     }?;
+
     if file.len().await? < bytes as u64 {
         file.allocate(0, bytes as u64).await?;
     }
@@ -130,7 +138,7 @@ mod tests {
                     let file = NodeStateFile::open(&shard, Path::new("/")).await.expect("the file opens");
                     let found = file.state().map_or(0, |state| state.incarnation.0);
                     assert!(found >= written.get(), "seed {seed}: start {found} after {written:?} was written");
-                    file.write(&NodeState { incarnation: Incarnation(start), ..STATE }).await.expect("a sound disk");
+                    file.write(&NodeState { incarnation: Incarnation(start), ..STATE }).await.expect("a healthy disk");
                     written.set(start);
                 });
                 disk.spare();
