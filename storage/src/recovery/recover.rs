@@ -1,10 +1,11 @@
-//! Recovery: restores the state of every partition from the disk, before anything is served. Runs once at every start,
-//! on one shard. No partition is open while it runs.
+//! Restores the state of every partition from disk. It runs on one shard at every start, before any partition is open.
 //!
-//! Recovery reads the checkpoints and the journals of the committed start, but of the stored records only replicated
-//! direct writes that are not applied. So its duration depends on the size of the journal, not on the stored bytes.
-//! Journals of other starts are ignored. The node state puts the journals of a start in force, so a start that died
-//! before it wrote the node state has no effect.
+//! We start from each journal's checkpoint and replay the commits after it. Segments are hardly read, mainly for
+//! replicated direct writes that have not been applied yet, so the time this takes depends on the size of the journals
+//! and not on how much data the node stores.
+//!
+//! Only the journals of the *committed* start count, which is the last one that wrote the node state. A start that died
+//! before that point never acknowledged anything, so its journals are ignored.
 //!
 //! ## Decision table
 //!
@@ -17,23 +18,23 @@
 //! | 2a | one valid or both | damaged by one flipped bit | `D >= N` | repaired in memory, reported | the next commit and the checksum tell which bit (`format/commit/bit_repair.rs`) |
 //! | 2b | one valid or both | anything else | `D >= N` | refuse, naming file and byte | `N` was acknowledged: damage, not a torn write (J4) |
 //! | 2c | as 2b, and the operator accepts losses | | | continue after the *gap*; each partition ends where it misses records (`replay/gaps.rs`) | every lost range is reported |
-//! | 3 | valid | blank or of an older lap | `D < N` | clean end | nothing was being written, or nothing of it reached the disk |
+//! | 3 | valid | blank, or from before the file was reused | `D < N` | clean end | nothing was being written, or nothing of it reached the disk |
 //! | 4 | valid | damaged, or a valid later commit exists | `D < N` | torn tail: cut, reported | `N` was never synced, so never acknowledged |
 //! | 5 | valid | whole, but its chain is broken | `D < N` | torn tail: cut, reported | left over from an earlier cut (J1) |
 //! | 6 | valid | other bytes, and no journal file was ever reused | `D < N` | torn tail: cut, reported | its first sector is lost; if files were reused, its rest looks like older bytes (row 3) |
 //! | 7 | valid | a whole commit of another version | any | refuse | a newer version of ouzel wrote it, so it must not be cut |
 //! | 8 | valid | may have been in the missing part of a file | `D < N` | as 2b or 2c, before rows 3 to 6 | the evidence is gone with that part (`format/size_mark.rs`) |
 //!
-//! In a cluster, rows 2b and 8 are handled as 2c. After row 1, and after any refusal below, the whole journal is given
-//! up (`LossPolicy::SetAside`). The broker then decides whether the node can start.
+//! A cluster node treats rows 2b and 8 like 2c. In row 1, and wherever the next table says "refuse", it gives up the
+//! whole journal instead (`LossPolicy::SetAside`). The broker then decides whether the node can start.
 //!
-//! A damaged commit is recognised as `N` by two of magic, journal id and incarnation, and by its sequence or the
-//! checksum of the commit before it. A single flipped bit always leaves enough of these. The other fields are reported,
-//! but never trusted.
+//! We recognize a damaged commit as `N` if two of its magic, journal id and incarnation match, and so does either its
+//! sequence or its previous checksum. A single flipped bit always leaves enough of these intact. Its other fields are
+//! reported, but never trusted.
 //!
-//! The chain never starts anew: replay begins at the checkpoint's `replay_sequence`, with the checksum that the
-//! checkpoint names. If the newer slot is damaged, the older one is used. Its commits are either all there (row 3 or 4)
-//! or recycled (row 2, because the newer commits that overwrote them contain a higher `D`).
+//! Replay always begins at the checkpoint's `replay_sequence`, with the checksum that the checkpoint names. If the
+//! newer slot is damaged, we use the older one. That is safe because its commits are either all still there (row 3 or
+//! 4), or were overwritten by newer commits, whose higher `D` exposes the loss (row 2).
 //!
 //! For one entry of an accepted commit, the first row that applies decides. Comments in `replay.rs` name the rows.
 //!
@@ -44,7 +45,7 @@
 //! | c | commit below the partition's `replay_from` | skip: carried since |
 //! | d | fragment without its first | skip if its bytes are in synced segments, else refuse |
 //! | e | data wholly below the segment's valid bytes | skip: already in the segment |
-//! | f | data across that boundary | keep the part behind it |
+//! | f | data across that boundary | keep the part after it |
 //! | g | data at the end of the tail | append |
 //! | h | data in the next segment | pad the tail and write it back, then open the segment |
 //! | i | data anywhere else | refuse: a gap |
@@ -54,19 +55,20 @@
 //! | m | entry or state of a replica set | as when it became durable (`format/sets.rs`) |
 //! | n | applied batch | as data, with the bytes of its set's entry; as row d if that entry is gone |
 //! | o | direct write | as data, but note the checksums of its blocks, which the segment has already; refuse if its file is too short, unless a repair can restore it |
-//! | p | applied batch of a replicated direct write | as a direct write, behind the bytes of its first block |
+//! | p | applied batch of a replicated direct write | as a direct write, after the bytes of its first block |
 //! | q | after a gap, an entry of rows d or i | skip; its offsets count as lost unless a later carry has them |
 //! | r | data or a direct write at the next block boundary, with the next offset | complete the block with padding first |
 //!
 //! At the end, the parts of every partition must agree (`consistency.rs`), or the start is refused.
 //! Everything accepted is synced before recovery returns (J3): journals before they are read, segments at the end.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use ouzel_protocol::{Incarnation, Offset, PartitionId};
+use ouzel_protocol::{Incarnation, Offset, PartitionId, SetId};
 use ouzel_runtime::{OpenMode, Shard};
 
 use crate::config::{PartitionConfig, StoreConfig};
@@ -87,7 +89,8 @@ pub(crate) fn journal_dir(data_dir: &Path, incarnation: Incarnation, shard: u16)
     data_dir.join("journals").join(format!("{:016x}-{shard:04x}", incarnation.0))
 }
 
-/// Replays the journals of the committed start. See the module.
+/// Replays the journals of the committed start, and refuses to lose any acknowledged record. `live` has the partitions
+/// that this node holds according to the metadata.
 ///
 /// # Errors
 /// [`StorageError::Corrupt`] if acknowledged bytes are damaged. The operator must decide, and nothing is changed.
@@ -104,12 +107,12 @@ pub async fn recover(
     recover_watched(shard, data_dir, config, committed, live, assigned, LossPolicy::Refuse, &progress).await
 }
 
-/// Does the same as [`recover`], and reports its progress. With [`LossPolicy::Accept`], damaged acknowledged records
-/// are given up and reported.
+/// Recovers like [`recover`], but reports its `progress`, and lets `losses` decide what happens if acknowledged records
+/// are damaged.
 ///
 /// # Errors
 /// The errors of [`recover`].
-#[expect(clippy::too_many_arguments, reason = "one call, of a start, and each is another thing")]
+#[expect(clippy::too_many_arguments, reason = "called once at startup, with unrelated inputs")]
 pub async fn recover_watched(
     shard: &Shard,
     data_dir: &Path,
@@ -122,14 +125,17 @@ pub async fn recover_watched(
 ) -> Result<RecoveryResult, StorageError> {
     config.assert_sane();
     let started = shard.now();
+
     let mut report = RecoveryReport::default();
     let mut partitions = BTreeMap::new();
     let mut sets = BTreeMap::new();
     let mut salvaged_ends = Vec::new();
     let mut damage = Vec::new();
+
     let journals = committed.iter().flat_map(|start| (0..start.shards).map(|index| (start.incarnation, index)));
     for (incarnation, index) in journals {
         let directory = journal_dir(data_dir, incarnation, index);
+        // The block collects the errors of one journal, because `SetAside` continues with the next one.
         let replaying = async {
             let scan = scan_journal(shard, &directory, incarnation, losses, progress).await?;
             note_scan(&mut report, &scan, losses);
@@ -139,26 +145,22 @@ pub async fn recover_watched(
             check_partitions(&replayed.partitions, &partitions, &directory)?;
             Ok::<_, StorageError>((scan, replayed))
         };
+
         match replaying.await {
             Ok((scan, mut replayed)) => {
-                if let Some(gap) = scan.given_up.first() {
-                    let continued_sets =
-                        (gap.sequence > scan.checkpoint.durable_sequence).then_some(replayed.continued_sets);
-                    report.damaged.insert(index, DamagedJournal { directory, continued_sets });
+                if let Some(damaged) = damaged_journal(&scan, directory, replayed.continued_sets) {
+                    report.damaged.insert(index, damaged);
                 }
+
                 salvaged_ends.extend(scan.salvaged_ends);
-                damage.extend(scan.witness.into_iter().flat_map(|witness| witness.damage));
+                if let Some(witness) = scan.witness {
+                    damage.extend(witness.damage);
+                }
                 report.lost.append(&mut replayed.lost);
                 sets.append(&mut replayed.sets);
-                for recovered in replayed.partitions {
-                    if partitions
-                        .get(&recovered.id)
-                        .is_none_or(|other| other.assignment_epoch < recovered.assignment_epoch)
-                    {
-                        partitions.insert(recovered.id, recovered);
-                    }
-                }
+                merge_partitions(&mut partitions, replayed.partitions);
             }
+            // A journal from a newer version is not damaged, so no policy may give it up.
             Err(error @ StorageError::Corrupt { what: NEWER_FORMAT, .. }) => return Err(error),
             Err(error) if losses == LossPolicy::SetAside && error.is_damage() => {
                 tracing::error!(%error, "damaged journal: none of its records can be verified; check the disk");
@@ -168,26 +170,57 @@ pub async fn recover_watched(
         }
         progress.finish_journal();
     }
+
+    // A damaged journal may have been the only one that knew a partition, which leaves its files without an owner.
     if !report.damaged.is_empty() {
         let copies = list_replicas(&shard.fs(), data_dir).await?.into_iter();
         let orphans = copies.filter(|(id, _)| live.contains_key(id) && !partitions.contains_key(id));
         report.orphans = orphans.map(|(_, path)| path).collect();
     }
-    for id in live.keys() {
-        partitions.entry(*id).or_insert_with(|| {
-            // A partition that is newer than the checkpoint may have had all of its entries in a gap.
-            let lost = LostRecords { partition: *id, from: Offset::ZERO, end: Offset::ZERO, is_end_known: false };
-            report.lost.extend((!report.damaged.is_empty()).then_some(lost));
-            RecoveredPartition::empty(*id)
-        });
-    }
+    add_missing_partitions(&mut partitions, live, &mut report);
     extend_losses(&mut report.lost, salvaged_ends);
     restore_damage(&mut partitions, damage);
+
     report.elapsed = shard.now() - started;
     Ok(RecoveryResult { partitions, sets, report })
 }
 
-/// Checks the partitions of one journal. `earlier` has those of the journals before it.
+/// Describes a journal that has gaps, or returns `None` if it has none.
+fn damaged_journal(scan: &JournalScan, directory: PathBuf, continued_sets: BTreeSet<SetId>) -> Option<DamagedJournal> {
+    let first_gap = scan.given_up.first()?;
+
+    // If the checkpoint was taken after the gap, it may hold later writes of any set, so we cannot tell which continued.
+    let is_after_checkpoint = first_gap.sequence > scan.checkpoint.durable_sequence;
+    let continued_sets = if is_after_checkpoint { Some(continued_sets) } else { None };
+    Some(DamagedJournal { directory, continued_sets })
+}
+
+/// Adds the partitions of one journal. If a shard transfer has left one in two journals, the later assignment wins.
+fn merge_partitions(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, replayed: Vec<RecoveredPartition>) {
+    for recovered in replayed {
+        if partitions.get(&recovered.id).is_none_or(|other| other.assignment_epoch < recovered.assignment_epoch) {
+            partitions.insert(recovered.id, recovered);
+        }
+    }
+}
+
+/// Adds an empty partition for every live one that no journal mentions. If a journal is damaged, all of such a
+/// partition's entries may have been in the gap, so we also report a possible loss.
+fn add_missing_partitions(
+    partitions: &mut BTreeMap<PartitionId, RecoveredPartition>,
+    live: &BTreeMap<PartitionId, PartitionConfig>,
+    report: &mut RecoveryReport,
+) {
+    for &id in live.keys() {
+        let Entry::Vacant(entry) = partitions.entry(id) else { continue };
+        entry.insert(RecoveredPartition::empty(id));
+        if !report.damaged.is_empty() {
+            report.lost.push(LostRecords { partition: id, from: Offset::ZERO, end: Offset::ZERO, is_end_known: false });
+        }
+    }
+}
+
+/// Checks that each partition of one journal is consistent, both in itself and with the `earlier` journals.
 fn check_partitions(
     partitions: &[RecoveredPartition],
     earlier: &BTreeMap<PartitionId, RecoveredPartition>,
@@ -197,7 +230,8 @@ fn check_partitions(
         let id = recovered.id;
         consistency::check(recovered)
             .map_err(|error| StorageError::corrupt("partition", directory, 0, format!("partition {id}: {error}")))?;
-        // In a shard transfer, two journals have the same records (rule J16).
+
+        // A shard transfer can leave a partition in two journals, but then both must have the same records (rule J16).
         if earlier.get(&id).is_some_and(|other| {
             other.assignment_epoch == recovered.assignment_epoch && other.end_offset != recovered.end_offset
         }) {
@@ -225,11 +259,16 @@ async fn replay_commits(
         progress.read(commit.bytes);
         report.entries += replay.apply_commit(&bytes?, commit, scan.path(commit)).await?;
     }
-    gaps.for_each(|gap| replay.note_gap(gap));
+
+    // Any remaining gaps come after the last accepted commit.
+    for gap in gaps {
+        replay.note_gap(gap);
+    }
     replay.finish(losses).await
 }
 
-/// Extends the losses whose end no later entry proves to the end offsets that were readable in damaged commits.
+/// Improves our estimate of the losses whose end is unknown, using the end offsets that were still readable in damaged
+/// commits.
 fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offset)>) {
     let unknown = lost.iter_mut().filter(|lost| !lost.is_end_known);
     let mut unknown: BTreeMap<_, _> = unknown.map(|lost| (lost.partition, lost)).collect();
@@ -240,16 +279,19 @@ fn extend_losses(lost: &mut [LostRecords], salvaged_ends: Vec<(PartitionId, Offs
     }
 }
 
-/// Marks the damaged segments that still exist. A repair gives a segment another generation.
+/// Marks the segments that the witnesses list as damaged. A segment that has been repaired since then has another
+/// generation, so it no longer matches.
 fn restore_damage(partitions: &mut BTreeMap<PartitionId, RecoveredPartition>, damage: Vec<SegmentDamage>) {
     for SegmentDamage { partition, base, generation, offsets } in damage {
-        let mut segments = partitions.get_mut(&partition).into_iter().flat_map(|partition| &mut partition.segments);
-        if let Some(segment) = segments.find(|segment| (segment.base, segment.generation) == (base, generation)) {
+        let Some(recovered) = partitions.get_mut(&partition) else { continue };
+        let mut segments = recovered.segments.iter_mut();
+        if let Some(segment) = segments.find(|segment| segment.base == base && segment.generation == generation) {
             segment.known_damage = Some(offsets);
         }
     }
 }
 
+/// Adds a scan's results to the report, and logs every commit that was repaired, given up or cut off.
 fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy) {
     report.journals += 1;
     report.commits += scan.accepted.len() as u64;
@@ -261,12 +303,14 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
         report.metadata_version = report.metadata_version.max(witness.metadata_version);
     }
     report.wraps += scan.wraps;
-    for CutReport { path, position, sequence, detail } in &scan.mended {
+
+    for CutReport { path, position, sequence, detail } in &scan.repaired {
         tracing::error!(
             path = %path.display(), position, sequence, %detail,
             "damaged journal commit: nothing is lost; check disk and memory"
         );
     }
+
     let consequence = match losses {
         LossPolicy::SetAside => "its records now exist only on other replicas",
         LossPolicy::Refuse | LossPolicy::Accept => "acknowledged records are lost",
@@ -277,8 +321,10 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
             "damaged journal commit discarded: {consequence}"
         );
     }
-    report.mended.extend(scan.mended.iter().cloned());
+
+    report.mended.extend(scan.repaired.iter().cloned());
     report.given_up.extend(scan.given_up.iter().cloned());
+
     if let Some(cut) = &scan.cut {
         tracing::warn!(
             path = %cut.path.display(), position = cut.position, sequence = cut.sequence, detail = %cut.detail,
@@ -305,14 +351,15 @@ pub async fn later_journals(shard: &Shard, data_dir: &Path, last: Incarnation) -
 
     let mut later = Vec::new();
     for entry in entries.iter().filter(|entry| entry.is_dir) {
-        let Some(incarnation) = incarnation_of(&entry.name).filter(|incarnation| *incarnation > last) else { continue };
-        if was_committed(shard, &journal_dir(data_dir, incarnation, 0)).await? {
+        let Some(incarnation) = incarnation_of(&entry.name) else { continue };
+        if incarnation > last && was_committed(shard, &journal_dir(data_dir, incarnation, 0)).await? {
             later.push(parent.join(&entry.name));
         }
     }
     Ok(later)
 }
 
+/// Returns whether the start that wrote this journal was committed, which shows as a metadata version in its witness.
 async fn was_committed(shard: &Shard, journal: &Path) -> Result<bool, StorageError> {
     let path = journal.join(witness::FILE_NAME);
     let read = async { shard.fs().open(&path, OpenMode::Read).await?.read_new(witness::FILE_BYTES, 0).await };
@@ -331,8 +378,8 @@ fn incarnation_of(name: &str) -> Option<Incarnation> {
     u64::from_str_radix(name.get(..16)?, 16).ok().map(Incarnation)
 }
 
-/// Removes the remains of earlier starts: their journals, and reserves of shards that no longer exist. Call it after
-/// the start `current` is committed. It may be interrupted at any point, and the next start completes it.
+/// Removes the journals of earlier starts, and the reserves of shards that no longer exist. Call it once the start
+/// `current` is committed. It is safe to interrupt, because the next start finishes the job.
 ///
 /// # Errors
 /// The error of the file system. Nothing depends on the removal.
@@ -346,8 +393,10 @@ pub async fn retire_old(shard: &Shard, data_dir: &Path, current: Incarnation) ->
             let path = journals.join(&entry.name);
             fs.remove_dir_all(&path).await.during("retire", &path)?;
         } else if incarnation.is_some() {
+            // This is a current journal, whose name ends with the index of its shard.
             shards.extend(entry.name.get(17..).and_then(|hex| u16::from_str_radix(hex, 16).ok()));
         }
     }
+
     remove_reserves_but(shard, data_dir, &shards).await
 }

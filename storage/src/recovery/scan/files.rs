@@ -1,4 +1,4 @@
-//! Opens the files of a journal for its scan, finds those that are shorter than their marks say, and reads the witness.
+//! Opens a journal's files and its witness for the scan, and detects files that were truncated or removed.
 
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use crate::format::witness::{self, Witness};
 use crate::state::partition::align_down;
 use crate::state::recovered::CutReport;
 
+/// An open journal file. Its size is rounded down to whole blocks.
 pub(super) struct ScanFile {
     pub(super) path: PathBuf,
     pub(super) file: File,
@@ -17,14 +18,14 @@ pub(super) struct ScanFile {
 }
 
 /// A journal file that was cut short or removed.
-pub(super) struct ShortFile {
+pub(super) struct TruncatedFile {
     pub(super) path: PathBuf,
     /// The bytes of the whole blocks that are left.
     pub(super) bytes: u64,
     expected_bytes: u64,
 }
 
-impl ShortFile {
+impl TruncatedFile {
     /// Reports that the commits from `sequence` on may have been in the missing part.
     pub(super) fn report(&self, sequence: u64) -> CutReport {
         let Self { path, bytes, expected_bytes } = self;
@@ -36,7 +37,7 @@ impl ShortFile {
     }
 }
 
-/// Returns the witness of a journal. A lost witness costs no record, so it stops no start.
+/// Reads a journal's witness. It holds no records, so we only warn if it is missing or damaged.
 pub(super) async fn read_witness(
     shard: &Shard,
     directory: &Path,
@@ -64,28 +65,34 @@ pub(super) async fn read_witness(
     }
 }
 
-/// Returns the files of a journal in the order of their names, and the files that are too short.
+/// Opens and syncs a journal's files, sorted by name. Also returns the files that are shorter than they should be.
 pub(super) async fn open_files(
     shard: &Shard,
     directory: &Path,
-) -> Result<(Vec<ScanFile>, Vec<ShortFile>), StorageError> {
+) -> Result<(Vec<ScanFile>, Vec<TruncatedFile>), StorageError> {
     let mut entries = shard.fs().read_dir(directory).await.during("list journal", directory)?;
     entries.sort();
+
     let mut files = Vec::new();
     for entry in entries.iter().filter(|entry| entry.name.ends_with(".journal")) {
         let path = directory.join(&entry.name);
         let file = shard.fs().open(&path, OpenMode::ReadWrite).await.during("open journal", &path)?;
-        // The bytes of a killed process may be only in the drive's cache (rule J3).
+        // After `kill -9`, the last writes may still be in the drive's cache. We must not replay anything that a power
+        // cut could take back (rule J3).
         file.fdatasync().await.during("fdatasync journal", &path)?;
         let bytes = align_down(file.len().await.during("size journal", &path)?);
         files.push(ScanFile { path, file, bytes });
     }
-    let short = entries.iter().filter_map(|entry| {
-        let mark = SizeMark::parse(&entry.name)?;
+
+    // A size mark records a journal file's size in its own name, so it survives when that file is truncated or removed.
+    let mut truncated = Vec::new();
+    for entry in &entries {
+        let Some(mark) = SizeMark::parse(&entry.name) else { continue };
         let path = directory.join(mark.journal_name());
         let bytes = files.iter().find(|file| file.path == path).map_or(0, |file| file.bytes);
-        (bytes < align_down(mark.bytes)).then_some(ShortFile { path, bytes, expected_bytes: mark.bytes })
-    });
-    let short = short.collect();
-    Ok((files, short))
+        if bytes < align_down(mark.bytes) {
+            truncated.push(TruncatedFile { path, bytes, expected_bytes: mark.bytes });
+        }
+    }
+    Ok((files, truncated))
 }
