@@ -1,5 +1,7 @@
-//! Finds the entries of each partition's last assignment epoch (rule J6). The files of an earlier assignment epoch may
-//! be gone, so replay must know of a drop before it meets the entries in front of that drop.
+//! Tells the entries of a partition's current copy from those of earlier copies on the same shard (rule J6).
+//!
+//! The files of a dropped copy may already be gone, so its entries cannot be applied. We therefore count each
+//! partition's drops before replay begins, and skip its entries until we have passed the last drop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,43 +12,58 @@ use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::format::commit::{EntryHeader, EntryKind};
 
+/// The assignment epoch that each partition has reached during replay.
 #[derive(Default)]
 pub(super) struct AssignmentEpochs {
     /// The number of each partition's drops that replay has not reached.
     drops_ahead: BTreeMap<PartitionId, usize>,
-    /// The highest assignment epoch of each partition so far, unless it is the first.
+    /// Each partition's highest assignment epoch so far. A partition that is not listed is still in its first.
     last: BTreeMap<PartitionId, AssignmentEpoch>,
 }
 
 impl AssignmentEpochs {
-    /// Takes the drops of a journal with their commits. Also returns the partitions of the checkpoint whose assignments
-    /// last.
+    /// Counts the journal's `drops`, each given with its commit sequence. Also returns the checkpoint's partitions that
+    /// were not dropped after the checkpoint was taken.
     pub(super) fn new<'a>(
         checkpoint: &'a Checkpoint,
         drops: &[(u64, PartitionId)],
     ) -> (Self, Vec<&'a PartitionCheckpoint>) {
         let mut assignment_epochs = Self::default();
-        let mut ended = BTreeSet::new();
-        for &(sequence, id) in drops.iter().filter(|_| !Mutation::DropIsReplayed.is_active()) {
+        let mut dropped = BTreeSet::new();
+        for &(sequence, id) in drops {
+            if Mutation::DropIsReplayed.is_active() {
+                continue;
+            }
             *assignment_epochs.drops_ahead.entry(id).or_default() += 1;
-            ended.extend((sequence > checkpoint.durable_sequence).then_some(id));
+            // After an earlier drop, the checkpoint can only have a newer copy of the partition.
+            if sequence > checkpoint.durable_sequence {
+                dropped.insert(id);
+            }
         }
 
-        let lasting: Vec<_> = checkpoint.partitions.iter().filter(|one| !ended.contains(&one.partition)).collect();
-        lasting.iter().for_each(|one| assignment_epochs.raise(one.partition, one.assignment_epoch));
-        (assignment_epochs, lasting)
+        let surviving: Vec<_> =
+            checkpoint.partitions.iter().filter(|stored| !dropped.contains(&stored.partition)).collect();
+        for stored in &surviving {
+            assignment_epochs.raise(stored.partition, stored.assignment_epoch);
+        }
+        (assignment_epochs, surviving)
     }
 
-    /// Notes the next entry of a partition, and returns whether its assignment epoch has ended.
-    pub(super) fn has_ended(&mut self, header: &EntryHeader) -> bool {
-        if let Some(count) = self.drops_ahead.get_mut(&header.partition).filter(|count| **count > 0) {
-            *count -= usize::from(header.kind == EntryKind::Drop);
-            return true;
+    /// Advances past an entry, and returns whether it belongs to the partition's current copy. Call it once for each
+    /// partition entry, in journal order.
+    pub(super) fn admit(&mut self, header: &EntryHeader) -> bool {
+        if let Some(count) = self.drops_ahead.get_mut(&header.partition)
+            && *count > 0
+        {
+            if header.kind == EntryKind::Drop {
+                *count -= 1;
+            }
+            return false;
         }
 
-        // The drop may have been in a damaged commit.
+        // A drop may have been lost in a damaged commit, so a higher epoch also ends the previous copy.
         self.raise(header.partition, header.assignment_epoch);
-        header.assignment_epoch < self.of(header.partition)
+        header.assignment_epoch >= self.of(header.partition)
     }
 
     /// Returns the last assignment epoch of a partition so far.

@@ -1,4 +1,4 @@
-//! Moves the boundary between the last segment of a replayed partition and its tail.
+//! Moves whole blocks from a replayed partition's in-memory tail into its last segment.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::state::block_checksums;
 use crate::state::entry::shared_bytes;
 use crate::state::partition::Slices;
 
-/// For this many partitions with whole blocks, one more write-back is in flight.
+/// We allow one concurrent write-back for every this many partitions that have blocks to write.
 const PARTITIONS_PER_WRITE_BACK: usize = 64;
 const WRITE_BACKS_IN_FLIGHT_MAX: usize = 32;
 
@@ -25,19 +25,20 @@ pub(super) async fn write_back_blocks(
     write_back_all(files, [partition]).await
 }
 
-/// Does the same as [`write_back_blocks`] for several partitions. If they are many, some are written side by side.
+/// Writes back several partitions like [`write_back_blocks`], concurrently if there are many.
 pub(super) async fn write_back_all(
     files: &SegmentFiles,
     partitions: impl IntoIterator<Item = &mut ReplayedPartition>,
 ) -> Result<(), StorageError> {
     let mut due = Vec::from_iter(partitions.into_iter().filter(|partition| partition.state.tail.len() >= BLOCK));
     let in_flight = (due.len().min(files.open_max()) / PARTITIONS_PER_WRITE_BACK).clamp(1, WRITE_BACKS_IN_FLIGHT_MAX);
-    for some in due.chunks_mut(in_flight) {
-        make_room(files).await?;
-        let outcomes = join_all(some.iter_mut().map(|partition| write_whole_blocks(files, partition))).await;
-        for (partition, outcome) in some.iter_mut().zip(outcomes) {
+
+    for group in due.chunks_mut(in_flight) {
+        sync_excess_segments(files).await?;
+        let outcomes = join_all(group.iter_mut().map(|partition| write_whole_blocks(files, partition))).await;
+        for (partition, outcome) in group.iter_mut().zip(outcomes) {
             match outcome {
-                // Another write may have released the last step of the reserves meanwhile.
+                // A concurrent write may have released the last of the reserves, so there may be space on a retry.
                 Err(error) if error.needs_space() && in_flight > 1 => write_whole_blocks(files, partition).await?,
                 other => other?,
             }
@@ -46,35 +47,40 @@ pub(super) async fn write_back_all(
     Ok(())
 }
 
+/// Writes one partition's whole blocks without syncing them, and removes them from its tail.
 async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartition) -> Result<(), StorageError> {
     let whole = partition.state.tail.len() / BLOCK * BLOCK;
     let open = last_segment(files, partition).await?;
+
     let mut position = partition.valid_bytes();
     for piece in partition.state.tail[..whole].chunks(SEGMENT_WRITE_BYTES_MAX) {
         let parts: Slices = [shared_bytes(piece)].into_iter().collect();
-        // Exact growth, because the disk may be full and other partitions need space too.
+        // Do not preallocate, because the disk may be nearly full and other partitions need space too.
         files.with_reserves_of_before(async || open.write_blocks(position, parts.clone(), Growth::Exact).await).await?;
         position += piece.len() as u64;
     }
+
     let checksums = block_checksums::of_bytes(&partition.state.tail);
     note_blocks(&open, partition, &checksums);
     partition.state.tail.drain(..whole);
     Ok(())
 }
 
+/// Opens the partition's last segment, after making room for it among the open files.
 pub(super) async fn open_last(
     files: &SegmentFiles,
     partition: &ReplayedPartition,
 ) -> Result<Rc<OpenSegment>, StorageError> {
-    make_room(files).await?;
+    sync_excess_segments(files).await?;
     last_segment(files, partition).await
 }
 
-/// Syncs the oldest open segments if there are too many. Only a synced segment can be closed.
-async fn make_room(files: &SegmentFiles) -> Result<(), StorageError> {
+/// Syncs the oldest open segments if too many are open, because a segment can only be closed once it is synced.
+async fn sync_excess_segments(files: &SegmentFiles) -> Result<(), StorageError> {
     files.sync_at_start(files.crowding_out()).await
 }
 
+/// Opens the partition's last segment. The caller must have made room for it.
 async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Result<Rc<OpenSegment>, StorageError> {
     let segment = partition.state.segments.last().expect("a tail belongs to a segment");
     let id = SegmentId {
@@ -93,12 +99,14 @@ async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Re
     files.with_reserves_of_before(async || files.get(id, extent).await).await
 }
 
-/// Adds the next written blocks, and the batches that start in them, to the valid bytes of the last segment.
+/// Extends the last segment's valid bytes by one block for each checksum. The blocks must already be in the file. Also
+/// hands the batches that start in them over to the segment, for its side files.
 pub(super) fn note_blocks(open: &OpenSegment, partition: &mut ReplayedPartition, checksums: &[u32]) {
     let segment = partition.state.segments.last_mut().expect("blocks belong to a segment");
     let end = segment.bytes + (checksums.len() * BLOCK) as u64;
     let count = partition.batches.partition_point(|batch| batch.position < end);
     let starting: Vec<_> = partition.batches.drain(..count).filter(|batch| batch.position >= segment.bytes).collect();
+
     open.note_blocks(segment.bytes, checksums, 0, &starting);
     segment.bytes = end;
     segment.is_damaged |= open.flaw.is_some() || open.allocated() < end;

@@ -1,4 +1,8 @@
-//! One partition during replay: its recovered state, and the fragments and batches that are not in segments yet.
+//! The state of one partition during replay.
+//!
+//! A partition's last segment has two parts: the *valid bytes*, which are whole blocks in its file, and the *tail*,
+//! which follows them and is only in memory. Replay appends to the tail, and `blocks.rs` moves its whole blocks to the
+//! file.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -24,29 +28,35 @@ use crate::state::recovered::{RecoveredPartition, RecoveredSegment};
 /// A partition during replay.
 pub(super) struct ReplayedPartition {
     pub(super) state: RecoveredPartition,
-    /// As in [`crate::PartitionConfig`].
+    /// Whether other replicas can restore damaged records, as in [`crate::PartitionConfig`].
     pub(super) is_repairable: bool,
-    pub(super) replay_from: u64,
-    /// Commit in which the last carry began. Earlier entries of the same commit are obsolete, like
-    /// those of earlier commits.
-    pub(super) begun: u64,
+    /// The commit at which this partition's replay starts, according to the checkpoint.
+    replay_from: u64,
+    /// The commit in which the most recent carry began, or 0.
+    last_carry_sequence: u64,
     /// Base offset of the log's first segment, even if replay has not opened it yet. Entries of earlier segments are
     /// obsolete.
     pub(super) first_base: Offset,
     /// Base offsets and times of the segments that had no bytes in the checkpoint.
-    pub(super) unwritten: Vec<(Offset, SegmentTimes)>,
+    unwritten: Vec<(Offset, SegmentTimes)>,
     /// Batches that start in the tail. Their positions count from the segment's first byte.
     pub(super) batches: VecDeque<BatchRef>,
-    /// An entry whose last fragment has not been read yet.
-    pub(super) open: Option<(EntryHeader, Vec<u8>)>,
-    /// `state.producers` contains every batch below this offset.
+    pub(super) partial_entry: Option<PartialEntry>,
+    /// The offset below which `state.producers` already includes every batch.
     pub(super) producers_end: Offset,
     /// The highest end offset that the entries so far prove, including those that could not be applied.
     pub(super) known_end: Offset,
-    /// The last commit whose entries prove the end offset at its time, or 0.
-    pub(super) last_sequence: u64,
-    /// The last segment whose file lacks a direct write. That is an error unless a later entry removes the segment.
-    pub(super) missing_direct_write: Option<(Offset, StorageError)>,
+    /// The last commit that told us the partition's end offset, or 0.
+    pub(super) known_end_sequence: u64,
+    /// The last direct write that was not in its file.
+    pub(super) missing_direct_write: Option<MissingDirectWrite>,
+}
+
+/// A direct write that the journal refers to, but that its segment's file does not have. We hold the error back until
+/// the end of replay, because a later entry may show that the segment was deleted on purpose.
+pub(super) struct MissingDirectWrite {
+    pub(super) segment_base: Offset,
+    pub(super) error: StorageError,
 }
 
 impl ReplayedPartition {
@@ -55,44 +65,47 @@ impl ReplayedPartition {
             state: RecoveredPartition { assignment_epoch, ..RecoveredPartition::empty(id) },
             is_repairable: false,
             replay_from: 0,
-            begun: 0,
+            last_carry_sequence: 0,
             first_base: Offset::ZERO,
             unwritten: Vec::new(),
             batches: VecDeque::new(),
-            open: None,
+            partial_entry: None,
             producers_end: Offset::ZERO,
             known_end: Offset::ZERO,
-            last_sequence: 0,
+            known_end_sequence: 0,
             missing_direct_write: None,
         }
     }
 
-    /// Notes an entry of commit `sequence`, and returns whether a later carry has made it obsolete.
-    pub(super) fn is_obsolete(&mut self, header: &EntryHeader, sequence: u64) -> bool {
-        if header.first_fragment && header.kind == EntryKind::Carry {
-            self.begun = sequence;
-        }
-        sequence < self.replay_from || (sequence == self.replay_from && self.begun < self.replay_from)
-    }
-
-    /// Notes the end offset that a fragment of commit `sequence` proves, whether or not its entry is applied.
-    pub(super) fn note_end(&mut self, header: &EntryHeader, sequence: u64) {
-        // Without its last fragment, an entry may never have been acknowledged.
+    /// Records what a fragment in commit `sequence` tells us, whether or not its entry will be applied.
+    pub(super) fn note_fragment(&mut self, header: &EntryHeader, sequence: u64) {
+        // Until we see its last fragment, an entry may never have been acknowledged, so it only proves its base offset.
         let end = if header.last_fragment { header.end_offset } else { header.base_offset };
         self.known_end = self.known_end.max(end);
         if header.kind != EntryKind::LogStart {
-            self.last_sequence = sequence;
+            self.known_end_sequence = sequence;
+        }
+
+        if header.first_fragment && header.kind == EntryKind::Carry {
+            self.last_carry_sequence = sequence;
         }
     }
 
-    /// Gives up an entry whose next fragment is lost.
+    /// Returns whether the current entry, in commit `sequence`, is superseded by the carry in commit `replay_from`.
+    /// That includes the entries that precede the carry in the same commit.
+    pub(super) fn is_obsolete(&self, sequence: u64) -> bool {
+        let has_reached_carry = self.last_carry_sequence >= self.replay_from;
+        sequence < self.replay_from || (sequence == self.replay_from && !has_reached_carry)
+    }
+
+    /// Discards a partial entry at a gap. The gap may have completed it, so its offsets count as lost.
     pub(super) fn note_gap(&mut self) {
-        if let Some((header, _)) = self.open.take() {
-            self.known_end = self.known_end.max(header.end_offset);
+        if let Some(partial) = self.partial_entry.take() {
+            self.known_end = self.known_end.max(partial.header.end_offset);
         }
     }
 
-    /// Updates the producers and the times of the segment with the batches of an entry.
+    /// Updates the producer state and the segment's times with every batch of an entry that was just applied.
     pub(super) fn note_appends(
         &mut self,
         header: &EntryHeader,
@@ -100,34 +113,74 @@ impl ReplayedPartition {
         written_at_ms: i64,
         limits: ProducerLimits,
     ) {
-        let roll = |batch: BatchHeader| {
-            if let Some(segment) = self.state.segments.last_mut().filter(|last| last.base == header.segment_base) {
-                segment.times = segment.times.join(SegmentTimes::of_batch(batch.max_timestamp, written_at_ms));
-            }
-            if batch.base_offset >= self.producers_end {
-                self.state.producers.replay(&batch, written_at_ms, limits);
-                self.producers_end = batch.end_offset();
-            }
-        };
         match header.kind {
-            EntryKind::Data => parse_header(payload).into_iter().for_each(roll),
-            EntryKind::Carry => split_carried(payload)
-                .into_iter()
-                .flat_map(|(first_batch, bytes)| padding::batches(&bytes[first_batch..]).flatten())
-                .map(|(_, batch)| batch)
-                .for_each(roll),
-            EntryKind::DirectWrite => DirectWriteRef::decode(payload, header.position)
-                .into_iter()
-                .flat_map(|direct| direct.batches)
-                .for_each(roll),
+            EntryKind::Data => {
+                let Ok(batch) = parse_header(payload) else { return };
+                self.note_append(&batch, header.segment_base, written_at_ms, limits);
+            }
+            EntryKind::Carry => {
+                let Some((first_batch, bytes)) = split_carried(payload) else { return };
+                for (_, batch) in padding::batches(&bytes[first_batch..]).flatten() {
+                    self.note_append(&batch, header.segment_base, written_at_ms, limits);
+                }
+            }
+            EntryKind::DirectWrite => {
+                let Ok(direct) = DirectWriteRef::decode(payload, header.position) else { return };
+                for batch in &direct.batches {
+                    self.note_append(batch, header.segment_base, written_at_ms, limits);
+                }
+            }
             EntryKind::ReplicatedDirectWrite => {
-                ReplicatedDirectWriteRef::decode(payload).into_iter().map(|direct| direct.batch).for_each(roll)
+                let Ok(direct) = ReplicatedDirectWriteRef::decode(payload) else { return };
+                self.note_append(&direct.batch, header.segment_base, written_at_ms, limits);
             }
             _ => {}
         }
     }
 
-    /// Raises offsets, epochs and timestamps for a batch that an entry has in the last segment.
+    fn note_append(&mut self, batch: &BatchHeader, segment_base: Offset, written_at_ms: i64, limits: ProducerLimits) {
+        if let Some(segment) = self.state.segments.last_mut()
+            && segment.base == segment_base
+        {
+            segment.times = segment.times.join(SegmentTimes::of_batch(batch.max_timestamp, written_at_ms));
+        }
+
+        // The checkpoint's producer snapshot may already include the batch.
+        if batch.base_offset >= self.producers_end {
+            self.state.producers.replay(batch, written_at_ms, limits);
+            self.producers_end = batch.end_offset();
+        }
+    }
+
+    /// Raises the log start offset, and forgets the segments that lie entirely below it. The last one always stays.
+    pub(super) fn raise_log_start(&mut self, log_start: Offset) {
+        let state = &mut self.state;
+        state.log_start = state.log_start.max(log_start);
+
+        let first_kept = state.segments.iter().rposition(|segment| segment.base <= state.log_start).unwrap_or(0);
+        state.segments.drain(..first_kept);
+        if let Some(first) = state.segments.first() {
+            self.first_base = self.first_base.max(first.base);
+        }
+    }
+
+    /// Returns whether the log has moved past the segment at `base`, which is therefore complete or deleted.
+    pub(super) fn is_past_segment(&self, base: Offset) -> bool {
+        match self.state.segments.last() {
+            Some(last) => last.base > base,
+            None => self.first_base > base,
+        }
+    }
+
+    /// Returns whether we depend on a fragment of `bytes` bytes whose entry cannot be put together. We usually do not,
+    /// because the journal file with the entry's start was only recycled once its data was synced in a segment.
+    pub(super) fn needs_orphan(&self, header: &EntryHeader, bytes: usize) -> bool {
+        let segment = self.state.segments.iter().find(|segment| segment.base == header.segment_base);
+        let is_synced = segment.is_some_and(|segment| header.position + bytes as u64 <= segment.bytes);
+        header.kind == EntryKind::Data && !is_synced && !self.is_past_segment(header.segment_base)
+    }
+
+    /// Raises the end offsets, the leader epoch and the largest timestamp to cover a batch in the last segment.
     pub(super) fn note_batch(&mut self, batch: &BatchHeader) {
         let state = &mut self.state;
         state.end_offset = state.end_offset.max(batch.end_offset());
@@ -138,12 +191,13 @@ impl ReplayedPartition {
         }
     }
 
+    /// Returns how many bytes of the last segment are in its file, which is also where the tail starts.
     pub(super) fn valid_bytes(&self) -> u64 {
         self.state.segments.last().map_or(0, |segment| segment.bytes)
     }
 
-    /// Continues in an unwritten segment if the log ends exactly where that segment begins. The segment before it may
-    /// have its padding already, and nothing may be appended behind padding.
+    /// Reopens an empty segment from the checkpoint if the log ends exactly where that segment begins. We cannot
+    /// continue in the previous segment instead, because it may already have been padded to its end.
     fn reopen_unwritten(&mut self) {
         let end_offset = self.state.end_offset;
         if self.state.tail.is_empty()
@@ -161,18 +215,22 @@ impl ReplayedPartition {
         self.state.segments.push(RecoveredSegment { times, ..RecoveredSegment::empty(base) });
     }
 
+    /// Returns the position in the last segment at which the tail ends.
     pub(super) fn tail_end(&self) -> u64 {
         self.valid_bytes() + self.state.tail.len() as u64
     }
 
-    /// Returns the padding between the tail and the batches of an entry, if there was one. The journal has no padding.
+    /// Returns the padding that must have been written between the tail and an entry's batches. Padding is not
+    /// journaled, so we infer it when the entry has the next offset but starts at the next block boundary.
     pub(super) fn padding_before(&self, header: &EntryHeader) -> Option<Vec<u8>> {
-        let is_next = header.kind != EntryKind::Carry && header.base_offset == self.state.end_offset;
-        padding::after(self.tail_end())
-            .filter(|padding| is_next && header.position == self.tail_end() + padding.len() as u64)
+        if header.kind == EntryKind::Carry || header.base_offset != self.state.end_offset {
+            return None;
+        }
+        let padding = padding::after(self.tail_end())?;
+        if header.position == self.tail_end() + padding.len() as u64 { Some(padding) } else { None }
     }
 
-    /// See [`RecoveredPartition::tail_first_batch`].
+    /// Returns where in the tail the first batch starts, or the tail's length if none starts in it.
     pub(super) fn tail_first_batch(&self) -> usize {
         self.batches.front().map_or(self.state.tail.len(), |batch| (batch.position - self.valid_bytes()) as usize)
     }
@@ -184,7 +242,7 @@ impl ReplayedPartition {
     }
 }
 
-/// Returns the state of a partition in a checkpoint.
+/// Builds the state from which a partition's replay starts.
 pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartition, FormatError> {
     let mut segments: Vec<RecoveredSegment> = checkpoint
         .segments
@@ -200,8 +258,9 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             known_damage: None,
         })
         .collect();
-    // Segments without a synced byte exist only in the journal. Replay opens them again. The successor of a
-    // compacted segment stays, so that replay skips the entries of the segments before it.
+
+    // Trailing segments without synced bytes only exist in the journal, so we remove them and let replay open them
+    // again. One that follows a compacted segment has to stay, so that replay skips the entries of earlier segments.
     let first_base = segments.first().map_or(Offset::ZERO, |segment| segment.base);
     let mut unwritten = Vec::new();
     while let [earlier @ .., last] = segments.as_slice()
@@ -210,6 +269,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
     {
         unwritten.extend(segments.pop().map(|segment| (segment.base, segment.times)));
     }
+
     let (producers_end, producers) = match checkpoint.producers.as_slice() {
         [] => (Offset::ZERO, ProducerState::default()),
         bytes => {
@@ -217,6 +277,7 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
             (snapshot.end_offset, ProducerState::from_snapshot(snapshot))
         }
     };
+
     let id = checkpoint.partition;
     Ok(ReplayedPartition {
         state: RecoveredPartition {
@@ -238,47 +299,48 @@ pub(super) fn restore(checkpoint: &PartitionCheckpoint) -> Result<ReplayedPartit
     })
 }
 
-/// The outcome for one fragment of an entry.
+/// An entry whose last fragment has not been read yet.
+pub(super) struct PartialEntry {
+    /// The header of the first fragment.
+    header: EntryHeader,
+    payload: Vec<u8>,
+}
+
+/// The result of adding one fragment to an entry.
 pub(super) enum FragmentOutcome<'a> {
+    /// The entry is complete. This has the header of its first fragment, and the whole payload.
     Whole(EntryHeader, Cow<'a, [u8]>),
+    /// More fragments have to follow.
     Partial,
+    /// The fragment continues an entry whose start we have not seen.
     Orphan,
 }
 
-/// Joins fragments (rule J14). An entry exists only if its last fragment does.
+/// Joins the fragments of an entry that was split across commits. An entry only counts once its last fragment is there
+/// (rule J14), so the start of a new entry discards an unfinished one.
 pub(super) fn assemble<'a>(
-    open: &mut Option<(EntryHeader, Vec<u8>)>,
+    partial: &mut Option<PartialEntry>,
     header: &EntryHeader,
     payload: &'a [u8],
 ) -> FragmentOutcome<'a> {
     if header.first_fragment && header.last_fragment {
-        *open = None;
+        *partial = None;
         return FragmentOutcome::Whole(*header, payload.into());
     }
     if header.first_fragment {
-        *open = Some((*header, payload.to_vec()));
+        *partial = Some(PartialEntry { header: *header, payload: payload.to_vec() });
         return FragmentOutcome::Partial;
     }
-    match open.take() {
-        Some((first, mut bytes)) if first.kind == header.kind => {
-            bytes.extend_from_slice(payload);
-            if header.last_fragment {
-                return FragmentOutcome::Whole(first, bytes.into());
-            }
-            *open = Some((first, bytes));
-            FragmentOutcome::Partial
-        }
-        _ => FragmentOutcome::Orphan,
-    }
-}
 
-/// Returns a description of the problem if a fragment without its first is needed.
-pub(super) fn orphan(partition: &ReplayedPartition, header: &EntryHeader, bytes: usize) -> Option<&'static str> {
-    let segment = partition.state.segments.iter().find(|segment| segment.base == header.segment_base);
-    let synced = segment.is_some_and(|segment| header.position + bytes as u64 <= segment.bytes);
-    let newer = match partition.state.segments.last() {
-        Some(last) => last.base > header.segment_base,
-        None => partition.first_base > header.segment_base,
-    };
-    (header.kind == EntryKind::Data && !synced && !newer).then_some("fragment without its beginning")
+    let Some(mut entry) = partial.take() else { return FragmentOutcome::Orphan };
+    if entry.header.kind != header.kind {
+        return FragmentOutcome::Orphan;
+    }
+
+    entry.payload.extend_from_slice(payload);
+    if header.last_fragment {
+        return FragmentOutcome::Whole(entry.header, entry.payload.into());
+    }
+    *partial = Some(entry);
+    FragmentOutcome::Partial
 }

@@ -1,12 +1,13 @@
-//! Entries that share a commit, built by hand, because a random run produces them too rarely.
+//! Tests of entries that share a commit. They are built by hand, because random runs rarely produce them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ouzel_protocol::{BatchHeader, Durability, Incarnation, LeaderEpoch, ShardIndex};
+use ouzel_protocol::{BatchHeader, Durability, Incarnation, LeaderEpoch, Offset, ShardIndex};
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 
 use super::*;
+use crate::config::BLOCK;
 use crate::format::assignment_epoch::AssignmentEpoch;
 use crate::format::checkpoint::PartitionCheckpoint;
 use crate::format::commit::{CommitHeaderFields, CommitWriter, carried_prefix};
@@ -73,6 +74,7 @@ fn replay(entries: &[(EntryHeader, &[&[u8]])], gap: Option<u64>) -> ReplayedJour
         writer.push(header, payload).expect("fits");
     }
     writer.finish();
+
     let config = PartitionConfig {
         durability: Durability::Disk,
         flush_interval_ms: 5,
@@ -83,12 +85,15 @@ fn replay(entries: &[(EntryHeader, &[&[u8]])], gap: Option<u64>) -> ReplayedJour
     let live = BTreeMap::from([(PARTITION, config)]);
     let drops = entries.iter().filter(|(header, _)| header.kind == EntryKind::Drop);
     let drops: Vec<_> = drops.map(|_| (SEQUENCE, PARTITION)).collect();
+
     let outcome = run_sim(1, SimDisk::new(1), |shard| async move {
         let assigned = AssignedIds { next: PartitionId(2) };
         let data_dir = Path::new("/data");
         let store = StoreConfig::default();
         let mut replay = Replay::new(&shard, data_dir, &store, &checkpoint(), &live, assigned, &drops)?;
-        gap.into_iter().for_each(|gap| replay.note_gap(gap));
+        if let Some(gap) = gap {
+            replay.note_gap(gap);
+        }
         let commit = CommitRef::new(0, 0, &parse_commit(&bytes).expect("whole"));
         replay.apply_commit(&bytes, &commit, Path::new("/data/journal")).await.expect("applied");
         Ok::<_, FormatError>(replay.finish(crate::LossPolicy::Refuse).await.expect("finished"))
