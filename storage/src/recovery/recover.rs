@@ -189,7 +189,7 @@ pub async fn recover_watched(
 fn damaged_journal(scan: &JournalScan, directory: PathBuf, continued_sets: BTreeSet<SetId>) -> Option<DamagedJournal> {
     let first_gap = scan.given_up.first()?;
 
-    // If the checkpoint was taken after the gap, it may hold later writes of any set, so we cannot tell which continued.
+    // A checkpoint from after the gap may hold later writes of any set, so we could not tell which ones continued.
     let is_after_checkpoint = first_gap.sequence > scan.checkpoint.durable_sequence;
     let continued_sets = if is_after_checkpoint { Some(continued_sets) } else { None };
     Some(DamagedJournal { directory, continued_sets })

@@ -296,7 +296,7 @@ impl Chain {
         let next = self.next;
         let damaged = invalid.next_commit(self).map(|damaged| &damaged.parts);
         let later = found.range(next..).next().map(|(sequence, _)| *sequence);
-        // A new file is all zeros, so foreign bytes in it come from a torn write. Once files are reused, they are normal.
+        // A new file is all zeros, so foreign bytes in it come from a torn write. In a reused file they are normal.
         let foreign = if checkpoint.replay_file <= 1 { invalid.first_foreign } else { None };
 
         let detail = match (damaged, later) {
@@ -535,7 +535,7 @@ impl InvalidBlocks {
         self.damaged.iter().find(|damaged| damaged.parts.continues(chain.next, chain.previous_checksum))
     }
 
-    /// Returns the end offsets that are readable in the gap, which runs from the chain's break to the next valid commit.
+    /// Returns the end offsets that are readable in the gap, which runs from the break to the next valid commit.
     fn ends_in_gap(&self, chain: &Chain, found: &FoundCommits) -> Vec<(PartitionId, Offset)> {
         let gap_end = found.range(chain.next + 1..).next().map_or(u64::MAX, |(sequence, _)| *sequence);
         let gap = chain.next..gap_end;

@@ -224,7 +224,7 @@ async fn apply_carry(
     result
 }
 
-/// Replaces the tail from `position` in the last segment onward with `bytes`, whose first batch starts at `first_batch`.
+/// Replaces the tail from `position` in the last segment on with `bytes`, whose first batch starts at `first_batch`.
 fn replace_tail(
     partition: &mut ReplayedPartition,
     position: u64,

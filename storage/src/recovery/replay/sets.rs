@@ -91,7 +91,7 @@ impl ReplayedSets {
         if let Write::Entry { index, entry } = &mut write {
             self.sparse.remove(&(set, *index));
             if header.kind.is_sparse() {
-                // Prefer the checkpoint's whole copy, because the blocks in the segment may have been overwritten since.
+                // Prefer the checkpoint's whole copy, because the segment's blocks may have been overwritten since.
                 if let Some(whole) = self.checkpointed.get(&set).and_then(|log| log.entry(*index, entry.term)) {
                     entry.clone_from(whole);
                 } else {
@@ -103,8 +103,8 @@ impl ReplayedSets {
         Ok(())
     }
 
-    /// Looks up the batch that an `Applied` entry points to, and changes the header's kind to match what it finds: plain
-    /// data (row n in `recover.rs`) or a replicated direct write (row p). Any other entry keeps its own payload.
+    /// Looks up the batch that an `Applied` entry points to, and changes the header's kind to match what it finds:
+    /// plain data (row n in `recover.rs`) or a replicated direct write (row p). Any other entry keeps its own payload.
     pub(super) fn resolve<'a>(&'a self, header: &mut EntryHeader, payload: &'a [u8]) -> ResolvedPayload<'a> {
         if header.kind != EntryKind::Applied {
             return ResolvedPayload::Present(payload);
@@ -137,8 +137,8 @@ impl ReplayedSets {
         ResolvedPayload::Present(bytes)
     }
 
-    /// Reads the bodies of the remaining sparse entries from their segments, and returns the sets. Call it after replay's
-    /// last write, because replay may be what restores a block that the crash has torn.
+    /// Reads the bodies of the remaining sparse entries from their segments, and returns the sets. Call it after
+    /// replay's last write, because replay may be what restores a block that the crash has torn.
     pub(super) async fn finish(
         mut self,
         fs: &Fs,
