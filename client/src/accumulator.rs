@@ -471,7 +471,7 @@ impl Accumulator {
     fn delivery_timeout(&self, key: QueueKey, batch: &Batch) -> ClientError {
         let opened = batch.deadline - self.config.delivery_timeout;
         let queue = &self.topics[key.topic].queues[key.partition.0 as usize];
-        let last = match (&queue.last_error, &self.statistics.obstacle) {
+        let last = match (&queue.last_error, &self.statistics.last_error) {
             (Some(last), _) if last.at >= opened => last.to_string(),
             (_, Some(error)) if self.identities.is_missing() => format!("cannot get a producer id: {error}"),
             _ => "the batch expired before it could be sent".to_owned(),
@@ -491,7 +491,7 @@ impl Accumulator {
 
     /// Records the reason why nothing can be sent now.
     pub(crate) fn obstructed(&mut self, error: ClientError) {
-        self.statistics.obstacle = Some(error);
+        self.statistics.last_error = Some(error);
     }
 
     /// Returns the bytes of the buffer that were freed since the last call.

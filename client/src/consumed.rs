@@ -102,7 +102,7 @@ impl ConsumedRecord {
             topic: self.topic.to_string(),
             partition: self.partition,
             offset: self.offset,
-            wanted: std::any::type_name::<T>(),
+            expected: std::any::type_name::<T>(),
             source: Cause::new(error),
         }
     }
@@ -266,7 +266,9 @@ pub(crate) fn unreadable_batch(
 ) -> ClientError {
     let topic = topic.to_owned();
     match error {
-        BatchError::Codec(CodecError::Absent { codec }) => ClientError::CodecAbsent { topic, partition, offset, codec },
+        BatchError::Codec(CodecError::Absent { codec }) => {
+            ClientError::CodecDisabled { topic, partition, offset, codec }
+        }
         BatchError::Codec(CodecError::TooLarge { bytes_max, .. }) => {
             ClientError::DecodeLimit { topic, partition, offset, bytes_max }
         }

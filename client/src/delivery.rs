@@ -82,7 +82,7 @@ pub struct Delivery {
 impl Delivery {
     /// Returns whether the record is the first of its batch. All records of a batch are delivered, or none.
     #[must_use]
-    pub fn opens_batch(&self) -> bool {
+    pub fn is_first_in_batch(&self) -> bool {
         self.index == 0
     }
 

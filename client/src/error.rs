@@ -94,13 +94,13 @@ pub enum ClientError {
     DecodeLimit { topic: String, partition: PartitionIndex, offset: Offset, bytes_max: usize },
     /// A batch is compressed with a codec whose cargo feature is off. Reading stopped at `offset`.
     #[error("topic {topic} partition {partition} offset {offset}: enable ouzel-client's `{codec}` cargo feature")]
-    CodecAbsent { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },
+    CodecDisabled { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },
     /// A value cannot be serialized.
     #[error("cannot serialize a value for topic {topic} as {format}: {source}")]
     Serialize { topic: String, format: &'static str, source: Cause },
-    /// The value of a record is missing, or is not of the wanted type. Later records can still be read.
-    #[error("topic {topic} partition {partition} offset {offset}: cannot read the value as {wanted}: {source}")]
-    Deserialize { topic: String, partition: PartitionIndex, offset: Offset, wanted: &'static str, source: Cause },
+    /// The value of a record is missing, or is not of the expected type. Later records can still be read.
+    #[error("topic {topic} partition {partition} offset {offset}: cannot read the value as {expected}: {source}")]
+    Deserialize { topic: String, partition: PartitionIndex, offset: Offset, expected: &'static str, source: Cause },
     /// The records from this offset on are damaged on the broker's disk. To continue, seek past them. The broker's log
     /// names their end.
     #[error(

@@ -45,7 +45,7 @@ struct AssignedPartition {
     failures: u32,
     retry_at: Option<Instant>,
     /// The error of the last fetch, while that fetch is retried.
-    obstacle: Option<ClientError>,
+    last_error: Option<ClientError>,
     /// The end of the partition at the last fetch.
     end: Option<Offset>,
     /// The old and the new offset of the last out-of-range reset. The reader's position only follows with a batch.
@@ -180,7 +180,7 @@ impl FetchState {
                 in_flight: false,
                 failures: 0,
                 retry_at: None,
-                obstacle: None,
+                last_error: None,
                 end: None,
                 last_reset: None,
                 is_paused: false,
@@ -241,7 +241,7 @@ impl FetchState {
         assigned.in_flight = false;
         assigned.failures = 0;
         assigned.retry_at = None;
-        assigned.obstacle = None;
+        assigned.last_error = None;
         assigned.last_reset = None;
         assigned.phase = phase;
         self.readable.retain(|readable| *readable != slot);
@@ -346,7 +346,7 @@ impl FetchState {
             return ApplyOutcome::default();
         }
         assigned.in_flight = false;
-        let obstacle = assigned.obstacle.take();
+        let last_error = assigned.last_error.take();
         let error = match result {
             Ok(fetched) if fetched.error.is_none() => match self.store(requested.slot, fetched) {
                 Ok(wake_reader) => {
@@ -354,8 +354,8 @@ impl FetchState {
                     assigned.failures = 0;
                     // While the broker tries its bucket again, it responds without records. That is not a recovery.
                     if fetched.records.is_empty() && assigned.end.is_some_and(|end| assigned.fetch_at < end) {
-                        assigned.obstacle =
-                            obstacle.filter(|error| error.code().is_some_and(ErrorCode::is_storage_error));
+                        assigned.last_error =
+                            last_error.filter(|error| error.code().is_some_and(ErrorCode::is_storage_error));
                     }
                     return ApplyOutcome { wake_reader, ..ApplyOutcome::default() };
                 }
@@ -384,7 +384,7 @@ impl FetchState {
             assigned.retry_at = Some(now + self.backoff.delay(assigned.failures, jitter));
             tracing::debug!(topic = %assigned.topic, partition = %assigned.partition, offset = %assigned.fetch_at, %error, "fetch failed, trying again");
             let wants_metadata = error.wants_metadata();
-            assigned.obstacle = Some(error);
+            assigned.last_error = Some(error);
             return ApplyOutcome { wants_metadata, ..ApplyOutcome::default() };
         }
         self.stop(requested.slot, error)

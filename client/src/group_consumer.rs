@@ -203,7 +203,7 @@ impl GroupConsumer {
     #[must_use]
     pub fn statistics(&self) -> ConsumerStatistics {
         let mut statistics = self.consumer.statistics();
-        statistics.obstacle = statistics.obstacle.or_else(|| self.shared.obstacle.lock().clone());
+        statistics.last_error = statistics.last_error.or_else(|| self.shared.last_error.lock().clone());
         statistics
     }
 

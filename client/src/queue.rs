@@ -117,8 +117,8 @@ impl Queue {
     /// Returns the error of the last fetch if the worker is retrying it, such as an unreachable broker or an
     /// unavailable bucket. Use it to tell a stalled queue from an empty one. It does not contact the broker.
     #[must_use]
-    pub fn obstacle(&self) -> Option<ClientError> {
-        self.plan.borrow().obstacle()
+    pub fn last_error(&self) -> Option<ClientError> {
+        self.plan.borrow().last_error()
     }
 
     /// Sends the last acknowledgements, releases all other jobs, and leaves the group.

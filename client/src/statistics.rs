@@ -23,9 +23,9 @@ pub struct ProducerStatistics {
     pub buffered_bytes: usize,
     /// The reason why records are sent again, such as a full disk or an unreachable broker. `None` after the next
     /// acknowledgement.
-    pub obstacle: Option<ClientError>,
+    pub last_error: Option<ClientError>,
     /// The latest [`ClientError::RecordsLost`] that a later batch has revealed. It is never cleared.
-    pub loss: Option<ClientError>,
+    pub last_loss: Option<ClientError>,
 }
 
 /// The counts of a consumer since its start, and the state of its partitions.
@@ -39,7 +39,7 @@ pub struct ConsumerStatistics {
     /// Bytes of fetched batches that wait for the program now.
     pub buffered_bytes: usize,
     /// The reason why a fetch or a heartbeat is sent again, such as an unreachable broker. `None` if none is.
-    pub obstacle: Option<ClientError>,
+    pub last_error: Option<ClientError>,
     /// The assigned partitions, ordered by topic and index.
     pub partitions: Vec<PartitionStatistics>,
 }

@@ -61,7 +61,7 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
     };
     api::ClusterHealth {
         is_well: health.is_healthy(),
-        verdict: health.verdict.clone(),
+        verdict: health.summary.clone(),
         problems: findings(&health.problems),
         warnings: findings(&health.warnings),
         topics: api::AffectedTopics {

@@ -62,8 +62,8 @@ pub fn judge(survey: Survey<'_>) -> Health {
     findings.warnings.extend_from_slice(survey.node_warnings);
     findings.warnings.extend(TableUsage::of_metadata(survey.image).iter().filter_map(|usage| usage.warning(None)));
     let Findings { problems, warnings } = findings;
-    let health = Health { verdict: String::new(), problems, warnings, nodes, topics };
-    Health { verdict: verdict(survey, &health), ..health }
+    let health = Health { summary: String::new(), problems, warnings, nodes, topics };
+    Health { summary: verdict(survey, &health), ..health }
 }
 
 /// Returns the first line of a status. Scripts look for the words "all replicas are in sync".

@@ -27,7 +27,7 @@ impl Accumulator {
         match result {
             // The delivery timeout cut this attempt short, whether or not there are retries left.
             Err(error) if is_unanswered(&error) && batch.deadline <= now => {
-                self.statistics.obstacle = Some(self.note_error(key, &batch, error, now).clone());
+                self.statistics.last_error = Some(self.note_error(key, &batch, error, now).clone());
                 let error = self.delivery_timeout(key, &batch);
                 self.give_up(key, batch, error);
                 self.ready_if_waiting(key);
@@ -36,7 +36,7 @@ impl Accumulator {
                 tracing::debug!(topic = %sending.topic, partition = %key.partition, %error, attempts = batch.attempts, "produce failed, trying again");
                 batch.attempts += 1;
                 self.statistics.retries += 1;
-                self.statistics.obstacle = Some(error.clone());
+                self.statistics.last_error = Some(error.clone());
                 self.note_error(key, &batch, error, now);
                 let at = now + self.backoff.delay(batch.attempts, jitter);
                 if batch.deadline <= at {
@@ -82,7 +82,7 @@ impl Accumulator {
 
         let error = ClientError::RecordsLost { topic: sending.topic.to_string(), partition: sending.partition, end };
         self.first_error.get_or_insert_with(|| error.clone());
-        self.statistics.loss = Some(error.clone());
+        self.statistics.last_loss = Some(error.clone());
         self.unreported_loss = Some(error);
     }
 
@@ -161,7 +161,7 @@ impl Accumulator {
                 self.statistics.acknowledged += records;
                 self.statistics.batches += 1;
                 self.statistics.bytes += batch.estimate_bytes as u64;
-                self.statistics.obstacle = None;
+                self.statistics.last_error = None;
             }
             Err(error) => {
                 self.statistics.failed += records;

@@ -452,14 +452,14 @@ fn the_status_names_the_reason_for_retries_until_a_record_is_acknowledged() {
     let sending = accumulator.take_ready(start).remove(0).batches.remove(0);
     accumulator.returned(sending, overloaded(), start, 0.0);
     let statistics = accumulator.statistics();
-    assert_eq!(statistics.obstacle.and_then(|obstacle| obstacle.code()), Some(ErrorCode::Overloaded));
+    assert_eq!(statistics.last_error.and_then(|last_error| last_error.code()), Some(ErrorCode::Overloaded));
     assert_eq!((statistics.acknowledged, statistics.failed), (0, 0));
     accumulator.request_done(&Some(Address::new("b", 9193)));
     accumulator.advance(start + 2 * SECOND);
     let sending = accumulator.take_ready(start + 2 * SECOND).remove(0).batches.remove(0);
     accumulator.returned(sending, ack(0), start + 2 * SECOND, 0.0);
     let statistics = accumulator.statistics();
-    assert!(statistics.obstacle.is_none());
+    assert!(statistics.last_error.is_none());
     assert_eq!((statistics.acknowledged, statistics.failed), (2, 0));
 }
 
@@ -496,7 +496,7 @@ fn an_attempt_that_is_cut_short_does_not_hide_the_brokers_error() {
         fail_attempt(&mut accumulator, at(1), at(2), &refused);
         fail_attempt(&mut accumulator, at(9), at(10), cut_short);
         assert_eq!(timeout_reason(&mut accumulator), expected);
-        assert_eq!(accumulator.statistics().obstacle.unwrap().code(), Some(ErrorCode::Overloaded));
+        assert_eq!(accumulator.statistics().last_error.unwrap().code(), Some(ErrorCode::Overloaded));
 
         fail_attempt(&mut accumulator, at(10), at(11), cut_short);
         assert_eq!(timeout_reason(&mut accumulator), expected, "the second batch waited behind the first");

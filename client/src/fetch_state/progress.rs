@@ -50,7 +50,7 @@ impl FetchState {
             records,
             bytes: self.fetched_bytes,
             buffered_bytes: self.buffered_bytes,
-            obstacle: self.slots.iter().find_map(|slot| slot.obstacle.clone()),
+            last_error: self.slots.iter().find_map(|slot| slot.last_error.clone()),
             partitions,
         }
     }

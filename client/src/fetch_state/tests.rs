@@ -167,7 +167,7 @@ fn a_permanent_error_stops_only_its_partition() {
 }
 
 #[test]
-fn a_storage_error_remains_the_obstacle_until_records_arrive() {
+fn a_storage_error_remains_the_last_error_until_records_arrive() {
     let mut now = Instant::now();
     let mut state = state(ConsumerConfig::default(), 1);
     let outage = ErrorCode::BucketUnavailable;
@@ -178,7 +178,7 @@ fn a_storage_error_remains_the_obstacle_until_records_arrive() {
     ] {
         let requested = only(state.plan(&image(1), now)).requested[0];
         state.apply(&requested, Ok(&fetch_result(&requested, error, records)), now, 0.5);
-        assert_eq!(state.statistics(0, &[Offset(0)]).obstacle.and_then(|obstacle| obstacle.code()), expected);
+        assert_eq!(state.statistics(0, &[Offset(0)]).last_error.and_then(|last_error| last_error.code()), expected);
         now += 2 * SECOND;
     }
 }

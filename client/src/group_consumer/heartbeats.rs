@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     /// Wakes the last call for records.
     pub(crate) reader: AtomicWaker,
     /// The error of the last heartbeat, while that heartbeat is retried.
-    pub(crate) obstacle: parking_lot::Mutex<Option<ClientError>>,
+    pub(crate) last_error: parking_lot::Mutex<Option<ClientError>>,
     pub(crate) is_closed: AtomicBool,
 }
 
@@ -51,7 +51,7 @@ impl Shared {
             commit_failed: AtomicBool::new(false),
             calls: AtomicU64::new(0),
             reader: AtomicWaker::new(),
-            obstacle: parking_lot::Mutex::new(None),
+            last_error: parking_lot::Mutex::new(None),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -146,7 +146,7 @@ enum HeartbeatOutcome {
 async fn heartbeat(shared: &Shared) -> HeartbeatOutcome {
     let request = shared.membership().heartbeat();
     let outcome = shared.cluster.group_heartbeat(&request).await;
-    *shared.obstacle.lock() = outcome.as_ref().err().filter(|error| error.is_retriable()).cloned();
+    *shared.last_error.lock() = outcome.as_ref().err().filter(|error| error.is_retriable()).cloned();
     let (spoken, is_news) = {
         let mut membership = shared.membership();
         let before = (membership.epoch(), membership.wanted());

@@ -28,7 +28,7 @@ pub struct Job(LockedRecord);
 pub struct Confirmation {
     at: TopicPartition,
     offset: Offset,
-    verdict: oneshot::Receiver<ErrorCode>,
+    result: oneshot::Receiver<ErrorCode>,
     /// Taken by the first poll, which tells the link that the program waits.
     locks: Option<Arc<SharedLocks>>,
 }
@@ -81,14 +81,9 @@ impl Job {
     }
 
     fn acknowledge(self, kind: AcknowledgeType) -> Confirmation {
-        let (waiter, verdict) = oneshot::channel();
+        let (waiter, result) = oneshot::channel();
         self.finish(kind, Some(waiter));
-        Confirmation {
-            at: self.topic_partition(),
-            offset: self.offset,
-            verdict,
-            locks: Some(Arc::clone(&self.0.locks)),
-        }
+        Confirmation { at: self.topic_partition(), offset: self.offset, result, locks: Some(Arc::clone(&self.0.locks)) }
     }
 
     /// Passes an outcome to the link. Only the first outcome of a job counts.
@@ -127,8 +122,8 @@ impl Future for Confirmation {
             locks.changed.notify_one();
         }
 
-        // Without a verdict, the session or the lock has ended.
-        let code = ready!(Pin::new(&mut self.verdict).poll(context)).unwrap_or(ErrorCode::InvalidRecordState);
+        // Without a result, the session or the lock has ended.
+        let code = ready!(Pin::new(&mut self.result).poll(context)).unwrap_or(ErrorCode::InvalidRecordState);
         if code.is_none() {
             return Poll::Ready(Ok(()));
         }

@@ -36,7 +36,7 @@ pub(super) struct Plan {
     /// The number of jobs for which the program waits.
     jobs_wanted: usize,
     /// The error that each link is retrying.
-    obstacles: BTreeMap<NodeId, ClientError>,
+    last_errors: BTreeMap<NodeId, ClientError>,
 }
 
 /// A message to the program.
@@ -60,7 +60,7 @@ pub(super) struct Link {
     acquired_at: Instant,
     /// A time before the start or the last renewal of each lock.
     renewed_at: Instant,
-    /// The arrival of the newest verdicts.
+    /// The arrival of the newest results.
     acknowledged_at: Instant,
     /// Whether the last fetch has wanted one job, and has got it for its first attempt. A job that has failed before
     /// must not share the fate of the next one.
@@ -76,8 +76,11 @@ impl Plan {
     }
 
     /// Returns an error that is being retried at a node which still leads one of the worker's partitions.
-    pub(super) fn obstacle(&self) -> Option<ClientError> {
-        self.obstacles.iter().find(|(node, _)| self.routes.by_node.contains_key(*node)).map(|(_, error)| error.clone())
+    pub(super) fn last_error(&self) -> Option<ClientError> {
+        self.last_errors
+            .iter()
+            .find(|(node, _)| self.routes.by_node.contains_key(*node))
+            .map(|(_, error)| error.clone())
     }
 
     /// Returns the partitions and the size of the next fetch at a node, if the program waits.
@@ -178,10 +181,10 @@ impl Link {
             return Ok(false);
         }
 
-        let verdicts = session.acknowledge(&unsent).await?;
+        let results = session.acknowledge(&unsent).await?;
         self.acknowledged_at = Instant::now();
         let mut table = self.locks.table.lock();
-        for ((partition, sent), code) in unsent.into_iter().zip(verdicts) {
+        for ((partition, sent), code) in unsent.into_iter().zip(results) {
             table.settle(partition, sent, code);
         }
         Ok(true)
@@ -210,7 +213,7 @@ impl Link {
 
         let Some(error) = errors.into_iter().min_by_key(ClientError::is_retriable) else {
             self.failures = 0;
-            self.set_obstacle(None);
+            self.set_last_error(None);
             return Ok(());
         };
         self.report(error);
@@ -242,9 +245,9 @@ impl Link {
         rest.map(drop)
     }
 
-    /// Passes a lasting error to the program, and records any other as the link's obstacle.
+    /// Passes a lasting error to the program, and records any other as the link's last error.
     fn report(&self, error: ClientError) {
-        self.set_obstacle(error.is_retriable().then(|| error.clone()));
+        self.set_last_error(error.is_retriable().then(|| error.clone()));
         if error.wants_metadata() {
             self.identity.cluster.refresh_soon();
         } else if !error.is_retriable() {
@@ -253,11 +256,11 @@ impl Link {
         tracing::debug!(group = %self.identity.group, node = %self.node, %error, "queue request failed");
     }
 
-    fn set_obstacle(&self, obstacle: Option<ClientError>) {
+    fn set_last_error(&self, last_error: Option<ClientError>) {
         self.plan.send_if_modified(|plan| {
-            match obstacle {
-                Some(error) => plan.obstacles.insert(self.node, error),
-                None => plan.obstacles.remove(&self.node),
+            match last_error {
+                Some(error) => plan.last_errors.insert(self.node, error),
+                None => plan.last_errors.remove(&self.node),
             };
             // The other links have no reason to wake up.
             false

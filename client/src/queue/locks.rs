@@ -25,7 +25,7 @@ pub(super) struct LockId {
 #[derive(Debug)]
 pub(super) struct Acknowledgement {
     pub(super) kind: AcknowledgeType,
-    /// Gets the broker's verdict.
+    /// Gets the broker's result.
     waiter: Option<oneshot::Sender<ErrorCode>>,
     /// Set after a refusal that another record may have caused.
     goes_alone: bool,
@@ -103,7 +103,7 @@ impl Locks {
         request
     }
 
-    /// Takes the broker's verdict on the acknowledgements of a partition.
+    /// Takes the broker's result on the acknowledgements of a partition.
     pub(super) fn settle(&mut self, partition: PartitionId, sent: Acknowledgements, code: ErrorCode) {
         // One expired lock makes the broker refuse all of them. Single requests find that lock.
         if code == ErrorCode::InvalidRecordState && sent.len() > 1 {
@@ -161,14 +161,14 @@ mod tests {
     fn an_expired_lock_does_not_fail_the_acknowledgements_beside_it() {
         let mut locks = Locks::default();
         let ids = [0, 1, 2].map(|offset| acquire(&mut locks, offset));
-        let (waiter, mut verdict) = oneshot::channel();
+        let (waiter, mut result) = oneshot::channel();
         locks.renew();
         locks.finish(ids[1], Accept, Some(waiter));
 
         assert_eq!(exchange(&mut locks, ErrorCode::InvalidRecordState), [(0, Renew), (1, Accept), (2, Renew)]);
         assert_eq!(exchange(&mut locks, ErrorCode::InvalidRecordState), [(0, Renew)]);
         assert_eq!(exchange(&mut locks, ErrorCode::None), [(1, Accept)]);
-        assert_eq!(verdict.try_recv(), Ok(ErrorCode::None));
+        assert_eq!(result.try_recv(), Ok(ErrorCode::None));
         assert_eq!(ids.map(|id| locks.is_renewed(id)), [false, false, true]);
     }
 

@@ -110,7 +110,7 @@ impl Session {
         Ok(results)
     }
 
-    /// Sends acknowledgements, and returns the verdict for each of their partitions, in the same order.
+    /// Sends acknowledgements, and returns the result for each of their partitions, in the same order.
     pub(super) async fn acknowledge(
         &mut self,
         sent: &[(PartitionId, Acknowledgements)],
@@ -133,8 +133,8 @@ impl Session {
                 codes.insert((topic.topic_id, partition_at(result.partition_index)), code_of(result.error_code));
             }
         }
-        let verdicts: Option<_> = sent.iter().map(|(partition, _)| codes.remove(partition)).collect();
-        verdicts.ok_or_else(|| response.bad("an acknowledged partition has no result".to_owned()))
+        let results: Option<_> = sent.iter().map(|(partition, _)| codes.remove(partition)).collect();
+        results.ok_or_else(|| response.bad("an acknowledged partition has no result".to_owned()))
     }
 
     /// Ends the session in good order, so that its jobs are released without a back-off.

@@ -1,4 +1,4 @@
-//! Health: the verdict on a cluster, with its reasons and the state of each node and topic. Owns the layouts. Any core.
+//! Health: a cluster's problems and warnings, and the state of each node and topic.
 
 use super::table::structures;
 use crate::ids::{NodeId, TopicId};
@@ -14,10 +14,10 @@ structures! {
     /// The health of a cluster, from the reports of all its nodes.
     Health = "health response" {
         /// One line for people. It has the words "all replicas are in sync" exactly if the cluster is healthy.
-        verdict: String, cut TEXT_BYTES_MAX;
+        summary: String, cut TEXT_BYTES_MAX;
         /// The reasons why the cluster is not healthy.
         problems: Vec<Finding>;
-        /// Risks that leave the verdict as it is.
+        /// Risks that do not make the cluster unhealthy.
         warnings: Vec<Finding>;
         /// All nodes, by id.
         nodes: Vec<NodeHealth>;
@@ -110,7 +110,7 @@ mod tests {
         check_golden(&HealthRequest { is_thorough: true }, "01", HealthRequest::encode, HealthRequest::decode);
         let disk = Some(DiskSpace { free_bytes: 2, total_bytes: 3 });
         let health = Health {
-            verdict: "v".into(),
+            summary: "v".into(),
             problems: vec![Finding { what: "w".into(), advice: "a".into() }],
             warnings: Vec::new(),
             nodes: vec![NodeHealth { node: NodeId(1), state: "up".into(), disk }],

@@ -86,7 +86,7 @@ impl Cluster {
         let Self { image, linked, heard, reports } = self;
         let health = judge(Survey { node, image, linked, heard, reports, node_warnings: &[], estimate: None });
         assert_eq!(format!("{health:?}").contains(HEALTHY), health.is_healthy(), "{health:?}");
-        assert_eq!(health.verdict.ends_with(HEALTHY), health.is_healthy(), "{health:?}");
+        assert_eq!(health.summary.ends_with(HEALTHY), health.is_healthy(), "{health:?}");
         health
     }
 
@@ -128,7 +128,7 @@ fn one_replica_little_space_and_a_differing_setting_are_named_but_leave_the_clus
         cluster.report(node).disk = Some(DiskSpace { free_bytes: 9, total_bytes: 100 });
         let health = cluster.asked_at(asked);
         let count = health.nodes.len();
-        assert_eq!(health.verdict, format!("{count} of {count} nodes are up, and {HEALTHY}"));
+        assert_eq!(health.summary, format!("{count} of {count} nodes are up, and {HEALTHY}"));
         assert_eq!(health.warnings.len(), 3);
         assert_eq!(health.warnings[2].what, "topics with one replica: one");
         assert_eq!(health.topics.iter().map(|topic| topic.state()).collect::<Vec<_>>(), ["one replica", "in sync"]);
@@ -219,7 +219,7 @@ fn the_leader_of_the_newest_term_describes_a_set() {
 #[test]
 fn a_node_that_is_down_is_one_problem_and_the_topics_are_named() {
     let health = Cluster::whole(3).without(NodeId(2)).asked_at(NodeId(0));
-    assert_eq!(health.verdict, "unhealthy: 2 of 3 nodes are up; partitions: 6 under-replicated, 4 leaderless");
+    assert_eq!(health.summary, "unhealthy: 2 of 3 nodes are up; partitions: 6 under-replicated, 4 leaderless");
     let problems: Vec<_> = health.problems.iter().map(|problem| &problem.what).take(3).collect();
     let under = "under-replicated partitions: three (6 of 6)";
     assert_eq!(problems, ["node 2 is down", under, "leaderless partitions: one (2 of 6), three (2 of 6)"]);

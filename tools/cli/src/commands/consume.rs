@@ -165,7 +165,7 @@ impl Source<'_> {
         match self {
             Self::Alone(ranges) => ranges.consumer.statistics().into(),
             Self::Member(member) => member.consumer.statistics().into(),
-            Self::Worker(worker) => worker.queue.obstacle().map_or(FetchStatus::CaughtUp, FetchStatus::Retrying),
+            Self::Worker(worker) => worker.queue.last_error().map_or(FetchStatus::CaughtUp, FetchStatus::Retrying),
         }
     }
 }

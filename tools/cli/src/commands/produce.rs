@@ -170,7 +170,7 @@ async fn send_records(
         let bytes = [&record.key, &record.value].map(|field| field.as_bytes().map_or(0, <[u8]>::len));
         let delivery =
             producer.enqueue(record).await.with_context(|| format!("cannot send {}", name_of(args, number)))?;
-        if delivery.opens_batch() {
+        if delivery.is_first_in_batch() {
             tokio::spawn(watch(delivery.clone(), number, refusals.clone()));
         }
         if args.verbose {
@@ -286,7 +286,7 @@ async fn stopped_at(
 /// Waits until a batch reveals that earlier records were lost, which may happen while no input is arriving.
 async fn until_loss(producer: &Sink<'_>) -> ClientError {
     loop {
-        if let Some(loss) = producer.statistics().loss {
+        if let Some(loss) = producer.statistics().last_loss {
             return loss;
         }
         sleep(LOOK_EVERY).await;
@@ -330,7 +330,7 @@ async fn tell_of_obstacles(producer: &Sink<'_>, bar: &ProgressBar, json: bool) {
     let mut since = None;
     let mut is_reported = false;
     loop {
-        match producer.statistics().obstacle {
+        match producer.statistics().last_error {
             None => (since, is_reported) = (None, false),
             Some(obstacle) if !is_reported && since.get_or_insert_with(Instant::now).elapsed() >= SILENCE => {
                 let line = format!("waiting until this error clears: {obstacle}");

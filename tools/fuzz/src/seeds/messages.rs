@@ -239,7 +239,7 @@ fn of_restores(target: &str) -> Option<Vec<Vec<u8>>> {
 fn health() -> Health {
     let disk = Some(DiskSpace { free_bytes: 2, total_bytes: 3 });
     Health {
-        verdict: "v".into(),
+        summary: "v".into(),
         problems: vec![Finding { what: "w".into(), advice: "a".into() }],
         warnings: Vec::new(),
         nodes: vec![NodeHealth { node: NodeId(1), state: "up".into(), disk }],

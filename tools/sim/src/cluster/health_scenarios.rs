@@ -77,7 +77,7 @@ fn a_cut_link_is_a_problem_but_makes_no_partition_leaderless_and_hides_no_node()
 
 #[track_caller]
 fn assert_only_link_is_cut(health: &Health, one: usize, other: usize) {
-    assert!(health.verdict.starts_with("unhealthy: 3 of 3 nodes are up"), "{health:?}");
+    assert!(health.summary.starts_with("unhealthy: 3 of 3 nodes are up"), "{health:?}");
     assert_eq!(health.total(|topic| topic.leaderless), 0, "{health:?}");
 
     let mut findings = health.problems.iter().chain(&health.warnings);

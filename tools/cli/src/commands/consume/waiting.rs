@@ -63,7 +63,7 @@ impl Progress {
 impl From<ConsumerStatistics> for FetchStatus {
     fn from(statistics: ConsumerStatistics) -> Self {
         let mut fetched = statistics.partitions.iter().filter(|partition| !partition.is_paused);
-        match statistics.obstacle {
+        match statistics.last_error {
             Some(error) => Self::Retrying(error),
             None if fetched.clone().any(|partition| partition.lag() > Some(0)) => Self::Behind,
             None if fetched.any(|partition| partition.end.is_none()) => Self::Starting,

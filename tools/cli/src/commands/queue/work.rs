@@ -133,10 +133,10 @@ impl Worker<'_> {
                 }
                 () = sleep_until(idle_since + idle_timeout), if args.idle_timeout.is_some() && running.is_empty() => {
                     // A queue that cannot be reached must not pass for an empty one.
-                    return self.queue.obstacle().map_or(Ok(()), |error| Err(error.into()));
+                    return self.queue.last_error().map_or(Ok(()), |error| Err(error.into()));
                 }
                 _ = checks.tick() => {
-                    let obstacle = self.queue.obstacle();
+                    let obstacle = self.queue.last_error();
                     if let Some(error) = obstacle.as_ref().filter(|_| !is_stalled) {
                         warn(&format!("cannot fetch jobs, and will keep trying: {error}"), json);
                     }

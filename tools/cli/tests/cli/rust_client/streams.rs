@@ -82,10 +82,10 @@ async fn a_paused_partition_is_silent_and_resumes_at_its_position() {
 async fn the_statistics_say_why_a_consumer_waits() {
     let (broker, client) = start(1).await;
     let consumer = consumer(&client).await;
-    assert!(consumer.statistics().obstacle.is_none());
+    assert!(consumer.statistics().last_error.is_none());
     drop(broker);
     in_time(async {
-        while consumer.statistics().obstacle.is_none() {
+        while consumer.statistics().last_error.is_none() {
             yield_now().await;
         }
     })
