@@ -12,7 +12,7 @@ use ouzel_protocol::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Producer
 use crate::admin::Admin;
 use crate::cluster::Cluster;
 use crate::connection::Connection;
-use crate::control::{ControlResponse, index_of, version};
+use crate::control::{index_of, version};
 use crate::error::ClientError;
 use crate::group_calls::partition_at;
 use crate::listing::{Listing, NodeList};
@@ -101,7 +101,7 @@ impl Admin {
             items.push(TransactionListing {
                 id: transaction.transactional_id.to_owned(),
                 producer_id: ProducerId(transaction.producer_id.cast_unsigned()),
-                phase: phase_of(&response, transaction.state)?,
+                phase: phase_of(transaction.state),
                 node: connection.hello().node,
             });
         }
@@ -123,9 +123,16 @@ impl Admin {
     /// transaction is open, or if it ends first. The request to abort is sent only once: see [`Admin`].
     ///
     /// # Errors
-    /// As for [`describe_transaction`](Self::describe_transaction). Also if the caller may not alter the cluster.
+    /// As for [`describe_transaction`](Self::describe_transaction). Also fails if you may not alter the cluster, or if
+    /// the transaction is in an [unknown](TransactionPhase::Unknown) phase.
     pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
         let described = self.describe_transaction(id).await?;
+        if described.phase == TransactionPhase::Unknown {
+            // Returning `false` would claim that no transaction is open, which we cannot tell.
+            let message = "the transaction is in a state that this client does not know; upgrade the client".to_owned();
+            let code = ouzel_protocol::ErrorCode::InvalidTransactionState;
+            return Err(ClientError::Transaction { id: id.to_owned(), code, message });
+        }
         if described.phase != TransactionPhase::Ongoing {
             return Ok(false);
         }
@@ -194,7 +201,7 @@ impl Cluster {
             id: id.to_owned(),
             producer_id: producer.id,
             epoch: producer.epoch,
-            phase: phase_of(&response, found.state)?,
+            phase: phase_of(found.state),
             timeout: Duration::from_millis(found.timeout_ms.cast_unsigned().into()),
             started_ms: Some(found.start_time_ms).filter(|started_ms| *started_ms >= 0),
             partitions,
@@ -202,6 +209,21 @@ impl Cluster {
     }
 }
 
-fn phase_of(response: &ControlResponse, state: &str) -> Result<TransactionPhase, ClientError> {
-    state.parse().map_err(|_| response.bad(format!("unknown transaction state {state}")))
+/// Parses the state in a response. A newer broker may report states that we don't know.
+fn phase_of(state: &str) -> TransactionPhase {
+    state.parse().unwrap_or(TransactionPhase::Unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_phase_from_a_later_version_is_unknown() {
+        for name in ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"] {
+            assert_eq!(<&str>::from(phase_of(name)), name);
+        }
+        assert_eq!(phase_of("PrepareEpochFence"), TransactionPhase::Unknown);
+        assert!("Unknown".parse::<TransactionPhase>().is_err(), "brokers must not accept it as a filter");
+    }
 }

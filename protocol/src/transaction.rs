@@ -51,8 +51,8 @@ pub enum Outcome {
     Commit,
 }
 
-/// The phase of a transactional id, with Kafka's names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString, strum::IntoStaticStr, strum::VariantNames)]
+/// The state of a transactional id's latest transaction, with Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
 pub enum TransactionPhase {
     /// The producer has had no transaction yet.
     Empty,
@@ -66,6 +66,29 @@ pub enum TransactionPhase {
     CompleteCommit,
     /// The last transaction is aborted in all of its partitions.
     CompleteAbort,
+    /// A phase that was added in a later version. No broker reports this name, and it cannot be parsed.
+    #[strum(disabled)]
+    Unknown,
+}
+
+/// The names that a broker reports and accepts as filters, which leaves out `Unknown`.
+impl strum::VariantNames for TransactionPhase {
+    const VARIANTS: &'static [&'static str] =
+        &["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"];
+}
+
+impl From<TransactionPhase> for &'static str {
+    fn from(phase: TransactionPhase) -> Self {
+        match phase {
+            TransactionPhase::Empty => "Empty",
+            TransactionPhase::Ongoing => "Ongoing",
+            TransactionPhase::PrepareCommit => "PrepareCommit",
+            TransactionPhase::PrepareAbort => "PrepareAbort",
+            TransactionPhase::CompleteCommit => "CompleteCommit",
+            TransactionPhase::CompleteAbort => "CompleteAbort",
+            TransactionPhase::Unknown => "Unknown",
+        }
+    }
 }
 
 /// Number of a transaction among those of its transactional id. It wraps around as a [`Sequence`] does.

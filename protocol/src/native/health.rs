@@ -1,7 +1,10 @@
 //! Health: a cluster's problems and warnings, and the state of each node and topic.
 
+use super::field::Field;
+use super::reader::Reader;
 use super::table::structures;
 use crate::ids::{NodeId, TopicId};
+use crate::kafka::DecodeError;
 
 structures! {
     /// A request for the [`Health`] of the cluster.
@@ -52,8 +55,7 @@ structures! {
     TopicHealth, list TOPICS_MAX {
         name: String;
         topic_id: TopicId;
-        /// Whether the topic is being restored, and is therefore hidden from clients.
-        is_restoring: bool;
+        topic_state: TopicState;
         /// The copies of each partition.
         replicas: u16;
         partitions: u32;
@@ -64,6 +66,38 @@ structures! {
         differing: u32;
         /// Partitions with a replica that is down, behind, unable to write, or not made yet.
         under_replicated: u32;
+    }
+}
+
+/// The state of a topic as a whole, regardless of the health of its partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicState {
+    /// Clients can use the topic as usual.
+    Active,
+    /// The topic is being restored from a backup, and is hidden from clients until that finishes.
+    Restoring,
+    /// A state that was added in a later version, with its number on the wire.
+    Unknown(u8),
+}
+
+/// One byte. Every value is legal, because a newer broker may have more states.
+impl Field for TopicState {
+    const BYTES_MIN: usize = 1;
+
+    fn read(reader: &mut Reader<'_>, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(match reader.read::<u8>(what)? {
+            0 => Self::Active,
+            1 => Self::Restoring,
+            number => Self::Unknown(number),
+        })
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(match *self {
+            Self::Active => 0,
+            Self::Restoring => 1,
+            Self::Unknown(number) => number,
+        });
     }
 }
 
@@ -86,14 +120,16 @@ impl TopicHealth {
     }
 
     /// Returns the worst state of a partition: `leaderless`, `restoring`, `damaged`, `differing`, `under-replicated`,
-    /// `one replica` or `in sync`.
+    /// `one replica` or `in sync`. A topic in a state that this version does not know is `unknown`, unless one of its
+    /// partitions has a problem.
     pub fn state(&self) -> &'static str {
         let states = [
             (self.leaderless, "leaderless"),
-            (self.is_restoring.into(), "restoring"),
+            (u32::from(self.topic_state == TopicState::Restoring), "restoring"),
             (self.damaged, "damaged"),
             (self.differing, "differing"),
             (self.under_replicated, "under-replicated"),
+            (u32::from(matches!(self.topic_state, TopicState::Unknown(_))), "unknown"),
             (self.with_one_replica(), "one replica"),
         ];
         states.into_iter().find(|(count, _)| *count > 0).map_or("in sync", |(_, state)| state)
@@ -103,7 +139,7 @@ impl TopicHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::native::testing::check_golden;
+    use crate::native::testing::{check_golden, check_golden_field};
 
     #[test]
     fn health_has_its_golden_bytes() {
@@ -117,7 +153,7 @@ mod tests {
             topics: vec![TopicHealth {
                 name: "t".into(),
                 topic_id: TopicId(4),
-                is_restoring: true,
+                topic_state: TopicState::Restoring,
                 replicas: 5,
                 partitions: 6,
                 leaderless: 7,
@@ -130,5 +166,28 @@ mod tests {
             01000000 01000000 0200 7570 01 0200000000000000 0300000000000000
             01000000 0100 74 04000000000000000000000000000000 01 0500 06000000 07000000 08000000 09000000 0a000000";
         check_golden(&health, golden, Health::encode, Health::decode);
+    }
+
+    #[test]
+    fn a_topic_state_from_a_later_version_is_unknown_and_hides_no_problem() {
+        check_golden_field(&TopicState::Active, "00");
+        check_golden_field(&TopicState::Restoring, "01");
+        check_golden_field(&TopicState::Unknown(255), "ff");
+
+        let topic = TopicHealth {
+            name: "t".into(),
+            topic_id: TopicId(4),
+            topic_state: TopicState::Unknown(2),
+            replicas: 3,
+            partitions: 1,
+            leaderless: 0,
+            damaged: 0,
+            differing: 0,
+            under_replicated: 0,
+        };
+        let golden = "0100 74 04000000000000000000000000000000 02 0300 01000000 00000000 00000000 00000000 00000000";
+        check_golden_field(&topic, golden);
+        assert_eq!(topic.state(), "unknown");
+        assert_eq!(TopicHealth { under_replicated: 1, ..topic }.state(), "under-replicated");
     }
 }

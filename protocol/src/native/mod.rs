@@ -47,7 +47,7 @@ pub use frame::{
     Api, FLAG_RESPONSE, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, FrameError, FrameHeader, PROTOCOL_VERSION,
     append_response, encode_frame, error_frame, request_frame, response_frame,
 };
-pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth};
+pub use health::{DiskSpace, Finding, Health, HealthRequest, NodeHealth, TopicHealth, TopicState};
 pub use hello::{
     FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, FEATURE_TRANSACTIONS, HELLO_MAGIC, HelloRequest,
     HelloResponse,

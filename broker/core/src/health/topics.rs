@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ouzel_protocol::native::TopicHealth;
+use ouzel_protocol::native::{TopicHealth, TopicState};
 use ouzel_protocol::peer::Fault;
 use ouzel_protocol::{NodeId, PartitionId};
 
@@ -55,7 +55,8 @@ pub(super) fn judge(survey: Survey<'_>, sets: &Sets, findings: &mut Findings) ->
             findings.problem(format!("{word} partitions: {names}"), advice);
         }
     }
-    if let Some(names) = named(topics.iter().filter(|topic| topic.is_restoring).map(|topic| &topic.name)) {
+    let restoring = topics.iter().filter(|topic| topic.topic_state == TopicState::Restoring);
+    if let Some(names) = named(restoring.map(|topic| &topic.name)) {
         let advice = "clients cannot use them until `ouzel backup restore` has finished; if it was \
                       interrupted, run it again, or delete the topic to give up";
         findings.warning(format!("topics being restored: {names}"), advice);
@@ -140,7 +141,7 @@ impl<'a> Facts<'a> {
         TopicHealth {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            is_restoring: topic.is_restoring(),
+            topic_state: if topic.is_restoring() { TopicState::Restoring } else { TopicState::Active },
             replicas: topic.partitions.iter().map(replicas).min().unwrap_or(topic.replication_factor),
             partitions: topic.partitions.len() as u32,
             leaderless: count(&|partition| !self.has_leader(partition)),

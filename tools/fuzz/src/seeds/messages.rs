@@ -246,7 +246,7 @@ fn health() -> Health {
         topics: vec![TopicHealth {
             name: "t".into(),
             topic_id: TopicId(4),
-            is_restoring: false,
+            topic_state: TopicState::Active,
             replicas: 5,
             partitions: 6,
             leaderless: 7,

@@ -197,7 +197,7 @@ pub(in crate::api::kafka) async fn list(
     for slice in slices {
         for (id, producer, phase) in &slice {
             let producer_id = producer.0.cast_signed();
-            rows.push(ListedTransaction { transactional_id: id, producer_id, state: phase.into() }).await?;
+            rows.push(ListedTransaction { transactional_id: id, producer_id, state: (*phase).into() }).await?;
         }
     }
     rows.send().await
