@@ -32,7 +32,7 @@ impl Admin {
     /// Returns the users that have a stored password, ordered by name.
     ///
     /// # Errors
-    /// If the broker refuses the request, or cannot be reached within the operation timeout.
+    /// Fails if the broker rejects the request, or cannot be reached within the operation timeout.
     pub async fn users(&self) -> Result<Vec<UserDescription>, ClientError> {
         self.cluster().retried(|| self.ask_for_users(None)).await
     }
@@ -41,7 +41,7 @@ impl Admin {
     /// closes the connections that have authenticated with the old password.
     ///
     /// # Errors
-    /// As for [`users`](Self::users).
+    /// Same as [`users`](Self::users).
     #[cfg(feature = "tls")]
     pub async fn set_password(&self, user: &str, password: &Secret) -> Result<(), ClientError> {
         use ouzel_protocol::kafka::CredentialUpsertion;
@@ -65,7 +65,7 @@ impl Admin {
     /// Deletes the passwords of a user. The broker closes the user's connections. Its ACLs and quotas remain.
     ///
     /// # Errors
-    /// As for [`users`](Self::users). The code is [`ErrorCode::ResourceNotFound`] if there is no such user.
+    /// Same as [`users`](Self::users). The code is [`ErrorCode::ResourceNotFound`] if there is no such user.
     pub async fn delete_user(&self, user: &str) -> Result<(), ClientError> {
         let found = self.cluster().retried(|| self.ask_for_users(Some(user))).await?;
         let alter = || async {
@@ -84,7 +84,7 @@ impl Admin {
     /// Returns the ACLs that a filter selects, in order. The default filter selects all.
     ///
     /// # Errors
-    /// As for [`users`](Self::users).
+    /// Same as [`users`](Self::users).
     pub async fn acls(&self, filter: &AclBindingFilter) -> Result<Vec<AclBinding>, ClientError> {
         let describe = || async {
             let request = DescribeAclsRequest::from(AclFilter::from(filter));
@@ -112,10 +112,10 @@ impl Admin {
         self.cluster().retried(describe).await
     }
 
-    /// Adds ACLs. An ACL that exists already is no error.
+    /// Adds ACLs. An ACL that exists already is not an error.
     ///
     /// # Errors
-    /// As for [`users`](Self::users). If the broker refuses one ACL, it may have added the others.
+    /// Same as [`users`](Self::users). If the broker rejects one ACL, it may have added the others.
     pub async fn create_acls(&self, acls: &[AclBinding]) -> Result<(), ClientError> {
         let create = || async {
             let request = CreateAclsRequest { creations: acls.iter().map(AclCreation::from).collect() };
@@ -129,7 +129,7 @@ impl Admin {
     /// Deletes the ACLs that one of the filters selects. Returns them, in order.
     ///
     /// # Errors
-    /// As for [`users`](Self::users).
+    /// Same as [`users`](Self::users).
     pub async fn delete_acls(&self, filters: &[AclBindingFilter]) -> Result<Vec<AclBinding>, ClientError> {
         let delete = || async {
             let request = DeleteAclsRequest { filters: filters.iter().map(AclFilter::from).collect() };
@@ -161,7 +161,7 @@ impl Admin {
     /// Returns all quotas, in bytes per second and for each node, ordered by their clients.
     ///
     /// # Errors
-    /// As for [`users`](Self::users).
+    /// Same as [`users`](Self::users).
     pub async fn quotas(&self) -> Result<Vec<(QuotaEntity, BTreeMap<QuotaKey, u64>)>, ClientError> {
         let describe = || async {
             let response = self.cluster().ask(version::CLIENT_QUOTAS, &DescribeClientQuotasRequest::default()).await?;
@@ -184,7 +184,7 @@ impl Admin {
     /// Sets one quota, in bytes per second and for each node. A rate of `None` removes the quota.
     ///
     /// # Errors
-    /// As for [`users`](Self::users).
+    /// Same as [`users`](Self::users).
     pub async fn set_quota(&self, entity: &QuotaEntity, key: QuotaKey, rate: Option<u64>) -> Result<(), ClientError> {
         let alter = || async {
             let value = Float64(rate.unwrap_or(0) as f64);

@@ -53,7 +53,8 @@ impl fmt::Display for Address {
     }
 }
 
-/// The first addresses of a client: a `Vec`, array or slice of them, or one text with commas between them.
+/// The bootstrap addresses from which a client discovers the cluster. Pass a comma-separated string such as
+/// `"a:9192,b:9192"`, or a `Vec`, array or slice of addresses.
 #[derive(Debug, Clone)]
 pub struct Bootstrap(Vec<String>);
 

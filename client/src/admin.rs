@@ -80,9 +80,15 @@ pub struct TopicChange {
 
 setters!(TopicChange { partitions: impl Into<Option<u32>>, configs: Vec<(String, Option<String>)>, });
 
-/// An interface to administer the cluster. Clones share the client's connections. Read-only requests are retried while
-/// their errors may pass. Changes are sent only once, because after a lost connection nobody knows whether they were
-/// made.
+/// The admin client, which manages topics, groups, transactions, users, ACLs and quotas. Get one from
+/// [`Client::admin`](crate::Client::admin).
+///
+/// Read-only requests are retried until the [operation timeout](crate::ClientConfig#structfield.operation_timeout).
+/// Unless a method says otherwise, a change is sent only once, because after a lost connection the client cannot tell
+/// whether it was applied.
+///
+/// # Cancel safety
+/// Read-only calls are cancel-safe. If you drop the future of a change, it may or may not take effect.
 #[derive(Clone)]
 pub struct Admin {
     cluster: Arc<Cluster>,
@@ -106,7 +112,7 @@ impl Admin {
     /// Creates a topic. When this returns, the topic can be used on every shard. Waits while the cluster forms.
     ///
     /// # Errors
-    /// If the name, a number or a config is invalid, the topic exists, or the broker cannot be reached.
+    /// Fails if the name, a number or a config is invalid, the topic exists, or the broker cannot be reached.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<TopicId, ClientError> {
         check_topic_name(&topic.name)?;
         let configs = topic.configs.iter().map(|(name, value)| CreatableConfig { name, value: Some(value) });
@@ -131,7 +137,7 @@ impl Admin {
     /// Deletes a topic and its records.
     ///
     /// # Errors
-    /// If the topic does not exist, or the broker cannot be reached.
+    /// Fails if the topic does not exist, or the broker cannot be reached.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         check_topic_name(name)?;
         let topic = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
@@ -145,7 +151,7 @@ impl Admin {
     /// them, only the configs are changed.
     ///
     /// # Errors
-    /// If the topic does not exist, the change is invalid, or the broker cannot be reached.
+    /// Fails if the topic does not exist, the change is invalid, or the broker cannot be reached.
     pub async fn alter_topic(&self, name: &str, change: TopicChange) -> Result<(), ClientError> {
         check_topic_name(name)?;
         let TopicChange { partitions, configs } = change;
@@ -166,7 +172,7 @@ impl Admin {
     /// committed. The partitions then move in the background, and keep serving.
     ///
     /// # Errors
-    /// If the topic does not exist, the cluster has too few nodes, or the broker cannot be reached.
+    /// Fails if the topic does not exist, the cluster has too few nodes, or the broker cannot be reached.
     pub async fn set_replication_factor(&self, name: &str, factor: u16) -> Result<(), ClientError> {
         check_topic_name(name)?;
         self.alter_configs(name, &[("replication.factor".to_owned(), Some(factor.to_string()))]).await
@@ -207,7 +213,7 @@ impl Admin {
     /// Returns the configs and partitions of a topic, with their offsets and sizes at their leaders.
     ///
     /// # Errors
-    /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
+    /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, ClientError> {
         check_topic_name(name)?;
         self.cluster.retried(|| self.ask_to_describe(name)).await.map(TopicDescription::of)
@@ -249,7 +255,7 @@ impl Admin {
     /// the config. A warning is a sentence without a full stop.
     ///
     /// # Errors
-    /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
+    /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
     pub async fn topic_warnings(&self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
         check_topic_name(name)?;
         self.cluster.retried(|| self.ask_for_warnings(name)).await
@@ -270,7 +276,7 @@ impl Admin {
     /// Returns the name, id and number of partitions of every topic.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// Fails if the broker cannot be reached within the operation timeout.
     pub async fn list_topics(&self) -> Result<Vec<(String, TopicId, u32)>, ClientError> {
         let topics = self.metadata(None).await?.topics.into_iter();
         let count = |partitions: usize| u32::try_from(partitions).unwrap_or(u32::MAX);
@@ -281,7 +287,7 @@ impl Admin {
     /// If all records are older than that time, returns the end of the partition.
     ///
     /// # Errors
-    /// If the topic or a partition does not exist, or no owner responded within the operation timeout.
+    /// Fails if the topic or a partition does not exist, or no leader responded within the operation timeout.
     pub async fn list_offsets(
         &self,
         topic: &str,
@@ -294,7 +300,7 @@ impl Admin {
     /// partition ends at its last stable offset, where its first open transaction begins.
     ///
     /// # Errors
-    /// As for [`list_offsets`](Self::list_offsets).
+    /// Same as [`list_offsets`](Self::list_offsets).
     pub async fn stable_offsets(
         &self,
         topic: &str,
@@ -306,7 +312,7 @@ impl Admin {
     /// Returns the number of partitions of a topic.
     ///
     /// # Errors
-    /// If the topic does not exist, or no broker responded within the operation timeout.
+    /// Fails if the topic does not exist, or no broker responded within the operation timeout.
     pub async fn partition_count(&self, topic: &str) -> Result<u32, ClientError> {
         Ok(self.cluster.retried(|| self.cluster.topic_in_any_state(topic)).await?.partition_count())
     }
@@ -315,7 +321,7 @@ impl Admin {
     /// all topics.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     #[doc(hidden)]
     pub async fn metadata(&self, topics: Option<Vec<String>>) -> Result<MetadataResponse, ClientError> {
         for name in topics.iter().flatten() {
@@ -325,11 +331,11 @@ impl Admin {
         self.cluster.retried(|| self.ask_for_metadata(&request)).await
     }
 
-    /// Returns the verdict on the cluster, with its reasons and the state of each node and topic. One node asks all
-    /// others, which takes up to two seconds if one of them is frozen.
+    /// Returns the cluster's health, including its problems and the state of each node and topic. One node asks all the
+    /// others, which takes up to two seconds if one of them hangs.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     #[doc(hidden)]
     pub async fn health(&self) -> Result<Health, ClientError> {
         self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: true })).await
@@ -339,7 +345,7 @@ impl Admin {
     /// probe of each disk and port in a minute.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     #[doc(hidden)]
     pub async fn topic_health(&self) -> Result<Vec<TopicHealth>, ClientError> {
         Ok(self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: false })).await?.topics)
@@ -356,7 +362,7 @@ impl Admin {
     /// so. After a retry, the response lacks the entries that an earlier attempt has deleted.
     ///
     /// # Errors
-    /// If the client may not alter the cluster, or a coordinator did not respond within the operation timeout.
+    /// Fails if the client may not alter the cluster, or a coordinator did not respond within the operation timeout.
     #[doc(hidden)]
     pub async fn purge(&self, request: &PurgeRequest) -> Result<PurgeResponse, ClientError> {
         self.cluster.retried(|| self.ask_to_purge(request)).await
@@ -378,7 +384,7 @@ impl Admin {
     /// Returns the id of the cluster. All nodes return the same id, and restarts do not change it.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// Fails if the broker cannot be reached within the operation timeout.
     pub async fn cluster_id(&self) -> Result<String, ClientError> {
         self.cluster.retried(|| self.ask_for_cluster_id()).await
     }

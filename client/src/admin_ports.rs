@@ -25,7 +25,7 @@ impl Admin {
     /// no ACL, and also works while the cluster has no majority. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn admin_ports(&self) -> Result<AdminPorts, ClientError> {
         self.cluster().retried(|| self.ask_for_admin_ports()).await
     }

@@ -17,7 +17,7 @@ impl<'a> Record<'a> {
     /// Sets the value to the rkyv archive of `value`. Read it with [`ConsumedRecord::rkyv`].
     ///
     /// # Errors
-    /// If rkyv cannot serialize the value.
+    /// Fails if rkyv cannot serialize the value.
     pub fn rkyv<T>(self, value: &T) -> Result<Record<'a>, ClientError>
     where
         T: for<'arena> Serialize<HighSerializer<AlignedVec, ArenaHandle<'arena>, BoxedError>>,
@@ -39,7 +39,7 @@ impl ConsumedRecord {
     /// aligned buffer, which the record keeps. Producers and consumers of a topic need the same features of rkyv.
     ///
     /// # Errors
-    /// If the record is a tombstone, or its value is not a valid archive of a `T`.
+    /// Fails if the record is a tombstone, or its value is not a valid archive of a `T`.
     pub fn rkyv<T>(&self) -> Result<&T::Archived, ClientError>
     where
         T: Archive<Archived: for<'bytes> CheckBytes<HighValidator<'bytes, BoxedError>>>,

@@ -15,7 +15,8 @@ use crate::producer::Producer;
 use crate::queue::Queue;
 use crate::transaction::{CommitError, PreparedTransaction, TransactionalProducer, check_transactional_id};
 
-/// A connected client. Clones share connections and metadata.
+/// The entry point to a cluster, from which you create producers, consumers and an [`Admin`]. Create one for your whole
+/// program: clones are cheap, and share its connections and metadata.
 #[derive(Clone)]
 pub struct Client {
     cluster: Arc<Cluster>,
@@ -28,11 +29,11 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Connects to one of the bootstrap addresses and reads the cluster's metadata from it. The other addresses are
-    /// used whenever no owner can be reached. Must be called within a tokio runtime with time and net enabled.
+    /// Connects to one of the bootstrap addresses and fetches the cluster's metadata. The client falls back on these
+    /// addresses whenever it cannot reach a leader. Call this within a tokio runtime that has I/O and timers enabled.
     ///
     /// # Errors
-    /// If no address is valid, none of the brokers responds, or TLS or the login fails.
+    /// Fails if no address is valid, none of the brokers responds, or TLS or the login fails.
     pub async fn connect(bootstrap: impl Into<Bootstrap>, config: ClientConfig) -> Result<Client, ClientError> {
         config.check()?;
         let bootstrap = bootstrap.into().parse()?;
@@ -42,7 +43,7 @@ impl Client {
     /// Creates a producer with its own buffer.
     ///
     /// # Errors
-    /// If a setting is invalid.
+    /// Fails if a setting is invalid.
     pub fn producer(&self, config: ProducerConfig) -> Result<Producer, ClientError> {
         config.check()?;
         Ok(Producer::start(Arc::clone(&self.cluster), config))
@@ -52,7 +53,8 @@ impl Client {
     /// and aborts its open transaction. Give each instance of a program an id that stays the same after a restart.
     ///
     /// # Errors
-    /// If a setting is invalid, no ACL allows the id, or its coordinator did not respond within the operation timeout.
+    /// Fails if a setting is invalid, you are not authorized for the id, or its coordinator did not respond within the
+    /// operation timeout.
     pub async fn transactional_producer(
         &self,
         id: &str,
@@ -77,16 +79,17 @@ impl Client {
     /// Creates a consumer without assigned partitions.
     ///
     /// # Errors
-    /// If a setting is invalid.
+    /// Fails if a setting is invalid.
     pub fn consumer(&self, config: ConsumerConfig) -> Result<Consumer, ClientError> {
         config.check()?;
         Ok(Consumer::start(Arc::clone(&self.cluster), config))
     }
 
-    /// Creates a member of a group. It joins at once, in the background. The broker assigns its partitions.
+    /// Creates a consumer that immediately starts to join its group in the background. The broker assigns its
+    /// partitions.
     ///
     /// # Errors
-    /// If a setting is invalid.
+    /// Fails if a setting is invalid.
     pub fn group_consumer(&self, config: GroupConsumerConfig) -> Result<GroupConsumer, ClientError> {
         config.check()?;
         Ok(GroupConsumer::start(Arc::clone(&self.cluster), config))
@@ -97,8 +100,8 @@ impl Client {
     /// `share.auto.offset.reset` says otherwise.
     ///
     /// # Errors
-    /// If a topic does not exist, a consumer group has that id, no ACL allows the group, or its coordinator did not
-    /// respond within the operation timeout.
+    /// Fails if a topic does not exist, a consumer group has that id, you are not authorized for the group, or its
+    /// coordinator did not respond within the operation timeout.
     pub async fn queue<T: Into<String>>(
         &self,
         group: &str,
@@ -112,7 +115,7 @@ impl Client {
     /// `None` if the group has no dead-letter topic. Cancel-safe.
     ///
     /// # Errors
-    /// If that topic does not exist, an ACL is missing, or no broker responded within the operation timeout.
+    /// Fails if that topic does not exist, you are not authorized, or no broker responded within the operation timeout.
     pub async fn dead_letters(&self, group: &str) -> Result<Option<DeadLetters>, ClientError> {
         DeadLetters::find(self, group).await
     }

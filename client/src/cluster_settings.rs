@@ -14,7 +14,7 @@ use crate::error::ClientError;
 pub struct ClusterSetting {
     /// Name of the setting, as in the configuration of a broker.
     pub key: String,
-    /// The value that is in force.
+    /// The effective value.
     pub value: String,
     /// Whether nobody has set the value.
     pub is_default: bool,
@@ -26,7 +26,7 @@ impl Admin {
     /// Returns the settings of the cluster, ordered by key.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// Fails if the broker cannot be reached within the operation timeout.
     pub async fn cluster_settings(&self) -> Result<Vec<ClusterSetting>, ClientError> {
         self.cluster().retried(|| self.ask_for_settings()).await
     }
@@ -53,7 +53,7 @@ impl Admin {
     /// Changes settings on all nodes, all of them or none. A value of `None` undoes an earlier change.
     ///
     /// # Errors
-    /// If a key or a value is invalid, or the broker cannot be reached.
+    /// Fails if a key or a value is invalid, or the broker cannot be reached.
     pub async fn alter_cluster(&self, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
         let response = self.ask_to_alter(resource_type::BROKER, "", settings, false).await?;
         let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;

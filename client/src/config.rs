@@ -12,33 +12,33 @@ use crate::partitioner::Partitioner;
 use crate::security::ClientSecurity;
 use crate::setters::setters;
 
-/// Settings of all connections of one [`Client`](crate::Client).
+/// Connection settings for a [`Client`](crate::Client). Start from `default()`, and chain the setters.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientConfig {
     /// The name of the client in the broker's logs.
     pub name: String,
-    /// The rack of the client, as `client.rack` in Kafka. Its consumers read at a replica in this rack if one is in
-    /// sync, and otherwise at the leader. None.
+    /// The client's rack, like Kafka's `client.rack`. Consumers fetch from an in-sync replica in this rack if there is
+    /// one, and otherwise from the leader. Not set by default.
     pub rack: Option<String>,
-    /// TLS and the login. Neither.
+    /// TLS and authentication. Both are off by default.
     #[cfg(feature = "tls")]
     pub security: ClientSecurity,
-    /// Time limit for connecting, TLS, the Hello and the login together. 5 s.
+    /// The timeout for connecting, TLS, the Hello and the login together. Defaults to 5 s.
     pub connect_timeout: Duration,
-    /// Time limit for the response to one request. 30 s.
+    /// The timeout for the response to one request. Defaults to 30 s.
     pub request_timeout: Duration,
-    /// Time limit for the retries of an [`Admin`](crate::Admin) operation, or of a lookup for a producer or consumer.
-    /// The last error is then returned. 60 s.
+    /// The timeout for the retries of an [`Admin`](crate::Admin) operation, or of a lookup for a producer or consumer.
+    /// The last error is then returned. Defaults to 60 s.
     pub operation_timeout: Duration,
-    /// Interval at which metadata is refreshed. 60 s.
+    /// Interval at which metadata is refreshed. Defaults to 60 s.
     pub metadata_refresh_interval: Duration,
-    /// Shortest wait before a retry. It doubles up to `backoff_max`, with jitter. 50 ms.
+    /// Shortest wait before a retry. It doubles up to `backoff_max`, with jitter. Defaults to 50 ms.
     pub backoff_min: Duration,
-    /// Longest wait before a retry. 250 ms.
+    /// Longest wait before a retry. Defaults to 250 ms.
     pub backoff_max: Duration,
     /// Limit on the decompressed size of a batch, and on the memory for the records and headers that a consumer or a
-    /// queue decodes in one step. A batch with more records than that is decoded in several steps. 128 MiB.
+    /// queue decodes in one step. A batch with more records than that is decoded in several steps. Defaults to 128 MiB.
     pub decoded_bytes_max: usize,
 }
 
@@ -94,7 +94,7 @@ impl ClientConfig {
     }
 }
 
-/// The moment at which a produced record counts as acknowledged.
+/// The condition for acknowledging a record, like Kafka's `acks`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Acks {
@@ -134,33 +134,36 @@ impl std::str::FromStr for Acks {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ProducerConfig {
-    /// The moment at which a record counts as acknowledged. All.
+    /// When a record counts as acknowledged. Defaults to [`Acks::All`].
     pub acks: Acks,
-    /// Time that the first record of a batch waits for others. 5 ms.
+    /// How long a batch waits for more records before it is sent, like `linger.ms`. Defaults to 5 ms.
     pub linger: Duration,
-    /// Bytes of uncompressed records at which a batch is sent without waiting. 64 KiB.
+    /// The uncompressed size at which a batch is sent without lingering, like `batch.size`. Defaults to 64 KiB.
     pub batch_bytes: usize,
-    /// Bytes of records that are not acknowledged yet. When the buffer is full, `enqueue` and `send` wait. 32 MiB.
+    /// The memory for unacknowledged records, like `buffer.memory`. When it is full, `enqueue` and `send` wait.
+    /// Defaults to 32 MiB.
     pub buffer_bytes: usize,
-    /// Compression of batches. None.
+    /// The compression codec. Batches are not compressed by default.
     pub compression: Codec,
     /// Compression level on the codec's own scale. `None` means the codec's default.
     pub compression_level: Option<i32>,
-    /// Format of the records. Native. Choose Kafka's for topics that mostly Kafka clients read.
+    /// The record format, which is ouzel's native one by default. Choose Kafka's for topics that are mostly read by
+    /// Kafka clients.
     pub dialect: Dialect,
-    /// Requests in flight to one owner shard. 5. A partition is never in more than one of them.
+    /// The maximum number of requests in flight to one broker shard. A partition is never in more than one of them,
+    /// which preserves its order. Defaults to 5.
     pub requests_in_flight: usize,
     /// Largest number of retries of a batch. No limit by default; `delivery_timeout` ends the retries in any case.
     pub retries: u32,
-    /// Time from `enqueue` to the acknowledgement of a record, retries included. 120 s.
+    /// Time from `enqueue` to the acknowledgement of a record, retries included. Defaults to 120 s.
     pub delivery_timeout: Duration,
-    /// Whether the broker recognises repeated batches, so that a retry is never in the log twice. Yes. Has no effect
-    /// with acks 0.
+    /// Whether the broker deduplicates retried batches, like `enable.idempotence`. On by default, but has no effect
+    /// with [`Acks::Zero`].
     pub idempotence: bool,
-    /// Chooses the partition of each record that names none. By key as in Kafka's Java client, sticky without a key.
+    /// Chooses the partition for records that don't specify one. Defaults to [`Partitioner::KeyOrSticky`].
     pub partitioner: Partitioner,
     /// Time from the first write of a transaction until its coordinator aborts it. The broker's
-    /// `transaction.max.timeout.ms` is the limit. Only a transactional producer uses it. 60 s.
+    /// `transaction.max.timeout.ms` is the limit. Only a transactional producer uses it. Defaults to 60 s.
     pub transaction_timeout: Duration,
 }
 
@@ -286,20 +289,21 @@ pub enum OutOfRange {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerConfig {
-    /// Time for which a broker may hold a fetch until there are records. 500 ms.
+    /// How long a broker may hold a fetch while it waits for records, like `fetch.max.wait.ms`. Defaults to 500 ms.
     pub fetch_wait: Duration,
-    /// Bytes of records for which the broker responds before `fetch_wait` has passed. 1.
+    /// How many bytes make the broker respond before `fetch_wait` is over, like `fetch.min.bytes`. Defaults to 1.
     pub fetch_bytes_min: u32,
-    /// Bytes of records in one response. 8 MiB.
+    /// The size limit for a fetch response, like `fetch.max.bytes`. Defaults to 8 MiB.
     pub fetch_bytes_max: u32,
-    /// Bytes of records of one partition in one response. 1 MiB.
+    /// The size limit for one partition in a fetch response, like `max.partition.fetch.bytes`. Defaults to 1 MiB.
     pub partition_bytes_max: u32,
-    /// Bytes of records that are fetched ahead, over all partitions. Responses in flight may exceed the limit. 32 MiB.
+    /// Bytes of records that are fetched ahead, over all partitions. Responses in flight may exceed the limit. Defaults
+    /// to 32 MiB.
     pub prefetch_bytes: usize,
-    /// The policy for a position that is outside the log. Error.
+    /// What to do when the position is outside the log. Defaults to [`OutOfRange::Error`].
     pub out_of_range: OutOfRange,
-    /// Whether records of open and of aborted transactions are hidden. If they are, a partition ends at its last stable
-    /// offset, where its first open transaction begins. Read committed.
+    /// Whether to hide the records of open and aborted transactions, like `isolation.level`. Defaults to
+    /// [`IsolationLevel::ReadCommitted`], which only reads up to the last stable offset.
     pub isolation: IsolationLevel,
 }
 

@@ -170,8 +170,8 @@ impl Connection {
     /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the connection.
     ///
     /// # Errors
-    /// If nothing listens at the address, if the peer does not respond in time or does not speak this protocol, or if
-    /// TLS or the login fails.
+    /// Fails if nothing listens at the address, if the peer does not respond in time or does not speak this protocol,
+    /// or if TLS or the login fails.
     pub async fn connect(address: Address, config: &ClientConfig) -> Result<Connection, ClientError> {
         let OpenStream { stream, hello, replace_at, unread } = OpenStream::connect(&address, config).await?;
         let in_flight =
@@ -213,7 +213,7 @@ impl Connection {
     /// Appends batches. With acks 0 there is no response: returns `None` once the request was written.
     ///
     /// # Errors
-    /// If the connection ended, the broker refused the whole request, or `after` has passed. Errors of single
+    /// Fails if the connection ended, the broker rejected the whole request, or `after` has passed. Errors of single
     /// partitions are in the response.
     pub async fn produce(
         &self,
@@ -232,7 +232,7 @@ impl Connection {
     /// Reads batches. Their bytes are slices of the response's frame.
     ///
     /// # Errors
-    /// As for [`produce`](Self::produce).
+    /// Same as [`produce`](Self::produce).
     pub async fn fetch(&self, request: &FetchRequest, after: Duration) -> Result<FetchResponse, ClientError> {
         let body = self.call_with(Api::Fetch, after, |out| request.encode(out)).await?;
         self.decoded(FetchResponse::decode(body))
@@ -241,7 +241,7 @@ impl Connection {
     /// Requests the metadata of nodes and topics.
     ///
     /// # Errors
-    /// As for [`produce`](Self::produce).
+    /// Same as [`produce`](Self::produce).
     pub async fn metadata(&self, request: &MetadataRequest, after: Duration) -> Result<MetadataResponse, ClientError> {
         let body = self.call_with(Api::Metadata, after, |out| request.encode(out)).await?;
         self.decoded(MetadataResponse::decode(&body))

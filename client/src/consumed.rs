@@ -12,8 +12,8 @@ use crate::error::{Cause, ClientError};
 use crate::topic_partition::TopicPartition;
 use crate::unmarked::Unmarked;
 
-/// A record with its position in the log. Its bytes are slices, which keep the whole fetched frame in memory. To keep a
-/// few records for long, copy them.
+/// A record that was read from a partition. Its key, value and headers are slices that keep the whole fetch response in
+/// memory, so copy them if you keep a few records for a long time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumedRecord {
@@ -25,7 +25,7 @@ pub struct ConsumedRecord {
     pub offset: Offset,
     /// The epoch of the leader that appended the record, if the batch contains it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The key, if any.
     pub key: Option<Bytes>,

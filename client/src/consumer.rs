@@ -21,9 +21,10 @@ use crate::statistics::ConsumerStatistics;
 use crate::topic_partition::TopicPartition;
 use crate::unmarked::Marks;
 
-/// A consumer of assigned partitions. Partitions take turns, batch by batch.
+/// A consumer that reads the partitions you assign to it, without joining a group or committing offsets. It takes one
+/// batch from each partition in turn.
 ///
-/// Restarts of a broker, moves of a partition and lost connections only cause a wait. Every record from the start
+/// Restarts of a broker, moves of a partition and lost connections only cause a delay. Every record from the start
 /// position on is returned once, in the order of its partition. While no broker can be reached, [`recv`](Self::recv)
 /// waits. Use a timeout to limit the wait.
 ///
@@ -31,7 +32,7 @@ use crate::unmarked::Marks;
 /// of open and of aborted transactions.
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. The stream continues after the
+/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. The stream continues after the
 /// error of one partition. It ends when all partitions have reached their [stops](Self::stop_at), or after
 /// [`ClientError::NothingAssigned`].
 pub struct Consumer {
@@ -82,13 +83,13 @@ impl Consumer {
         }
     }
 
-    /// Adds partitions of a topic and reads them from `start` on. The start offset is looked up before this returns. So
-    /// with [`StartAt::Latest`], all records that are produced afterwards are read. Partitions that are already
-    /// assigned move to `start`.
+    /// Assigns partitions of a topic, and reads them from `start`. The offsets are looked up before this returns, so
+    /// with [`StartAt::Latest`] you get every record that is produced afterwards. Partitions that were already assigned
+    /// move to `start`. Cancel-safe: all partitions move, or none.
     ///
     /// # Errors
-    /// If the topic or a partition does not exist, or no owner responded within the operation timeout. The assignment
-    /// then stays unchanged.
+    /// Fails if the topic or a partition does not exist, or no leader responded within the operation timeout. The
+    /// assignment then stays unchanged.
     pub async fn assign(&mut self, topic: &str, partitions: Partitions, start: StartAt) -> Result<(), ClientError> {
         let known = self.shared.cluster.fresh_topic(topic).await?;
         let partitions = match partitions {
@@ -102,7 +103,7 @@ impl Consumer {
     /// Adds partitions of a topic like [`assign`](Self::assign), each with its own start offset.
     ///
     /// # Errors
-    /// As for [`assign`](Self::assign).
+    /// Same as [`assign`](Self::assign).
     pub async fn assign_offsets(
         &mut self,
         topic: &str,
@@ -117,7 +118,7 @@ impl Consumer {
     /// Stops reading an assigned partition before the offset `stop`. A seek removes the stop.
     ///
     /// # Errors
-    /// If the partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn stop_at(&mut self, at: &TopicPartition, stop: Offset) -> Result<(), ClientError> {
         let slot = self.slot(at)?;
         self.stops.insert(slot, stop);
@@ -135,10 +136,11 @@ impl Consumer {
         self.forget(&gone);
     }
 
-    /// Continues to read an assigned partition from `to`. Drops prefetched records.
+    /// Moves an assigned partition to `to`, and discards its prefetched records. Cancel-safe: if you drop the future,
+    /// the position does not change.
     ///
     /// # Errors
-    /// If the partition is not assigned, or no owner responded within the operation timeout.
+    /// Fails if the partition is not assigned, or no leader responded within the operation timeout.
     pub async fn seek(&mut self, at: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
         self.slot(at)?;
         self.start_at(&at.topic, None, &[at.partition], to).await
@@ -147,7 +149,7 @@ impl Consumer {
     /// Seeks in all assigned partitions of a topic, like [`seek`](Self::seek).
     ///
     /// # Errors
-    /// If no partition of the topic is assigned, or no owner responded within the operation timeout.
+    /// Fails if no partition of the topic is assigned, or no leader responded within the operation timeout.
     pub async fn seek_all(&mut self, topic: &str, to: StartAt) -> Result<(), ClientError> {
         let partitions = self.shared.state.lock().partitions_of(topic);
         if partitions.is_empty() {
@@ -168,11 +170,11 @@ impl Consumer {
         self.statistics().partitions.into_iter().map(|partition| partition.at).collect()
     }
 
-    /// Returns no further record of a partition until [`resume`](Self::resume). A seek does not end the pause. Drops
-    /// the prefetched records, so that a paused partition needs no memory.
+    /// Pauses a partition until you call [`resume`](Self::resume), even if you seek in the meantime. Its prefetched
+    /// records are discarded, so a paused partition uses no memory.
     ///
     /// # Errors
-    /// If the partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn pause(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
         let slot = self.slot(at)?;
         let mut state = self.shared.state.lock();
@@ -190,10 +192,10 @@ impl Consumer {
         Ok(())
     }
 
-    /// Continues to read a paused partition at its position.
+    /// Resumes a paused partition at its position.
     ///
     /// # Errors
-    /// If the partition is not assigned.
+    /// Fails if the partition is not assigned.
     pub fn resume(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
         let slot = self.slot(at)?;
         self.shared.state.lock().resume(slot);
@@ -201,7 +203,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Returns the counts of records and bytes, the lag of each partition, and the reason for current retries.
+    /// Returns the counts of records and bytes, the lag of each partition, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ConsumerStatistics {
         self.shared.state.lock().statistics(self.records, &self.positions)
@@ -296,11 +298,11 @@ impl Consumer {
         poll_fn(|context| self.poll_recv(context)).await
     }
 
-    /// Like [`recv`](Self::recv), but returns `None` once no partition has a [stop](Self::stop_at) ahead. That needs no
-    /// record just before the stop, which compaction may have removed.
+    /// Waits for the next record like [`recv`](Self::recv), but returns `None` once every partition has reached its
+    /// [stop offset](Self::stop_at). This works even if compaction has removed the last record before the stop.
     ///
     /// # Errors
-    /// As for [`recv`](Self::recv).
+    /// Same as [`recv`](Self::recv).
     pub async fn recv_before_stop(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         while self.decoded.is_empty() && !self.stops.is_empty() {
             poll_fn(|context| self.poll_chunk(context)).await?;
@@ -312,7 +314,7 @@ impl Consumer {
     /// [`recv`](Self::recv).
     ///
     /// # Errors
-    /// As for [`recv`](Self::recv).
+    /// Same as [`recv`](Self::recv).
     pub async fn poll(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ClientError> {
         let first = self.recv().await?;
         Ok(self.with_arrived(first, records_max))

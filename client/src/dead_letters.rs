@@ -135,8 +135,8 @@ impl DeadLetters {
     /// redrives run concurrently, a job may be sent twice, but it is never lost.
     ///
     /// # Errors
-    /// If an ACL is missing, the dead-letter topic is compacted or not the [expected](Self::expect_topic) one, or a
-    /// leader did not respond in time.
+    /// Fails if you are not authorized, the dead-letter topic is compacted or not the [expected](Self::expect_topic)
+    /// one, or a leader did not respond in time.
     pub async fn redrive(self, count_max: u64) -> Result<Redrive, ClientError> {
         self.check_topic()?;
         if !self.ranges.is_empty() {
@@ -151,7 +151,8 @@ impl DeadLetters {
     /// Reads the letters and returns what [`redrive`](Self::redrive) would do, without changing anything.
     ///
     /// # Errors
-    /// If an ACL is missing, the dead-letter topic is not the expected one, or a leader did not respond in time.
+    /// Fails if you are not authorized, the dead-letter topic is not the expected one, or a leader did not respond in
+    /// time.
     pub async fn dry_run(self, count_max: u64) -> Result<Redrive, ClientError> {
         self.check_topic()?;
         self.run(None, count_max).await

@@ -16,8 +16,8 @@ use crate::error::ClientError;
 pub struct RecordMetadata {
     /// The partition of the record.
     pub partition: PartitionIndex,
-    /// The offset of the record. It is [`Offset::MAX`] or above, without a meaning, with acks 0, and if the broker
-    /// knows only that the record is in the log.
+    /// The record's offset. It is unknown with acks 0, or if the broker only knows that the record is somewhere in the
+    /// log, and is then [`Offset::MAX`] or above.
     pub offset: Offset,
     /// The epoch of the leader that appended the record. [`LeaderEpoch::NONE`] with acks 0.
     pub leader_epoch: LeaderEpoch,

@@ -10,19 +10,23 @@ use ouzel_protocol::{Codec, ErrorCode, Offset, PartitionIndex, TopicNameError};
 use crate::address::Address;
 use crate::missing_part::MissingPart;
 
-/// An error of the client, with its place and its cause. Every record of a failed batch gets a clone. `code` is the
-/// broker's reason for programs, and `message` the one for people, which may be empty.
+/// An error from the client or the broker.
+///
+/// The client retries transient errors by itself, so you usually only see one after a timeout. Use
+/// [`is_retriable`](Self::is_retriable), [`is_denied`](Self::is_denied) and [`is_fenced`](Self::is_fenced) to decide
+/// what to do next. Where a variant has them, `code` is the broker's error code and `message` is its explanation, which
+/// may be empty.
 #[derive(Debug, Clone, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages name the fields")]
 #[non_exhaustive]
 pub enum ClientError {
-    /// No connection could be made. The broker does not run there, or the network prevents it.
+    /// The connection failed, because no broker is listening at the address or it is unreachable.
     #[error("cannot connect to {address}: {reason}; check that the broker is running and that the address is correct")]
     Connect { address: Address, reason: String },
     /// One side does not accept the other's certificate, or the peer does not speak TLS.
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: Address, reason: String },
-    /// The broker refused the login, or it requires TLS or authentication that the client does not have.
+    /// The broker rejected the login, or it requires TLS or authentication that the client does not have.
     #[error("cannot authenticate at {address}: {reason}")]
     Login { address: Address, reason: String },
     /// A connection ended with requests in flight. The broker may or may not have executed them.
@@ -34,31 +38,31 @@ pub enum ClientError {
     /// A request was given up, because other nodes have taken over from its node. It may or may not have been executed.
     #[error("the request was abandoned because its node stopped responding and other nodes took over")]
     Abandoned,
-    /// A list of groups or of transactional ids lacks a part, because nodes are down.
+    /// A list of groups or transactional ids is incomplete, because nodes are down.
     #[error("{missing}")]
     Incomplete { missing: MissingPart },
     /// The peer sent bytes that are not a frame of the native protocol.
     #[error("{address} is neither the native nor the Kafka port of an ouzel broker; check the port")]
     Frame { address: Address, source: Cause },
-    /// The body of a response does not have its specified format. This is a bug of the broker.
+    /// The body of a response does not have its specified format. This is a bug in the broker.
     #[error("bad response from {address}: {source}")]
     Decode { address: Address, source: Cause },
-    /// A response does not fit its request. This is a bug of the broker.
+    /// A response does not fit its request. This is a bug in the broker.
     #[error("bad response from {address}: {problem}")]
     Protocol { address: Address, problem: String },
-    /// The broker refused a whole request.
+    /// The broker rejected a whole request.
     #[error("{what} refused by {address}: {}", refusal(*code, message))]
     Refused { what: &'static str, address: Address, code: ErrorCode, message: String },
-    /// The broker refused a request about one topic.
+    /// The broker rejected a request about one topic.
     #[error("{}", about("topic", topic, *code, message))]
     Topic { topic: String, code: ErrorCode, message: String },
-    /// The broker refused a request about one group.
+    /// The broker rejected a request about one group.
     #[error("{}", about("group", group, *code, message))]
     Group { group: String, code: ErrorCode, message: String },
-    /// The broker refused a request about one transactional id, or the state of its transaction forbids a call.
+    /// The broker rejected a request about one transactional id, or the state of its transaction forbids a call.
     #[error("transactional id {id}: {}", refusal(*code, message))]
     Transaction { id: String, code: ErrorCode, message: String },
-    /// The broker refused one partition of a request.
+    /// The broker rejected one partition of a request.
     #[error("topic {topic} partition {partition}: {code}")]
     Partition { topic: String, partition: PartitionIndex, code: ErrorCode },
     /// The topic does not exist.
@@ -70,10 +74,10 @@ pub enum ClientError {
     /// The topic name is invalid.
     #[error(transparent)]
     TopicName(#[from] TopicNameError),
-    /// The record, with its overhead, is too large for any batch. This is a mistake of the caller.
+    /// The record, with its overhead, is too large for any batch.
     #[error("record of {bytes} bytes exceeds the limit of {bytes_max}")]
     RecordTooLarge { bytes: usize, bytes_max: usize },
-    /// The broker refused a batch because of its size. The limit is the topic's `max.message.bytes`, or that of a node
+    /// The broker rejected a batch because of its size. The limit is the topic's `max.message.bytes`, or that of a node
     /// with little memory or a small journal.
     #[error(
         "topic {topic} partition {partition}: a batch of {bytes} bytes is larger than the topic or the node allows"
@@ -132,7 +136,7 @@ pub enum ClientError {
     /// choose a policy in the consumer's configuration.
     #[error("group {group} has no offset for topic {topic} partition {partition}; commit one, or set `offset_reset`")]
     NoCommittedOffset { group: String, topic: String, partition: PartitionIndex },
-    /// A setting or argument is invalid. This is a mistake of the caller.
+    /// A setting or argument is invalid.
     #[error("invalid {field}: {problem}")]
     InvalidConfig { field: &'static str, problem: String },
     /// A consumer without assigned partitions was asked for records.
@@ -146,7 +150,7 @@ pub enum ClientError {
     Closed,
 }
 
-/// The underlying error of a [`ClientError`]. Its type is no part of the interface.
+/// The underlying cause of a [`ClientError`]. Its concrete type may change between versions.
 #[derive(Debug, Clone)]
 pub struct Cause(Arc<dyn std::error::Error + Send + Sync>);
 

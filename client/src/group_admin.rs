@@ -71,16 +71,16 @@ impl Admin {
     /// in upper or lower case. An empty filter selects all groups. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout, or a part of the list was missing for that long.
+    /// Fails if no broker responded within the operation timeout, or a part of the list was missing for that long.
     pub async fn list_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Vec<ListedGroup>, ClientError> {
         self.cluster().retried(|| async { self.available_groups(states, kinds).await?.complete() }).await
     }
 
-    /// Does the same as [`list_groups`](Self::list_groups). During an outage, returns the groups that still have a
+    /// Works like [`list_groups`](Self::list_groups). During an outage, returns the groups that still have a
     /// coordinator, and names the missing part. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn available_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Listing<ListedGroup>, ClientError> {
         let request = ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() };
         let ask = |connection| self.groups_of_node(connection, &request);
@@ -116,7 +116,7 @@ impl Admin {
     /// Returns the state of a group and its members with their partitions. Cancel-safe.
     ///
     /// # Errors
-    /// If the group does not exist ([`ErrorCode::GroupIdNotFound`]), or no broker responded within the operation
+    /// Fails if the group does not exist ([`ErrorCode::GroupIdNotFound`]), or no broker responded within the operation
     /// timeout.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         check_group_id(group)?;
@@ -149,7 +149,7 @@ impl Admin {
     /// Deletes a group and its offsets. The request is sent only once: see [`Admin`].
     ///
     /// # Errors
-    /// If the group does not exist or has members, or the broker cannot be reached.
+    /// Fails if the group does not exist or has members, or the broker cannot be reached.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let request = DeleteGroupsRequest { groups_names: [group].into() };
@@ -163,7 +163,7 @@ impl Admin {
     /// running will join again. Cancel-safe, but the members may still be removed.
     ///
     /// # Errors
-    /// If the user may not read the group, or no broker responded within the operation timeout.
+    /// Fails if the user may not read the group, or no broker responded within the operation timeout.
     pub async fn remove_members(&self, group: &str, member_ids: &[&str]) -> Result<(), ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_to_remove_members(group, member_ids)).await
@@ -183,7 +183,7 @@ impl Admin {
     /// another client has committed is left out, as in Java. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn committed_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.cluster().fetch_offsets(group)).await
@@ -194,8 +194,8 @@ impl Admin {
     /// for that. Cancel-safe.
     ///
     /// # Errors
-    /// If the group has members ([`ErrorCode::NonEmptyGroup`]), a topic does not exist, no topic is given for a group
-    /// that does not exist, or no broker responded within the operation timeout.
+    /// Fails if the group has members ([`ErrorCode::NonEmptyGroup`]), a topic does not exist, no topic is given for a
+    /// group that does not exist, or no broker responded within the operation timeout.
     pub async fn plan_offset_reset(
         &self,
         group: &str,
@@ -217,11 +217,11 @@ impl Admin {
         Ok(resets)
     }
 
-    /// Does the same as [`plan_offset_reset`](Self::plan_offset_reset) for some partitions. The other partitions of
-    /// their topics may be offline.
+    /// Works like [`plan_offset_reset`](Self::plan_offset_reset) for some partitions. The other partitions of their
+    /// topics may be offline.
     ///
     /// # Errors
-    /// As for [`plan_offset_reset`](Self::plan_offset_reset), and if a partition does not exist.
+    /// Same as [`plan_offset_reset`](Self::plan_offset_reset), and if a partition does not exist.
     pub async fn plan_partition_reset(
         &self,
         group: &str,
@@ -305,7 +305,7 @@ impl Admin {
     /// user may read its settings, and otherwise as a consumer group.
     ///
     /// # Errors
-    /// If the group has members, a topic or partition does not exist, or the broker cannot be reached.
+    /// Fails if the group has members, a topic or partition does not exist, or the broker cannot be reached.
     pub async fn reset_offsets(&self, group: &str, resets: &[OffsetReset]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let offsets: Vec<_> = resets.iter().map(|reset| (reset.at.clone(), reset.to)).collect();
@@ -329,8 +329,8 @@ impl Admin {
     /// A share group must have no members, and loses its state only in whole topics: name all their partitions.
     ///
     /// # Errors
-    /// If the group does not exist, a member reads one of the topics ([`ErrorCode::GroupSubscribedToTopic`]), a topic
-    /// does not exist, or the broker cannot be reached.
+    /// Fails if the group does not exist, a member reads one of the topics ([`ErrorCode::GroupSubscribedToTopic`]), a
+    /// topic does not exist, or the broker cannot be reached.
     pub async fn delete_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let to_partition = |at: &TopicPartition| OffsetDeletePartition { partition_index: index_of(at.partition) };

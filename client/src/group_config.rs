@@ -47,7 +47,7 @@ impl Subscription {
     }
 }
 
-/// The moment at which a record counts as done, so that a commit may cover it.
+/// The point at which a record counts as processed, so that its offset may be committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Done {
@@ -67,23 +67,27 @@ pub struct GroupConsumerConfig {
     pub group: String,
     /// The topics to read.
     pub subscription: Subscription,
-    /// The static name of this member, which stays the same after a restart. The member then keeps its partitions if it
-    /// is away for less than the session timeout. None by default: the member is a new one after each start.
+    /// The id for static membership, like `group.instance.id`. A static member keeps its partitions if it restarts
+    /// within the session timeout. Not set by default.
     pub instance_id: Option<String>,
     /// The name of the broker's assignor. The broker's choice by default.
     pub assignor: Option<String>,
-    /// Time that the member may take to give partitions back, which it does within calls for records. 5 min.
+    /// How long the member may take to give up revoked partitions, which it only does within `recv` or `poll`. Defaults
+    /// to 5 minutes.
     pub rebalance_timeout: Duration,
-    /// Longest time between two calls for records. After it, the member leaves the group until the next call. 5 min.
+    /// The longest time between two polls, like `max.poll.interval.ms`. After that, the member leaves the group until
+    /// it polls again. Defaults to 5 minutes.
     pub poll_interval_max: Duration,
-    /// Interval at which the offsets of done records are committed. `None` leaves commits to the program. 5 s.
+    /// Interval at which the offsets of done records are committed. `None` leaves commits to the program. Defaults to 5
+    /// s.
     pub auto_commit_interval: Option<Duration>,
-    /// The moment at which a record counts as done. At the next call for records.
+    /// When a record counts as processed. Defaults to [`Done::AtNextCall`].
     pub done: Done,
-    /// Whether a named topic may be missing. If not, the first call for records returns [`ClientError::UnknownTopic`],
-    /// once for each missing topic. In both cases the topic is read as soon as it exists. No.
+    /// Whether to wait silently for subscribed topics that don't exist yet. By default, polling returns
+    /// [`ClientError::UnknownTopic`] once for each of them. Either way, a topic is read as soon as it exists.
     pub wait_for_topics: bool,
-    /// The start position if the group has no offset, or one that the log no longer has. After the last record.
+    /// Where to start if the group has no committed offset, or one that is out of range, like `auto.offset.reset`.
+    /// Defaults to [`OutOfRange::Latest`].
     pub offset_reset: OutOfRange,
     /// Settings of the fetches. `out_of_range` has no effect.
     pub fetch: ConsumerConfig,

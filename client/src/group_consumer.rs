@@ -41,9 +41,9 @@ pub(crate) use transactions::ConsumedOffsets;
 /// A consumer of the partitions that the group coordinator assigns to it.
 ///
 /// Heartbeats continue in the background while the program processes records. Partitions are assigned and revoked only
-/// within calls for records. A program that makes no such call for
+/// within polls. A program that makes no such call for
 /// [`poll_interval_max`](GroupConsumerConfig#structfield.poll_interval_max) leaves the group until its next call.
-/// Restarts of a broker and moves of the group only cause a wait.
+/// Restarts of a broker and moves of the group only cause a delay.
 ///
 /// # Dropping
 /// Call [`close`](Self::close) to commit before you leave. A dropped consumer leaves its group in the background
@@ -52,9 +52,9 @@ pub(crate) use transactions::ConsumedOffsets;
 /// member keeps its partitions until its session times out.
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. Each poll is a call for records. If
-/// an adapter takes records ahead, as `for_each_concurrent` and `ready_chunks` do, choose [`Done::WhenMarked`]. The
-/// stream ends after the error that ends the membership, and continues after all others.
+/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. Each poll is a poll. If an adapter
+/// takes records ahead, as `for_each_concurrent` and `ready_chunks` do, choose [`Done::WhenMarked`]. The stream ends
+/// after the error that ends the membership, and continues after all others.
 pub struct GroupConsumer {
     config: GroupConsumerConfig,
     shared: Arc<Shared>,
@@ -147,7 +147,7 @@ impl GroupConsumer {
     /// Changes the subscription. The assignment changes later.
     ///
     /// # Errors
-    /// If `subscription` has neither a topic nor a pattern, or a name is invalid.
+    /// Fails if `subscription` has neither a topic nor a pattern, or a name is invalid.
     pub fn subscribe(&mut self, subscription: Subscription) -> Result<(), ClientError> {
         subscription.check()?;
         self.config.subscription = subscription.clone();
@@ -161,7 +161,7 @@ impl GroupConsumer {
     /// Continues to read a partition from `to`. Drops prefetched records.
     ///
     /// # Errors
-    /// If the member does not read the partition, or no owner responded within the operation timeout.
+    /// Fails if the member does not read the partition, or no leader responded within the operation timeout.
     pub async fn seek(&mut self, at: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
         self.check_owned(at)?;
         self.consumer.seek(at, to).await
@@ -171,7 +171,7 @@ impl GroupConsumer {
     /// before [`until_assigned`](Self::until_assigned) or its first record.
     ///
     /// # Errors
-    /// If the member reads no partition of the topic, or no owner responded within the operation timeout.
+    /// Fails if the member reads no partition of the topic, or no leader responded within the operation timeout.
     pub async fn seek_all(&mut self, topic: &str, to: StartAt) -> Result<(), ClientError> {
         let partitions: Vec<_> = self.owned.keys().filter(|at| &*at.topic == topic).map(|at| at.partition).collect();
         if partitions.is_empty() {
@@ -180,26 +180,26 @@ impl GroupConsumer {
         self.consumer.start_at(&topic.into(), None, &partitions, to).await
     }
 
-    /// Returns no further record of a partition until [`resume`](Self::resume), or until the partition is revoked. The
-    /// member keeps the partition as long as the program calls for records.
+    /// Pauses a partition until you call [`resume`](Self::resume), or until it is revoked. Keep polling in the
+    /// meantime, or the member leaves its group.
     ///
     /// # Errors
-    /// If the member does not read the partition.
+    /// Fails if the member does not read the partition.
     pub fn pause(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
         self.check_owned(at)?;
         self.consumer.pause(at)
     }
 
-    /// Continues to read a paused partition at its position.
+    /// Resumes a paused partition at its position.
     ///
     /// # Errors
-    /// If the member does not read the partition.
+    /// Fails if the member does not read the partition.
     pub fn resume(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
         self.check_owned(at)?;
         self.consumer.resume(at)
     }
 
-    /// Returns the counts of records and bytes, the lag of each partition, and the reason for current retries.
+    /// Returns the counts of records and bytes, the lag of each partition, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ConsumerStatistics {
         let mut statistics = self.consumer.statistics();
@@ -208,10 +208,10 @@ impl GroupConsumer {
     }
 
     /// Waits until the member reads a partition, without taking a record. A member that the group does not need waits
-    /// for ever. Counts as a call for records, and is as cancel-safe.
+    /// forever. Counts as a poll, and is cancel-safe too.
     ///
     /// # Errors
-    /// As for [`recv`](Self::recv).
+    /// Same as [`recv`](Self::recv).
     pub async fn until_assigned(&mut self) -> Result<(), ClientError> {
         poll_fn(|context| self.poll_assigned(context)).await
     }
@@ -220,8 +220,8 @@ impl GroupConsumer {
     /// Cancel-safe: if the future is dropped, no record is lost, and a rebalance in progress is not repeated.
     ///
     /// # Errors
-    /// If the client can no longer be a member: its instance id was taken over, the group is full, or the pattern is
-    /// invalid. Once for each named topic that does not exist. Also for a permanent error of one partition: see
+    /// Fails if the client can no longer be a member: its instance id was taken over, the group is full, or the pattern
+    /// is invalid. Once for each named topic that does not exist. Also for a permanent error of one partition: see
     /// [`Consumer::recv`].
     pub async fn recv(&mut self) -> Result<ConsumedRecord, ClientError> {
         poll_fn(|context| self.poll_recv(context)).await
@@ -231,7 +231,7 @@ impl GroupConsumer {
     /// [`recv`](Self::recv).
     ///
     /// # Errors
-    /// As for [`recv`](Self::recv).
+    /// Same as [`recv`](Self::recv).
     pub async fn poll(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ClientError> {
         let first = self.recv().await?;
         Ok(self.consumer.with_arrived(first, records_max))
@@ -241,7 +241,7 @@ impl GroupConsumer {
     /// while.
     ///
     /// # Errors
-    /// If the last commit failed. The member has still left the group.
+    /// Fails if the last commit failed. The member has still left the group.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.end_step().await;
         let committed = match self.config.auto_commit_interval {

@@ -15,7 +15,7 @@ use crate::group_calls::{check_group, check_group_id};
 pub struct GroupSetting {
     /// Name of the setting, such as `share.delivery.count.limit`.
     pub key: String,
-    /// The value that is in force.
+    /// The effective value.
     pub value: String,
     /// Whether nobody has set the value for this group.
     pub is_default: bool,
@@ -29,7 +29,7 @@ impl Admin {
     /// Returns all settings of a group, ordered by key. Cancel-safe.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// Fails if the broker cannot be reached within the operation timeout.
     pub async fn group_settings(&self, group: &str) -> Result<Vec<GroupSetting>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_for_group_settings(group)).await
@@ -57,7 +57,7 @@ impl Admin {
     /// Changes settings of a group, all of them or none. A value of `None` restores the default.
     ///
     /// # Errors
-    /// If a key or a value is invalid, or the broker cannot be reached.
+    /// Fails if a key or a value is invalid, or the broker cannot be reached.
     pub async fn alter_group(&self, group: &str, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let response = self.ask_to_alter(resource_type::GROUP, group, settings, false).await?;

@@ -1,6 +1,38 @@
 #![doc = include_str!("../README.md")]
 //!
-//! The [`guide`] has a section for each task. Start with [`Client`].
+//! ## A tour of the API
+//!
+//! Start with [`Client::connect`], and create everything else from the client. The [`guide`] has an example for each
+//! of these tasks:
+//!
+//! | To | Use |
+//! |---|---|
+//! | produce records | [`Producer`] and [`Record`] |
+//! | consume in a group, and commit offsets | [`GroupConsumer`] |
+//! | consume partitions that you choose | [`Consumer`] |
+//! | share individual jobs among workers | [`Queue`] and [`Job`] |
+//! | process records exactly once | [`TransactionalProducer`] |
+//! | manage topics, groups, users and ACLs | [`Admin`] |
+//!
+//! For example, this creates a topic and loads it in bulk:
+//!
+//! ```no_run
+//! use ouzel_client::{Client, ClientError, NewTopic, ProducerConfig, Record};
+//!
+//! async fn load(client: &Client) -> Result<(), ClientError> {
+//!     client.admin().create_topic(NewTopic::named("orders").partitions(6)).await?;
+//!
+//!     let producer = client.producer(ProducerConfig::default())?;
+//!     for number in 0..1000 {
+//!         producer.enqueue(Record::to("orders").value(format!("order {number}"))).await?;
+//!     }
+//!     producer.close().await
+//! }
+//! ```
+//!
+//! The client retries transient errors by itself, so a broker restart shows up as a pause rather than as a
+//! [`ClientError`]. A call that is *cancel-safe* can be dropped in `select!` or by a timeout without losing or
+//! duplicating a record, and the guide lists [what happens to each call](guide#cancellation-safety).
 #![forbid(unsafe_code)]
 
 mod access_admin;
@@ -67,7 +99,7 @@ mod unmarked;
 #[doc = include_str!("../GUIDE.md")]
 pub mod guide {}
 
-/// Single connections with plain requests, for ouzel's own tools. They are no part of the stable interface.
+/// Single connections with plain requests, for ouzel's own tools. They are not part of the stable interface.
 #[doc(hidden)]
 pub mod wire {
     pub use crate::connection::{Connection, OpenKafkaStream, OpenStream};

@@ -15,7 +15,7 @@ use crate::missing_part::MissingPart;
 /// Time for which a node that fails is asked again, before its part counts as missing.
 const NODE_WAIT: Duration = Duration::from_secs(3);
 
-/// A list that may lack a part during an outage.
+/// A list that may be incomplete during an outage.
 #[derive(Debug, Clone)]
 pub struct Listing<T> {
     /// The entries that the nodes have listed.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use ouzel_protocol::{NodeId, PartitionIndex};
 
-/// The part that a list lacks. It displays as one sentence.
+/// The part that is missing from a [`Listing`](crate::Listing). It displays as one sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MissingPart {

@@ -74,13 +74,13 @@ impl Producer {
         Producer { unreported: Mutex::new(handle.next_failure()), handle, sink: SinkState::default() }
     }
 
-    /// Produces a record and waits for its acknowledgement. To have many records in flight, call this from many tasks,
-    /// or use [`enqueue`](Self::enqueue).
+    /// Produces a record and waits for its acknowledgement. For higher throughput, use [`enqueue`](Self::enqueue), or
+    /// call this from many tasks.
     ///
     /// Cancel-safe. If the record was already taken, it is still delivered.
     ///
     /// # Errors
-    /// If the record cannot be sent (the caller's mistake), or was not acknowledged within the delivery timeout.
+    /// Fails if the record cannot be sent (the caller's mistake), or was not acknowledged within the delivery timeout.
     pub async fn send(&self, record: Record<'_>) -> Result<RecordMetadata, ClientError> {
         self.enqueue(record).await?.await
     }
@@ -92,15 +92,15 @@ impl Producer {
     /// Cancel-safe: if this call's future is dropped before it is ready, the record was not taken.
     ///
     /// # Errors
-    /// If the topic or partition does not exist, the record is too large, no broker could be asked about the topic, or
-    /// the producer is closed. Also once after earlier [records were lost](Self#lost-records).
+    /// Fails if the topic or partition does not exist, the record is too large, no broker could be asked about the
+    /// topic, or the producer is closed. Also once after earlier [records were lost](Self#lost-records).
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         self.sink.before_enqueue().await;
         self.handle.enqueue(record).await
     }
 
-    /// Sends all records that this clone has taken, and all others in the buffer, without waiting for their linger.
-    /// Returns when all of them are acknowledged or have failed.
+    /// Sends all buffered records without lingering, and waits until each has been acknowledged or has failed.
+    /// Cancel-safe: the records are still delivered, and the next flush reports any failure.
     ///
     /// # Errors
     /// The first failure of any clone's record since this clone was made or last reported one. Tasks that rely on their
@@ -111,7 +111,7 @@ impl Producer {
         self.report_failure()
     }
 
-    /// Returns the counts of records, bytes and retries of all clones, and the reason for current retries.
+    /// Returns the counts of records, bytes and retries of all clones, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ProducerStatistics {
         self.handle.shared.accumulator.lock().statistics()
@@ -121,7 +121,7 @@ impl Producer {
     /// default durability level there are no such records, so this is just a flush.
     ///
     /// # Errors
-    /// As for [`flush`](Self::flush), or [`ClientError::RecordsLost`]. If a partition could not be checked within the
+    /// Same as [`flush`](Self::flush), or [`ClientError::RecordsLost`]. If a partition could not be checked within the
     /// operation timeout, the error says why, and its records may well be intact.
     pub async fn verify(&self) -> Result<(), ClientError> {
         self.flush().await?;
@@ -131,7 +131,7 @@ impl Producer {
     /// Refuses further records from all clones, flushes, and [verifies](Self::verify) the records.
     ///
     /// # Errors
-    /// As for [`flush`](Self::flush), or [`ClientError::RecordsLost`]. A partition that cannot be checked is only
+    /// Same as [`flush`](Self::flush), or [`ClientError::RecordsLost`]. A partition that cannot be checked is only
     /// logged, because its records were acknowledged.
     pub async fn close(self) -> Result<(), ClientError> {
         self.sink.until_taken().await;

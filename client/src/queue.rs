@@ -44,12 +44,12 @@ use crate::shutdown::spawn_member;
 ///
 /// A worker locks jobs only during a call for jobs. That call goes to all nodes with partitions of the worker. If
 /// several nodes deliver, the other jobs stay locked for the next calls. Restarts of a broker and new leaders only
-/// cause a wait, and another delivery of the running jobs.
+/// cause a delay, and another delivery of the running jobs.
 ///
 /// The start, the attempts, their back-off, the order and dead letters are settings of the group, at the broker.
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is as cancel-safe. The stream ends after the error
+/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. The stream ends after the error
 /// that ends the membership, and continues after all others.
 pub struct Queue {
     plan: watch::Sender<Plan>,
@@ -96,17 +96,17 @@ impl Queue {
     /// Waits for the next job. Cancel-safe: a job that arrives later stays locked for the next call.
     ///
     /// # Errors
-    /// If an ACL is missing, or a batch cannot be read. Later calls try again, unless the coordinator has refused the
-    /// member.
+    /// Fails if you are not authorized, or a batch cannot be read. Later calls try again, unless the coordinator has
+    /// refused the member.
     pub async fn recv(&mut self) -> Result<Job, ClientError> {
         poll_fn(|context| self.poll_job(context, 1)).await
     }
 
-    /// Waits for the next job, and returns up to `jobs_max`. They take one request, so this call is faster for short
-    /// jobs. Otherwise like [`recv`](Self::recv).
+    /// Waits for at least one job, and returns up to `jobs_max`. They are fetched in one request, so this is faster
+    /// than [`recv`](Self::recv) for short jobs. Cancel-safe.
     ///
     /// # Errors
-    /// As for [`recv`](Self::recv).
+    /// Same as [`recv`](Self::recv).
     pub async fn poll(&mut self, jobs_max: usize) -> Result<Vec<Job>, ClientError> {
         let jobs_max = jobs_max.max(1);
         let mut jobs = vec![poll_fn(|context| self.poll_job(context, jobs_max)).await?];

@@ -37,7 +37,7 @@ impl Admin {
     /// Returns the positions of a share group. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn queue_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, QueuePosition>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_for_positions(group)).await
@@ -50,7 +50,7 @@ impl Admin {
     /// subscribing, even to a topic that it is not allowed to read.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn queue_topic(&self, group: &str) -> Result<Option<String>, ClientError> {
         let positions = empty_if_absent(self.queue_positions(group).await)?;
         Ok(positions.keys().any(|at| *at.topic == *group).then(|| group.to_owned()))
@@ -61,7 +61,8 @@ impl Admin {
     /// A group with members is left alone, because it starts its partitions by itself.
     ///
     /// # Errors
-    /// If the topic does not exist, a consumer group has that id, or no broker responded within the operation timeout.
+    /// Fails if the topic does not exist, a consumer group has that id, or no broker responded within the operation
+    /// timeout.
     pub async fn start_queue(&self, group: &str, topic: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let count = self.partition_count(topic).await?;

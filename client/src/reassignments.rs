@@ -10,7 +10,7 @@ use crate::admin::{Admin, check_topic};
 use crate::control::{index_of, version};
 use crate::error::ClientError;
 
-/// The move of one partition, of any cause.
+/// A partition reassignment in progress, whether a client or the cluster started it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reassignment {
@@ -30,7 +30,7 @@ impl Admin {
     /// where it is. The cluster adds one node to a list of 2 or 4.
     ///
     /// # Errors
-    /// If the partition does not exist, the nodes are no valid list, or the broker cannot be reached.
+    /// Fails if the partition does not exist, the nodes are not a valid list, or the broker cannot be reached.
     pub async fn reassign(&self, topic: &str, partition: PartitionIndex, nodes: &[NodeId]) -> Result<(), ClientError> {
         self.alter_reassignment(topic, partition, Some(nodes.iter().map(|node| node.0.cast_signed()).collect())).await
     }
@@ -38,7 +38,7 @@ impl Admin {
     /// Cancels the move of a partition.
     ///
     /// # Errors
-    /// If the partition has no move, or the broker cannot be reached.
+    /// Fails if the partition has no move, or the broker cannot be reached.
     pub async fn cancel_reassignment(&self, topic: &str, partition: PartitionIndex) -> Result<(), ClientError> {
         self.alter_reassignment(topic, partition, None).await
     }
@@ -46,7 +46,7 @@ impl Admin {
     /// Returns all moves that have not ended, also those that the cluster has planned.
     ///
     /// # Errors
-    /// If the broker cannot be reached within the operation timeout.
+    /// Fails if the broker cannot be reached within the operation timeout.
     pub async fn reassignments(&self) -> Result<Vec<Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default();
         let response = self.cluster().retried(|| self.cluster().ask(version::REASSIGNMENTS, &request)).await?;

@@ -25,7 +25,7 @@ pub struct Record<'a> {
     pub value: Payload<'a>,
     /// Names and values, in order. A null name is sent as an empty one.
     pub headers: Vec<(Payload<'a>, Payload<'a>)>,
-    /// Milliseconds since 1970. `None` means the time of `enqueue`.
+    /// Milliseconds since the Unix epoch. `None` means the time of `enqueue`.
     pub timestamp: Option<i64>,
 }
 
@@ -76,7 +76,7 @@ impl<'a> Record<'a> {
         self
     }
 
-    /// Sets the timestamp, in milliseconds since 1970.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn timestamp(self, timestamp_ms: i64) -> Record<'a> {
         Record { timestamp: Some(timestamp_ms), ..self }

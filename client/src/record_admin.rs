@@ -10,10 +10,10 @@ use crate::error::ClientError;
 
 impl Admin {
     /// Deletes the records before an offset in each of `partitions`. Returns their new first offsets, in the same
-    /// order. A repeated request deletes nothing more, so it is retried while its error may pass.
+    /// order. A repeated request deletes nothing more, so it is retried after a retriable error.
     ///
     /// # Errors
-    /// If the topic or a partition does not exist, an offset is beyond the end, the topic is internal or only
+    /// Fails if the topic or a partition does not exist, an offset is beyond the end, the topic is internal or only
     /// compacted, or no leader responded within the operation timeout. Other partitions may have lost their records.
     pub async fn delete_records(
         &self,

@@ -24,7 +24,7 @@ impl Admin {
     /// Returns the replicas of each partition of a topic. A topic that the broker does not know has none.
     ///
     /// # Errors
-    /// If no ACL allows the topic, or the broker cannot be reached within the operation timeout.
+    /// Fails if you are not authorized for the topic, or the broker cannot be reached within the operation timeout.
     pub async fn replicas(&self, topic_id: TopicId) -> Result<BTreeMap<PartitionIndex, Replicas>, ClientError> {
         let topics = Some(vec![MetadataRequestTopic { topic_id, name: None }].into());
         let request = MetadataRequest { topics, ..MetadataRequest::default() };

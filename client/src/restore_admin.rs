@@ -17,7 +17,7 @@ impl Admin {
     /// Creates a topic that is hidden from clients, or continues its restore.
     ///
     /// # Errors
-    /// If the topic cannot be created, or is being restored from another backup.
+    /// Fails if the topic cannot be created, or is being restored from another backup.
     pub async fn begin_restore(&self, request: &BeginRestoreRequest) -> Result<BeginRestoreResponse, ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;
@@ -31,7 +31,7 @@ impl Admin {
     /// the next attempt finds that it does not.
     ///
     /// # Errors
-    /// If the topic is not being restored, or a batch is invalid.
+    /// Fails if the topic is not being restored, or a batch is invalid.
     pub async fn import(&self, topic: &str, request: &ImportRequest) -> Result<ImportResponse, ClientError> {
         let ask = || async {
             let topic = self.cluster().topic_in_any_state(topic).await?;
@@ -46,7 +46,7 @@ impl Admin {
     /// Sets a group's positions in a topic that is being restored.
     ///
     /// # Errors
-    /// If the topic is not being restored, the group is of another kind, or its coordinator has reached a limit.
+    /// Fails if the topic is not being restored, the group is of another kind, or its coordinator has reached a limit.
     pub async fn restore_group(&self, request: &RestoreGroupRequest) -> Result<RestoreGroupResponse, ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;
@@ -59,7 +59,7 @@ impl Admin {
     /// Makes a restored topic visible.
     ///
     /// # Errors
-    /// If the topic has been deleted, or the gaps do not fit it.
+    /// Fails if the topic has been deleted, or the gaps do not fit it.
     pub async fn finish_restore(&self, request: &FinishRestoreRequest) -> Result<(), ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;

@@ -17,7 +17,7 @@ use crate::config::invalid;
 use crate::error::ClientError;
 use crate::setters::setters;
 
-/// The way in which a client protects its connections and proves its identity. The default is plain and anonymous.
+/// The TLS and authentication settings of a client. By default, connections are unencrypted and anonymous.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClientSecurity {
@@ -56,7 +56,7 @@ impl Tls {
     /// `identity` is the client's own certificate chain and its key.
     ///
     /// # Errors
-    /// If a file cannot be read, or the key does not belong to the certificate.
+    /// Fails if a file cannot be read, or the key does not belong to the certificate.
     pub fn from_files(ca_certificates: Option<&Path>, identity: Option<(&Path, &Path)>) -> Result<Tls, ClientError> {
         let unusable = |error: SecurityError| invalid("TLS setting", error.to_string());
         let ca_certificates = ca_certificates.map_or_else(|| Ok(tls::system_cas()), pem::read_certificates);
@@ -79,8 +79,8 @@ impl Tls {
     /// Runs the handshake on a socket that is connected to `host`.
     ///
     /// # Errors
-    /// If TLS itself fails, the error has the kind [`InvalidData`](io::ErrorKind::InvalidData) and says what to do.
-    /// Other kinds mean that the connection was lost.
+    /// Fails if TLS itself fails, the error has the kind [`InvalidData`](io::ErrorKind::InvalidData) and says what to
+    /// do. Other kinds mean that the connection was lost.
     #[doc(hidden)]
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = self.server_name.as_deref().unwrap_or(host);
@@ -111,7 +111,7 @@ pub(crate) fn explained(error: io::Error) -> io::Error {
     }
 }
 
-/// The login of a client, with SASL. `Debug` shows no secret.
+/// A client's SASL credentials. `Debug` hides the secrets.
 #[derive(Clone)]
 pub struct Login {
     pub(crate) mechanism: Mechanism,
@@ -135,8 +135,8 @@ impl Login {
         Login { mechanism: Mechanism::default(), credential, allows_plaintext: false, accepted: Arc::default() }
     }
 
-    /// Logs in with a JWT of an identity provider (OAUTHBEARER). Needs TLS. The client calls `token` on its runtime for
-    /// every new connection, so the function must return a token that is still valid, and must not block for long.
+    /// Logs in with a JWT of an identity provider (OAUTHBEARER). Needs TLS. The client calls `token` on its runtime
+    /// forevery new connection, so the function must return a token that is still valid, and must not block for long.
     /// If a group member has to leave while that runtime shuts down, `token` is called from another thread.
     #[must_use]
     pub fn bearer(token: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Login {
@@ -181,7 +181,7 @@ impl Login {
     /// Returns the secrets to try, in order: the current bearer token, or the passwords from the last accepted one on.
     ///
     /// # Errors
-    /// If the function of a bearer login fails.
+    /// Fails if the function of a bearer login fails.
     #[doc(hidden)]
     pub fn secrets(&self) -> Result<Vec<Secret>, String> {
         match &self.credential {

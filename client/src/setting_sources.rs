@@ -27,7 +27,7 @@ impl Admin {
     /// Returns the values of each changeable setting of a topic, or else of the cluster, in order of precedence.
     ///
     /// # Errors
-    /// If the topic does not exist, or the broker cannot be reached within the operation timeout.
+    /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
     #[doc(hidden)]
     pub async fn setting_sources(
         &self,
@@ -64,7 +64,7 @@ impl Admin {
     /// Checks whether the broker would accept changes to the settings of a topic, or else of the cluster.
     ///
     /// # Errors
-    /// If the broker would refuse them, or cannot be reached.
+    /// Fails if the broker would refuse them, or cannot be reached.
     #[doc(hidden)]
     pub async fn validate_settings(
         &self,
@@ -79,7 +79,7 @@ impl Admin {
     /// Returns the names of all topics. Unlike [`Self::list_topics`], it includes those that the user may not describe.
     ///
     /// # Errors
-    /// If the user may not describe the cluster's settings, or the broker cannot be reached.
+    /// Fails if the user may not describe the cluster's settings, or the broker cannot be reached.
     #[doc(hidden)]
     pub async fn all_topic_names(&self) -> Result<Vec<String>, ClientError> {
         let request = ListConfigResourcesRequest { resource_types: [resource_type::TOPIC].into() };

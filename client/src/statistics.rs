@@ -5,7 +5,7 @@ use ouzel_protocol::Offset;
 use crate::error::ClientError;
 use crate::topic_partition::TopicPartition;
 
-/// The counts of a producer since its start, and the reason for current retries.
+/// A snapshot of a producer's counters since it was created.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ProducerStatistics {
@@ -17,18 +17,18 @@ pub struct ProducerStatistics {
     pub bytes: u64,
     /// Records that have failed for good.
     pub failed: u64,
-    /// Attempts to send a batch that have failed with an error that may pass.
+    /// Attempts to send a batch that failed with a retriable error.
     pub retries: u64,
     /// Bytes of [`buffer_bytes`](crate::ProducerConfig#structfield.buffer_bytes) that are in use now.
     pub buffered_bytes: usize,
-    /// The reason why records are sent again, such as a full disk or an unreachable broker. `None` after the next
-    /// acknowledgement.
+    /// The error that the producer is retrying, such as a full disk or an unreachable broker. The next acknowledgement
+    /// clears it.
     pub last_error: Option<ClientError>,
     /// The latest [`ClientError::RecordsLost`] that a later batch has revealed. It is never cleared.
     pub last_loss: Option<ClientError>,
 }
 
-/// The counts of a consumer since its start, and the state of its partitions.
+/// A snapshot of a consumer's counters since it was created, and of its partitions.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ConsumerStatistics {
@@ -38,7 +38,7 @@ pub struct ConsumerStatistics {
     pub bytes: u64,
     /// Bytes of fetched batches that wait for the program now.
     pub buffered_bytes: usize,
-    /// The reason why a fetch or a heartbeat is sent again, such as an unreachable broker. `None` if none is.
+    /// The error that a fetch or heartbeat is retrying, such as an unreachable broker, or `None` if there is none.
     pub last_error: Option<ClientError>,
     /// The assigned partitions, ordered by topic and index.
     pub partitions: Vec<PartitionStatistics>,

@@ -111,7 +111,7 @@ impl TestBroker {
     /// it, the program must be on the `PATH`.
     ///
     /// # Errors
-    /// If the program cannot be run, or the broker does not start. The error then contains the broker's log.
+    /// Fails if the program cannot be run, or the broker does not start. The error then contains the broker's log.
     pub async fn start() -> io::Result<TestBroker> {
         TestBroker::start_with(TestBrokerConfig::default()).await
     }
@@ -119,7 +119,7 @@ impl TestBroker {
     /// Starts a broker like [`start`](Self::start), with other settings.
     ///
     /// # Errors
-    /// As for [`start`](Self::start).
+    /// Same as [`start`](Self::start).
     pub async fn start_with(config: TestBrokerConfig) -> io::Result<TestBroker> {
         let directory = TempDir::with_prefix("ouzel-test-")?;
         let mut child = config.command(directory.path())?.spawn().map_err(|error| {
@@ -150,7 +150,7 @@ impl TestBroker {
     /// Connects a client with the default settings.
     ///
     /// # Errors
-    /// As for [`Client::connect`].
+    /// Same as [`Client::connect`].
     pub async fn client(&self) -> Result<Client, ClientError> {
         Client::connect(self.address(), ClientConfig::default()).await
     }

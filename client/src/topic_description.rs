@@ -30,7 +30,7 @@ pub struct PartitionDescription {
     pub shard: ShardIndex,
     /// The leader, if there is one.
     pub leader: Option<NodeId>,
-    /// Number of the present leadership.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The first offset that the partition still has.
     pub log_start: Offset,
@@ -44,9 +44,9 @@ pub struct PartitionDescription {
     pub remote_end: Option<Offset>,
     /// Number of segments.
     pub segments: u32,
-    /// Timestamp of the newest record in the oldest segment, in milliseconds since 1970.
+    /// Timestamp of the newest record in the oldest segment, in milliseconds since the Unix epoch.
     pub oldest_ms: Option<i64>,
-    /// Timestamp of the newest record, in milliseconds since 1970.
+    /// Timestamp of the newest record, in milliseconds since the Unix epoch.
     pub newest_ms: Option<i64>,
     /// Bytes that were written since the last compaction; all bytes if there was none.
     pub uncompacted_bytes: u64,

@@ -82,7 +82,8 @@ impl TransactionalProducer {
         &self.session.id
     }
 
-    /// Returns the number of acknowledged and failed records of all transactions, and the reason for current retries.
+    /// Returns the number of acknowledged and failed records of all transactions, and the error that is being retried,
+    /// if any.
     #[must_use]
     pub fn statistics(&self) -> ProducerStatistics {
         self.session.producer.statistics()
@@ -92,7 +93,7 @@ impl TransactionalProducer {
     /// open.
     ///
     /// # Errors
-    /// If the producer is fenced, or the coordinator did not respond within the operation timeout.
+    /// Fails if the producer is fenced, or the coordinator did not respond within the operation timeout.
     pub async fn close(self) -> Result<(), ClientError> {
         self.session.abandon();
         self.session.finish().await
@@ -121,7 +122,7 @@ impl Transaction<'_> {
     /// Cancel-safe: if this call's future is dropped before it is ready, the record was not taken.
     ///
     /// # Errors
-    /// As for [`Producer::enqueue`](crate::Producer::enqueue). Also if an earlier record has failed, the producer is
+    /// Same as [`Producer::enqueue`](crate::Producer::enqueue). Also if an earlier record has failed, the producer is
     /// fenced, or the transaction before this one cannot be ended.
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         self.note(self.open().await)?;
@@ -147,14 +148,15 @@ impl Transaction<'_> {
         self.session.producer.statistics()
     }
 
-    /// Adds the present positions of a consumer to the transaction. They become the offsets of its group if the
-    /// transaction commits. Call it after the last record of the transaction was read. Sends no request.
+    /// Adds a consumer's current positions to the transaction, like Kafka's `sendOffsetsToTransaction`. They become the
+    /// group's committed offsets if the transaction commits. Call this after you have read the transaction's last input
+    /// record. It does not contact the broker.
     ///
     /// If the consumer gives up a partition between the first of those records and the commit, the transaction aborts.
     /// After any abort, call [`GroupConsumer::rewind_to_committed`].
     ///
     /// # Errors
-    /// If the consumer commits automatically.
+    /// Fails if the consumer commits automatically.
     pub fn consumed(&self, consumer: &GroupConsumer) -> Result<(), ClientError> {
         self.note(consumer.consumed_offsets())?.merge_into(&mut self.consumed.lock());
         Ok(())
@@ -175,8 +177,8 @@ impl Transaction<'_> {
     /// Aborts. Records that were not sent yet fail. If the future is dropped, the abort continues in the background.
     ///
     /// # Errors
-    /// If the producer is fenced, or the coordinator did not respond within the operation timeout. The transaction
-    /// never commits in either case.
+    /// Fails if the producer is fenced, or the coordinator did not respond within the operation timeout. The
+    /// transaction never commits in either case.
     pub async fn abort(self) -> Result<(), ClientError> {
         self.abort_if_open().await
     }

@@ -44,7 +44,7 @@ pub struct TransactionDescription {
     pub phase: TransactionPhase,
     /// Time after which the coordinator aborts an open transaction.
     pub timeout: Duration,
-    /// Start of the transaction in milliseconds since 1970. `None` if no transaction is in progress.
+    /// Start of the transaction in milliseconds since the Unix epoch. `None` if no transaction is in progress.
     pub started_ms: Option<i64>,
     /// The topics and partitions of the transaction in progress, sorted.
     pub partitions: Vec<(String, PartitionIndex)>,
@@ -54,7 +54,7 @@ impl Admin {
     /// Returns the transactional ids of all nodes, sorted. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout, or a part of the list was missing for that long.
+    /// Fails if no broker responded within the operation timeout, or a part of the list was missing for that long.
     pub async fn transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         self.transactions_in(&[]).await
     }
@@ -63,16 +63,16 @@ impl Admin {
     /// them, which is much faster if there are many idle ids. Cancel-safe.
     ///
     /// # Errors
-    /// As for [`transactions`](Self::transactions).
+    /// Same as [`transactions`](Self::transactions).
     pub async fn transactions_in(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
         self.cluster().retried(|| async { self.available_transactions(phases).await?.complete() }).await
     }
 
-    /// Does the same as [`transactions_in`](Self::transactions_in). During an outage, returns the ids that still have a
+    /// Works like [`transactions_in`](Self::transactions_in). During an outage, returns the ids that still have a
     /// coordinator, and names the missing part. Cancel-safe.
     ///
     /// # Errors
-    /// If no broker responded within the operation timeout.
+    /// Fails if no broker responded within the operation timeout.
     pub async fn available_transactions(
         &self,
         phases: &[TransactionPhase],
@@ -111,19 +111,19 @@ impl Admin {
     /// Returns the state of a transactional id. Cancel-safe.
     ///
     /// # Errors
-    /// If the id does not exist ([`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound)), or its
+    /// Fails if the id does not exist ([`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound)), or its
     /// coordinator did not respond within the operation timeout.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
         check_transactional_id(id)?;
         self.cluster().describe_transaction(id).await.map_err(|error| name_denial(error, id, Operation::Describe))
     }
 
-    /// Aborts the open transaction of an id in all of its partitions, and fences its producer. Returns `true` once
-    /// the abort is decided, even if a partition without a leader still lacks its marker. Returns `false` if no
+    /// Aborts the open transaction of an id in all of its partitions, and fences its producer. Returns `true` once the
+    /// abort is decided, even if a partition without a leader is still missing its marker. Returns `false` if no
     /// transaction is open, or if it ends first. The request to abort is sent only once: see [`Admin`].
     ///
     /// # Errors
-    /// As for [`describe_transaction`](Self::describe_transaction). Also fails if you may not alter the cluster, or if
+    /// Same as [`describe_transaction`](Self::describe_transaction). Also fails if you may not alter the cluster, or if
     /// the transaction is in an [unknown](TransactionPhase::Unknown) phase.
     pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
         let described = self.describe_transaction(id).await?;

@@ -47,7 +47,7 @@ impl OpenStream {
     /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the socket.
     ///
     /// # Errors
-    /// As for [`Connection::connect`](crate::wire::Connection::connect).
+    /// Same as [`Connection::connect`](crate::wire::Connection::connect).
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
         let greet = || async move {
             let mut opening = Opening::new(address, config, connect(address, config).await?);
@@ -80,7 +80,7 @@ impl OpenKafkaStream {
     /// Connects, sends ApiVersions and logs in. Cancel-safe: dropping the future closes the socket.
     ///
     /// # Errors
-    /// As for [`Connection::connect`](crate::wire::Connection::connect). Kafka's protocol does not announce that a
+    /// Same as [`Connection::connect`](crate::wire::Connection::connect). Kafka's protocol does not announce that a
     /// login is required: without one, the broker closes the connection at the next request.
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenKafkaStream, ClientError> {
         let greet = || async move {

@@ -114,7 +114,7 @@ impl GroupConsumer {
     /// this returns. If the future is dropped, they may or may not be committed.
     ///
     /// # Errors
-    /// As for [`OffsetCommitter::commit`].
+    /// Same as [`OffsetCommitter::commit`].
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.recall_failed_commits();
         let offsets: Vec<_> = self.uncommitted().collect();
@@ -163,10 +163,10 @@ impl OffsetCommitter {
     /// returns. If the future is dropped, they may or may not be committed.
     ///
     /// # Errors
-    /// If the member was fenced or has lost the partitions meanwhile ([`ErrorCode::UnknownMemberId`],
-    /// [`ErrorCode::FencedMemberEpoch`]). Their new owner then reads the records again. If a topic does not exist, or
-    /// was replaced by another one with the same name; offsets of the other topics are still committed. If no broker
-    /// responded within the operation timeout.
+    /// Fails if the member was fenced or has lost the partitions meanwhile ([`ErrorCode::UnknownMemberId`],
+    /// [`ErrorCode::FencedMemberEpoch`]). Their new owner then reads the records again. Also fails if a topic does not
+    /// exist, or was replaced by another one with the same name; offsets of the other topics are still committed. Also
+    /// fails if no broker responded within the operation timeout.
     pub async fn commit(&self, offsets: &[(TopicPartition, Offset)]) -> Result<(), ClientError> {
         let number = self.number();
         self.commit_as(number, offsets).await

@@ -8,8 +8,8 @@ use crate::topic_partition::TopicPartition;
 /// The future of a listener's call.
 pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A listener for assigned, revoked and lost partitions. Its methods begin only within calls for records, and no
-/// record is returned while one runs. If the program drops such a call, the method continues in the background.
+/// A listener for assigned, revoked and lost partitions. Its methods begin only within polls, and no record is returned
+/// while one runs. If the program drops such a call, the method continues in the background.
 pub trait RebalanceListener: Send + 'static {
     /// Handles newly assigned partitions. They are read from the group's committed offsets.
     fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {

@@ -28,7 +28,8 @@ impl GroupConsumer {
     /// while a transaction may still change an offset. Cancel-safe: all partitions move, or none.
     ///
     /// # Errors
-    /// If the offsets were not stable within the operation timeout, or no broker responded. No partition has moved.
+    /// Fails if the offsets were not stable within the operation timeout, or no broker responded. No partition has
+    /// moved.
     pub async fn rewind_to_committed(&mut self) -> Result<(), ClientError> {
         let (cluster, group, owned) = (&self.shared.cluster, &self.group, &self.owned);
         let known = cluster.retried(|| cluster.fetch_offsets_of(group, owned)).await?;

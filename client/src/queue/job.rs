@@ -60,7 +60,7 @@ impl Job {
         self.0.delivery_count
     }
 
-    /// Finishes the job as done. After the confirmation, the group never gets the record again.
+    /// Acknowledges the job as processed. Once that is confirmed, the group never receives the record again.
     pub fn accept(self) -> Confirmation {
         self.acknowledge(AcknowledgeType::Accept)
     }
@@ -71,7 +71,7 @@ impl Job {
         self.acknowledge(AcknowledgeType::Release)
     }
 
-    /// Finishes the job as failed. If the group has a topic for dead letters, the job goes there.
+    /// Rejects the job so that it is not retried. It goes to the group's dead-letter topic, if there is one.
     pub fn reject(self) -> Confirmation {
         self.acknowledge(AcknowledgeType::Reject)
     }

@@ -103,7 +103,7 @@ impl Locks {
         request
     }
 
-    /// Takes the broker's result on the acknowledgements of a partition.
+    /// Handles the broker's response to a partition's acknowledgements.
     pub(super) fn settle(&mut self, partition: PartitionId, sent: Acknowledgements, code: ErrorCode) {
         // One expired lock makes the broker refuse all of them. Single requests find that lock.
         if code == ErrorCode::InvalidRecordState && sent.len() > 1 {
