@@ -40,7 +40,7 @@ pub enum HttpError {
     Connect { address: String, source: std::io::Error },
     /// The server accepts the connection, but does not respond in time.
     #[error("{address} did not respond within {seconds} s")]
-    Late { address: String, seconds: u64 },
+    Timeout { address: String, seconds: u64 },
     /// The connection ended, or the response is not HTTP.
     #[error("{address} closed the connection ({source}); check that it is the admin port")]
     Broken { address: String, source: Box<dyn std::error::Error + Send + Sync> },
@@ -50,15 +50,15 @@ pub enum HttpError {
     /// The broker requires TLS or a login, or it refuses the login, or the user lacks a permission.
     #[error("{address} denied access: {reason}")]
     Denied { address: String, status: StatusCode, reason: String },
-    /// The broker refuses the request, or the server is no broker. `said` is the reason in the response.
-    #[error("{said} ({status} from {address}{path})")]
-    Refused { address: String, path: String, status: StatusCode, said: String },
+    /// The broker refuses the request, or the server is no broker. `reason` is the reason in the response.
+    #[error("{reason} ({status} from {address}{path})")]
+    Refused { address: String, path: String, status: StatusCode, reason: String },
     /// The node does not match [`Http::for_cluster`] or [`Http::for_node`], and has ignored the request.
     #[error("the admin port at {address} belongs to a different {}", if *.is_for_node { "node" } else { "cluster" })]
     Misdirected { address: String, is_for_node: bool },
     /// None of several addresses responds.
     #[error("none of the cluster's admin ports is reachable: {}", .reasons.join("; "))]
-    NoneResponds { reasons: Vec<String> },
+    AllUnreachable { reasons: Vec<String> },
     /// A change has got no response.
     #[error("{source}; the change may have been made, so check that before you repeat it")]
     Unconfirmed { source: Box<HttpError> },
@@ -67,7 +67,7 @@ pub enum HttpError {
 impl HttpError {
     /// Returns whether no node of the cluster responded.
     fn is_unreachable(&self) -> bool {
-        matches!(self, Self::Connect { .. } | Self::Late { .. } | Self::Broken { .. } | Self::Misdirected { .. })
+        matches!(self, Self::Connect { .. } | Self::Timeout { .. } | Self::Broken { .. } | Self::Misdirected { .. })
     }
 
     /// Returns whether the node may be down, starting or stopping.
@@ -178,7 +178,7 @@ impl Http {
 
         let json = serde_json::to_vec(request).expect("all keys are strings");
         self.send(path, Some(json.into())).await.map_err(|error| match error {
-            HttpError::Late { .. } | HttpError::Broken { .. } => HttpError::Unconfirmed { source: Box::new(error) },
+            HttpError::Timeout { .. } | HttpError::Broken { .. } => HttpError::Unconfirmed { source: Box::new(error) },
             other => other,
         })
     }
@@ -214,7 +214,7 @@ impl Http {
                 Some((Ok(_), address)) => return Ok(address),
                 Some((Err(error), _)) if error.is_unreachable() => reasons.push(error.to_string()),
                 Some((Err(_), address)) => unready = unready.or(Some(address)),
-                None => return unready.ok_or(HttpError::NoneResponds { reasons }),
+                None => return unready.ok_or(HttpError::AllUnreachable { reasons }),
             }
         }
     }
@@ -257,7 +257,7 @@ impl Http {
         let within = Duration::from_millis(if is_change { CHANGE_RESPONSE_MS_MAX } else { RESPONSE_MS_MAX });
         let response = tokio::time::timeout(within, self.respond(&mut kept, request)).await;
         let (status, body) =
-            response.map_err(|_| HttpError::Late { address: self.address.clone(), seconds: within.as_secs() })??;
+            response.map_err(|_| HttpError::Timeout { address: self.address.clone(), seconds: within.as_secs() })??;
         self.connection = kept;
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
     }
@@ -324,8 +324,8 @@ impl Http {
     }
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> HttpError {
-        let said = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
-        let reason = match (status, self.login(), said) {
+        let message = serde_json::from_slice(body).map(|ErrorBody { what, why, .. }| format!("{what}: {why}"));
+        let reason = match (status, self.login(), message) {
             (StatusCode::MISDIRECTED_REQUEST, _, _) => {
                 return HttpError::Misdirected {
                     address: self.address.clone(),
@@ -338,14 +338,14 @@ impl Http {
             (StatusCode::UNAUTHORIZED | StatusCode::UPGRADE_REQUIRED, _, _) => {
                 "it requires TLS and authentication; pass --token-file, or --user and --ca-file".to_owned()
             }
-            (StatusCode::FORBIDDEN, _, Ok(said)) if said.contains("--token-file") => said,
-            (StatusCode::FORBIDDEN, _, Ok(said)) => {
-                format!("{}; pass --token-file, or a --user that has the permission", said.trim_end_matches('.'))
+            (StatusCode::FORBIDDEN, _, Ok(message)) if message.contains("--token-file") => message,
+            (StatusCode::FORBIDDEN, _, Ok(message)) => {
+                format!("{}; pass --token-file, or a --user that has the permission", message.trim_end_matches('.'))
             }
-            (_, _, said) => {
-                let said =
-                    said.unwrap_or_else(|_| "the address is not an admin port of this version of ouzel".to_string());
-                return HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, said };
+            (_, _, message) => {
+                let reason =
+                    message.unwrap_or_else(|_| "the address is not an admin port of this version of ouzel".to_string());
+                return HttpError::Refused { address: self.address.clone(), path: path.to_string(), status, reason };
             }
         };
         self.denied(status, reason)
@@ -459,7 +459,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_that_is_too_large_or_invalid_or_a_refusal_is_an_error_with_the_address() {
-        for (response, said) in [
+        for (response, expected) in [
             ("HTTP/1.1 200 OK\r\nContent-Length: 9999999999\r\n\r\nhi", "closed the connection"),
             ("SSH-2.0-OpenSSH_9.2\r\n", "closed the connection"),
             ("HTTP/1.1 503 No\r\nContent-Length: 31\r\n\r\n{\"what\":\"no\",\"why\":\"it starts\"}", "no: it starts"),
@@ -473,7 +473,7 @@ mod tests {
         ] {
             let address = server(response).await;
             let error = Http::new(&address).get("/metrics").await.expect_err(response).to_string();
-            assert!(error.contains(said) && error.contains(&address), "{error}");
+            assert!(error.contains(expected) && error.contains(&address), "{error}");
         }
         let error = Http::new("127.0.0.1:1").get("/metrics").await.expect_err("nobody").to_string();
         assert!(error.contains("127.0.0.1:1"), "{error}");

@@ -35,8 +35,8 @@ impl ClusterStatus {
 /// The cluster's overall health, with its problems and warnings.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct ClusterHealth {
-    pub is_well: bool,
-    pub verdict: String,
+    pub is_healthy: bool,
+    pub summary: String,
     pub problems: Vec<Finding>,
     pub warnings: Vec<Finding>,
     pub topics: AffectedTopics,
@@ -56,7 +56,7 @@ pub struct AffectedTopics {
     pub under_replicated: Vec<String>,
     pub damaged: Vec<String>,
     pub differing: Vec<String>,
-    pub one_copy: Vec<String>,
+    pub one_replica: Vec<String>,
 }
 
 /// A member of the cluster. Its state and its disk are null if it has joined after the survey.

@@ -171,7 +171,7 @@ pub struct GroupChange {
 pub struct GroupChanged {
     pub group: String,
     pub changed: bool,
-    pub shortfall: String,
+    pub partial_failure: String,
     pub warnings: Option<BTreeMap<String, String>>,
 }
 

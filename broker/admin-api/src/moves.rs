@@ -87,7 +87,7 @@ pub struct BalancePlan {
     pub count: usize,
     pub moves: Vec<ExplainedMove>,
     /// The reassignments that were already in progress.
-    pub under_way: usize,
+    pub in_progress: usize,
     /// The partitions that the plan may not move.
     pub pinned: usize,
     /// Empty if the plan cannot use the traffic.
@@ -134,7 +134,7 @@ pub struct UncleanElection {
     /// Null if there is nothing to rescue.
     pub plan: Option<String>,
     pub lost_nodes: BTreeSet<u32>,
-    pub left_alone: usize,
+    pub skipped: usize,
     pub awaited_nodes: Vec<u32>,
     pub count: usize,
     pub without_copy: usize,

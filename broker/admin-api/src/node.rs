@@ -206,7 +206,7 @@ pub struct ConfigurationChange {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ConfigurationChanged {
     pub changed: bool,
-    pub shortfall: String,
+    pub partial_failure: String,
 }
 
 /// A setting of a node.

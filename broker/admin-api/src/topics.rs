@@ -135,13 +135,13 @@ pub struct TopicChange {
     pub accept_loss: bool,
 }
 
-/// The response to the creation of a topic. `shortfall` names any part that has failed after the commit.
+/// The response to the creation of a topic. `partial_failure` names any part that has failed after the commit.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicCreated {
     pub topic: String,
     pub topic_id: String,
     pub created: bool,
-    pub shortfall: String,
+    pub partial_failure: String,
     pub warnings: Option<BTreeMap<String, String>>,
 }
 
@@ -150,7 +150,7 @@ pub struct TopicCreated {
 pub struct TopicChanged {
     pub topic: String,
     pub changed: bool,
-    pub shortfall: String,
+    pub partial_failure: String,
     pub warnings: Option<BTreeMap<String, String>>,
 }
 
@@ -159,7 +159,7 @@ pub struct TopicChanged {
 pub struct TopicDeleted {
     pub topic: String,
     pub deleted: bool,
-    pub shortfall: String,
+    pub partial_failure: String,
 }
 
 /// The response to the deletion of all records of a topic.

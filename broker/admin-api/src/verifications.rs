@@ -23,7 +23,7 @@ pub struct Verification {
     pub id: u64,
     pub is_done: bool,
     /// Whether the verification has compared all replicas and found no difference.
-    pub is_agreed: bool,
+    pub is_consistent: bool,
     pub partitions: u64,
     pub agreeing: u64,
     pub repaired: u64,

@@ -38,9 +38,9 @@ pub(super) async fn create(
         configs: configs.into_iter().collect(),
         holder: Holder::UNKNOWN,
     };
-    let shortfall = propose(&admin, &client, command, &topic, "created").await?;
+    let partial_failure = propose(&admin, &client, command, &topic, "created").await?;
     let warnings = warnings(&admin, &client, &topic).await;
-    Ok(Created(api::TopicCreated { topic, topic_id: topic_id.to_string(), created: true, shortfall, warnings }))
+    Ok(Created(api::TopicCreated { topic, topic_id: topic_id.to_string(), created: true, partial_failure, warnings }))
 }
 
 pub(super) async fn delete(
@@ -49,8 +49,8 @@ pub(super) async fn delete(
     PathParams(topic): PathParams<String>,
 ) -> HandlerResult<api::TopicDeleted> {
     let command = Command::DeleteTopic { name: topic.clone() };
-    let shortfall = propose(&admin, &client, command, &topic, "deleted").await?;
-    Ok(Json(api::TopicDeleted { topic, deleted: true, shortfall }))
+    let partial_failure = propose(&admin, &client, command, &topic, "deleted").await?;
+    Ok(Json(api::TopicDeleted { topic, deleted: true, partial_failure }))
 }
 
 pub(super) async fn alter(
@@ -73,9 +73,9 @@ pub(super) async fn alter(
     }
 
     let command = Command::AlterTopic { name: topic.clone(), partitions, configs };
-    let shortfall = propose(&admin, &client, command, &topic, "changed").await?;
+    let partial_failure = propose(&admin, &client, command, &topic, "changed").await?;
     let warnings = warnings(&admin, &client, &topic).await;
-    Ok(Json(api::TopicChanged { topic, changed: true, shortfall, warnings }))
+    Ok(Json(api::TopicChanged { topic, changed: true, partial_failure, warnings }))
 }
 
 pub(super) async fn produce(

@@ -35,7 +35,7 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
     nodes.extend(others.map(|node| member(&view, &health, *node)));
 
     Ok(Json(api::ClusterStatus {
-        health: verdict(&health, &client),
+        health: cluster_health(&health, &client),
         cluster_id: view.image.cluster_id().map(|cluster_id| cluster_id.to_string()),
         feature_level: view.image.level().0,
         moves: view.image.move_count(),
@@ -49,8 +49,8 @@ pub(super) async fn cluster(State(admin): State<Arc<Admin>>, client: HttpClient)
     }))
 }
 
-/// Returns the verdict with its reasons, and the names of the topics in each state.
-fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
+/// Returns the summary with its problems and warnings, and the names of the topics in each state.
+fn cluster_health(health: &Health, client: &HttpClient) -> api::ClusterHealth {
     let findings = |findings: &[Finding]| {
         findings.iter().cloned().map(|Finding { what, advice }| api::Finding { what, advice }).collect()
     };
@@ -60,8 +60,8 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
         affected.take(ADMIN_ROW_COUNT_MAX).map(|topic| topic.name.clone()).collect()
     };
     api::ClusterHealth {
-        is_well: health.is_healthy(),
-        verdict: health.summary.clone(),
+        is_healthy: health.is_healthy(),
+        summary: health.summary.clone(),
         problems: findings(&health.problems),
         warnings: findings(&health.warnings),
         topics: api::AffectedTopics {
@@ -69,7 +69,7 @@ fn verdict(health: &Health, client: &HttpClient) -> api::ClusterHealth {
             under_replicated: topics(|topic| topic.under_replicated),
             damaged: topics(|topic| topic.damaged),
             differing: topics(|topic| topic.differing),
-            one_copy: topics(TopicHealth::with_one_replica),
+            one_replica: topics(TopicHealth::with_one_replica),
         },
     }
 }

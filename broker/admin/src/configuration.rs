@@ -41,8 +41,8 @@ pub(super) async fn change(
     }
 
     let command = Command::AlterCluster { configs };
-    let shortfall = propose_about(&admin, &client, command, "the configuration", "changed").await?;
-    Ok(Json(api::ConfigurationChanged { changed: true, shortfall }))
+    let partial_failure = propose_about(&admin, &client, command, "the configuration", "changed").await?;
+    Ok(Json(api::ConfigurationChanged { changed: true, partial_failure }))
 }
 
 /// Replaces the values that the cluster hides.

@@ -53,12 +53,12 @@ pub(super) async fn change(
     let changes = Vec::from_iter(body.parse("change a group")?.configs);
     client.authorizer.check_group_settings(&changes)?;
     let command = Command::AlterGroupSettings { group: group.clone(), changes, holder: Holder::UNKNOWN };
-    let shortfall = propose_about(&admin, &client, command, &format!("group {group}"), "changed").await?;
+    let partial_failure = propose_about(&admin, &client, command, &format!("group {group}"), "changed").await?;
 
     let sees_settings = client.authorizer.allows(Operation::DescribeConfigs, Resource::group(&group));
     let view = admin.calls().view().await.ok().filter(|_| sees_settings);
     let warnings = view.map(|view| warnings(&view.image, &group));
-    Ok(Json(api::GroupChanged { group, changed: true, shortfall, warnings }))
+    Ok(Json(api::GroupChanged { group, changed: true, partial_failure, warnings }))
 }
 
 fn warnings(image: &MetadataImage, group: &str) -> BTreeMap<String, String> {

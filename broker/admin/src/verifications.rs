@@ -58,7 +58,7 @@ fn response(report: VerificationReport) -> api::Verification {
     api::Verification {
         id: report.id,
         is_done: report.is_done,
-        is_agreed: report.is_agreed,
+        is_consistent: report.is_agreed,
         partitions: report.partitions,
         agreeing: report.agreeing,
         repaired: report.repaired,

@@ -340,7 +340,7 @@ def test_one_node_shows_and_changes_the_whole_cluster_on_a_dark_phone(testbed, c
     cluster.nodes[2].kill()
     remote.page("cluster", "2 of 3 nodes are up", "Replica sets")
     assert remote.texts("#state .badge")[0] == "unhealthy", "the header agrees with the banner"
-    browser.click("#verdict summary")
+    browser.click("#health-summary summary")
     browser.see("Node 3 is down")
     browser.screenshot("cluster-down")
     remote.page("cluster/limits", "Node 3 did not respond.", "Address:127.0.0.1")

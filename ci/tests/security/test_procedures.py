@@ -67,7 +67,7 @@ def test_a_new_token_needs_no_change_of_clients_and_a_new_ca_waits_for_them(clus
         cluster.restart_in_turn()
         assert new.goes_on()
 
-    assert first.security_status()["verdict"].startswith("secure:")
+    assert first.security_status()["summary"].startswith("secure:")
     assert any('"audit"' in line and "replace the CA" in line for line in first.logged().splitlines())
     check_records(cluster, deployment, old, new)
 

@@ -62,7 +62,7 @@ fn said_once(error: &anyhow::Error) -> String {
         }
     }
     match error.downcast_ref() {
-        Some(HttpError::Connect { .. } | HttpError::NoneResponds { .. }) => said.push_str(
+        Some(HttpError::Connect { .. } | HttpError::AllUnreachable { .. }) => said.push_str(
             "; check that the broker is running and that -b points to it; without a token, its admin port only listens \
              on loopback, so from another host you need a tunnel and --admin",
         ),

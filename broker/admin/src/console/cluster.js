@@ -4,16 +4,16 @@ import { EVERY_MS, get, optional } from "./api.js";
 import { badge, command, el, empty, fill, known, link, pending } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { panel } from "./forms.js";
-import { healthBadge, showHeaderHealth, verdictBanner } from "./health.js";
+import { healthBadge, healthBanner, showHeaderHealth } from "./health.js";
 import { balanceButton, nodeActions, progressPart } from "./operations.js";
 import { mayOnCluster } from "./permissions.js";
 import { measure, table } from "./table.js";
 
-/** The share above which the verdict warns of a disk. */
+/** The share above which the health check warns about a disk. */
 const DISK_SHARE_HIGH = 0.9;
 
 export function cluster() {
-  const banner = verdictBanner();
+  const banner = healthBanner();
   const progress = progressPart();
   const nodeList = pending("cluster");
   const setList = el("div");

@@ -21,8 +21,8 @@ export function configuration() {
   };
 
   const edit = (setting) => editSetting(setting, known.changed.includes(setting.key) && "Remove override", async (configs) => {
-    const { shortfall } = await saveSettings(["configuration"], configs);
-    fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
+    const { partial_failure } = await saveSettings(["configuration"], configs);
+    fill(said, notice("good", `Updated ${setting.key}.`, partial_failure));
     await refresh();
   });
 

@@ -4,20 +4,20 @@ import { sentence } from "./api.js";
 import { badge, el, fill, link, notice, withCode } from "./dom.js";
 import { counted } from "./format.js";
 
-/** Returns the `node` of a banner with the verdict, and `show`, which fills it. Its findings stay unfolded meanwhile. */
-export function verdictBanner() {
+/** Returns the `node` of a banner with the summary, and `show`, which fills it. Its findings stay unfolded meanwhile. */
+export function healthBanner() {
   const node = el("div");
   const summary = el("summary");
   const list = el("ul");
-  const details = el("details", { id: "verdict" }, summary, list);
+  const details = el("details", { id: "health-summary" }, summary, list);
 
-  const show = ({ is_well, verdict, problems, warnings }) => {
+  const show = ({ is_healthy, summary: text, problems, warnings }) => {
     const findings = [...problems, ...warnings];
-    if (findings.length === 0) return fill(node, notice("good", sentence(verdict)));
+    if (findings.length === 0) return fill(node, notice("good", sentence(text)));
 
     const counts = [problems.length > 0 && counted(problems.length, "problem"), warnings.length > 0 && counted(warnings.length, "warning")];
-    details.className = `notice ${is_well ? "busy" : "bad"}`;
-    fill(summary, el("strong", { role: "status" }, sentence(is_well ? warnings[0].what : verdict)), " ",
+    details.className = `notice ${is_healthy ? "busy" : "bad"}`;
+    fill(summary, el("strong", { role: "status" }, sentence(is_healthy ? warnings[0].what : text)), " ",
       el("span", { class: "more" }, `Show ${counts.filter(Boolean).join(" and ")}`));
     fill(list, findings.map(({ what, advice }) => el("li", {}, el("strong", {}, sentence(what)), " ", withCode(sentence(advice)))));
     fill(node, details);
@@ -27,7 +27,7 @@ export function verdictBanner() {
 
 /** Updates the health at the top of every page. Pages with a banner call this too, so that the two agree. */
 export function showHeaderHealth({ nodes: [node], health }) {
-  const word = node.phase !== "serving" ? node.phase : health.is_well ? "healthy" : "unhealthy";
+  const word = node.phase !== "serving" ? node.phase : health.is_healthy ? "healthy" : "unhealthy";
   const warning = health.warnings.length > 0 && [" ", badge(counted(health.warnings.length, "warning"), "busy")];
   fill(document.getElementById("state"), link("#/cluster", [badge(word, word === "healthy" ? "good" : "bad"), warning]),
     ` node ${node.node} · v${node.version}`);

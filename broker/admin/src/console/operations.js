@@ -45,12 +45,12 @@ export function balanceButton(changed) {
   return button;
 }
 
-function planOf({ count: planned, moves, under_way, pinned, traffic, traffic_blocker }) {
+function planOf({ count: planned, moves, in_progress, pinned, traffic, traffic_blocker }) {
   const copied = partialSum(moves.map(({ copy_bytes }) => copy_bytes), moves.length < planned, bytes);
   return [
     el("p", {}, el("strong", {}, planned === 0 ? "No moves are planned." : [`${counted(planned, "move")} planned. Data to copy: `, copied, "."]),
       planned > 0 && " Nothing has changed yet. The plan is recalculated when you start.",
-      under_way > 0 && ` Moves in progress: ${count(under_way)}.`, pinned > 0 && ` ${counted(pinned, "manually assigned partition")} will not be moved.`),
+      in_progress > 0 && ` Moves in progress: ${count(in_progress)}.`, pinned > 0 && ` ${counted(pinned, "manually assigned partition")} will not be moved.`),
     traffic_blocker && notice("", "This plan does not take traffic into account.", sentence(traffic_blocker)),
     traffic.length > 0 && table("Traffic", [
       { name: "Node", of: ({ node }) => String(node) },

@@ -5,7 +5,7 @@ import { address, diskUse } from "./cluster.js";
 import { el, facts, fill, known, link, partialSum, pending, select } from "./dom.js";
 import { byteRate, bytes, count, duration, latency, numbered, rate, seconds } from "./format.js";
 import { GROUP_COLUMN, LAG_COLUMNS, lagPlots } from "./groups.js";
-import { showHeaderHealth, verdictBanner } from "./health.js";
+import { healthBanner, showHeaderHealth } from "./health.js";
 import { Plot, SPANS_MS, fittingSpan } from "./plot.js";
 import { table } from "./table.js";
 import { TOPIC_COLUMN, TRAFFIC_COLUMNS } from "./topics.js";
@@ -16,7 +16,7 @@ const RANK_COUNT_MAX = 5;
 const CLIENT_COLUMN = { name: "Client", of: ({ client, host }) => el("span", { title: `${client} at ${host}` }, client, " ", el("span", { class: "hint" }, host)) };
 
 export function overview() {
-  const banner = verdictBanner();
+  const banner = healthBanner();
   const summary = pending("cluster");
   const rankings = el("div", { class: "plots" });
   const gaps = el("p", { class: "quiet" });
@@ -44,7 +44,7 @@ export function overview() {
     const [cluster, sampled, topics, clients, groups] = await Promise.all([get("cluster"), ...parts]);
     banner.show(cluster.health);
     showHeaderHealth(cluster);
-    banner.node.hidden = cluster.health.is_well && cluster.health.warnings.length === 0;
+    banner.node.hidden = cluster.health.is_healthy && cluster.health.warnings.length === 0;
     fill(summary, summaryOf(cluster, topics, groups));
     fill(rankings, rankingsOf(topics, clients, groups));
     fill(own, ownNode(cluster));

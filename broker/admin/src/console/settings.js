@@ -20,8 +20,8 @@ export function settings(kind, name) {
     draw();
   };
   const edit = (setting) => editSetting(setting, setting.source === kind && "Reset to default", async (configs) => {
-    const { shortfall } = await saveSettings([`${kind}s`, name], configs);
-    fill(said, notice("good", `Updated ${setting.key}.`, shortfall));
+    const { partial_failure } = await saveSettings([`${kind}s`, name], configs);
+    fill(said, notice("good", `Updated ${setting.key}.`, partial_failure));
     await refresh();
   });
   return (kind === "topic" ? topicPage : groupPage)(name, "Settings", refresh, el("div", { class: "bar" }, filter.node), said, list);

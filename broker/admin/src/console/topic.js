@@ -30,9 +30,9 @@ export function topic(name) {
     fill(shown, described(topic));
   };
   const grow = async () => {
-    const { shortfall } = await change("PATCH", ["topics", name], { partitions: Number(total.value) });
+    const { partial_failure } = await change("PATCH", ["topics", name], { partitions: Number(total.value) });
     await refresh();
-    return notice("good", `The topic now has ${total.value} partitions.`, shortfall);
+    return notice("good", `The topic now has ${total.value} partitions.`, partial_failure);
   };
   const deleteRecords = async () => {
     await change("DELETE", ["topics", name, "records"]);

@@ -7,7 +7,7 @@ use ouzel_protocol::native::{Health, TopicHealth};
 use super::table;
 use super::text::Text;
 
-/// Writes the metrics of `node`. Without a verdict, the cluster does not count as well.
+/// Writes the metrics of `node`. If the health check has failed, the cluster is reported as unhealthy.
 pub(super) fn write(text: &mut Text, node: NodeId, reports: Option<&Reports>) {
     let health = reports.map(Reports::judge);
     text.family(&table::HEALTHY).sample(&[], u8::from(health.as_ref().is_some_and(Health::is_healthy)));

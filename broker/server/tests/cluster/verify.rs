@@ -35,7 +35,7 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
 
     nodes.stop(1);
     let report = verify(&nodes, 0, json!({ "topic": "plain" }));
-    assert_eq!((&report["is_agreed"], &report["not_compared"]), (&json!(false), &json!(2)));
+    assert_eq!((&report["is_consistent"], &report["not_compared"]), (&json!(false), &json!(2)));
     assert_eq!(report["findings"][0]["not_compared"], "node 1 is down, or cannot be reached");
     change_silently(&nodes, 1, "plain number 1");
     change_silently(&nodes, 1, "table number 1");
@@ -45,7 +45,7 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
     assert_eq!(differing(&nodes, 0), Some(0.0));
     until("the health names the topics", || {
         let health = http::json(admin(&nodes, 0), "/api/v1/cluster")["health"].clone();
-        (health["is_well"] == false && health.to_string().contains("differing partitions: plain")).then_some(())
+        (health["is_healthy"] == false && health.to_string().contains("differing partitions: plain")).then_some(())
     });
     until("other nodes lead", || topics.iter().all(|topic| nodes.leader(*topic, 1) != 1).then_some(()));
 
@@ -59,7 +59,7 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
 
     for node in 0..3 {
         let report = verify(&nodes, node, json!({}));
-        assert_eq!((&report["is_agreed"], &report["differing"]), (&json!(false), &json!(2)), "{report}");
+        assert_eq!((&report["is_consistent"], &report["differing"]), (&json!(false), &json!(2)), "{report}");
         for finding in report["findings"].as_array().expect("findings") {
             assert_eq!(finding["partition"], 1);
             assert_eq!(
@@ -69,7 +69,7 @@ fn a_silent_difference_is_found_in_the_background_and_on_demand_and_is_repaired(
         }
     }
     let report = verify(&nodes, 2, json!({ "repair": true }));
-    assert_eq!((&report["is_agreed"], &report["repaired"]), (&json!(true), &json!(2)), "{report}");
+    assert_eq!((&report["is_consistent"], &report["repaired"]), (&json!(true), &json!(2)), "{report}");
     assert_eq!(log::lines_with("as requested topic=plain partition=1 from=1 end=2").len(), 1);
     until("the marks are cleared", || (differing(&nodes, 1) == Some(0.0)).then_some(()));
     assert_eq!(http::own_page(admin(&nodes, 0), "POST", "/api/v1/verifications", r#"{"topic": "no"}"#).status, 404);

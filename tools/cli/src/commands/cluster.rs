@@ -1,4 +1,4 @@
-//! `ouzel cluster status`: shows the verdict on a cluster, its nodes and replica sets, and the shards of one node with
+//! `ouzel cluster status`: shows the health of a cluster, its nodes and replica sets, and the shards of one node with
 //! their counters since its start. This module only formats; the broker judges and counts. Runs on the main thread.
 
 pub(crate) mod args;
@@ -43,7 +43,7 @@ pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
     let (body, cluster) = block_on(async {
         loop {
             let status = ask(&args.port).await;
-            if status.as_ref().is_ok_and(|(_, seen)| seen.health.is_well) || Instant::now() >= deadline {
+            if status.as_ref().is_ok_and(|(_, seen)| seen.health.is_healthy) || Instant::now() >= deadline {
                 return status;
             }
             tokio::time::sleep(ASK_EVERY).await;
@@ -55,7 +55,7 @@ pub(crate) fn status(args: &StatusArgs, json: bool) -> Result<()> {
         print_line(&format!("{}\n\n{}", replication::text(&cluster), as_text(&cluster)))
     };
     // The exit code counts even if a reader has taken only the first line.
-    ensure!(cluster.health.is_well, Reported);
+    ensure!(cluster.health.is_healthy, Reported);
     printed
 }
 

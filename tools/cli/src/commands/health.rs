@@ -62,8 +62,8 @@ async fn ask(args: &HealthArgs) -> Result<()> {
     port.get(if args.local { "/ready?local" } else { "/ready" }).await?;
     if args.cluster {
         let body = port.with_security(&cluster.login.security()?).get(CLUSTER_PATH).await?;
-        let ClusterHealth { is_well, verdict, .. } = parse::<ClusterStatus>(&body)?.health;
-        ensure!(is_well, "the node is ready, but its cluster is {verdict}; see `ouzel cluster status`");
+        let ClusterHealth { is_healthy, summary, .. } = parse::<ClusterStatus>(&body)?.health;
+        ensure!(is_healthy, "the node is ready, but its cluster is {summary}; see `ouzel cluster status`");
     }
     Ok(())
 }

@@ -98,13 +98,13 @@ async fn status(http: &mut Http, json: bool) -> Result<()> {
     let body = http.get(STATUS_PATH).await?;
     let status = parse(&body)?;
     let mut object: serde_json::Map<String, Value> = parse(&body)?;
-    object.insert("verdict".to_owned(), verdict(&status).into());
+    object.insert("summary".to_owned(), summary(&status).into());
     if json { print_json(&object) } else { print_line(&text(&status)) }
 }
 
 async fn enforce(http: &mut Http, force: bool, keep_passwords: bool, json: bool) -> Result<()> {
     match http.post(ENFORCE_PATH, &Enforcement { force, keep_passwords }).await {
-        Err(HttpError::Refused { status, said, .. }) if status.as_u16() == 409 => bail!("{said}"),
+        Err(HttpError::Refused { status, reason, .. }) if status.as_u16() == 409 => bail!("{reason}"),
         response => response?,
     };
     if json {
@@ -192,7 +192,7 @@ fn or_dash(text: String) -> String {
 }
 
 /// Returns the state and the next step.
-fn verdict(status: &SecurityStatus) -> String {
+fn summary(status: &SecurityStatus) -> String {
     let count = |mode: &str| status.nodes.iter().filter(|node| node.mode == mode).count();
     let (open, unknown) = (count("open"), count("unknown"));
     let mut warnings = status.nodes.iter().flat_map(|node| &node.warnings);
@@ -270,7 +270,7 @@ fn text(status: &SecurityStatus) -> String {
     let blockers = status.blockers.iter().filter(|_| !status.is_enforced).map(|text| format!("blocker: {text}"));
     let notes: Vec<String> = warnings.chain(of_nodes).chain(blockers).map(|note| printable(&note)).collect();
     parts.extend((!notes.is_empty()).then(|| notes.join("\n")));
-    parts.push(verdict(status));
+    parts.push(summary(status));
     parts.join("\n\n")
 }
 
@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_verdict_names_the_state_and_the_next_command() {
+    fn the_summary_names_the_state_and_the_next_command() {
         let client = vec![Violation { host: "10.0.0.9".to_owned(), missing: "TLS".to_owned(), ..Violation::default() }];
         for (mode, is_enforced, violations, expected) in [
             ("open", false, vec![], "not secure: no token on 1 node"),

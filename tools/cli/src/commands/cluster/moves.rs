@@ -87,7 +87,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         for _ in (1..PLAN_COUNT_MAX).take_while(|_| waits) {
             follow(&mut http, json, |now| Ok((now.count > 0).then_some(now.count))).await?;
             let next: BalancePlan = parse(&http.post(BALANCE, &request).await?)?;
-            if next.count + next.under_way == 0 {
+            if next.count + next.in_progress == 0 {
                 break;
             }
             count += next.count;
@@ -96,7 +96,7 @@ pub(crate) fn balance(args: &BalanceArgs, json: bool) -> Result<()> {
         match count {
             _ if json => print_json(&parse::<Value>(&body)?),
             _ if args.dry_run => print_line(&explanation(&plan)),
-            0 if waits => print_line(&nothing_planned(&BalancePlan { under_way: 0, ..plan })),
+            0 if waits => print_line(&nothing_planned(&BalancePlan { in_progress: 0, ..plan })),
             0 => print_line(&nothing_planned(&plan)),
             _ => print_line(&format!("{moves} {}", if waits { "finished" } else { "queued" })),
         }
@@ -282,7 +282,7 @@ fn explanation(plan: &BalancePlan) -> String {
 /// Explains a plan without moves.
 fn nothing_planned(plan: &BalancePlan) -> String {
     let pinned = counted(plan.pinned, "partition");
-    match (plan.under_way, plan.pinned) {
+    match (plan.in_progress, plan.pinned) {
         (0, 0) => "nothing to move: the cluster is as balanced as it can be".to_owned(),
         (0, _) => format!(
             "nothing to move, but skipped {pinned} pinned by manual assignment; to unpin a topic, run `ouzel topic \

@@ -9,16 +9,16 @@ use crate::units::human_bytes;
 /// The id of the replica set that has the metadata.
 const METADATA: u32 = 0;
 
-/// Returns the verdict, its reasons, and the tables of nodes and replica sets.
+/// Returns the health summary, the problems and warnings, and the tables of nodes and replica sets.
 pub(super) fn text(cluster: &ClusterStatus) -> String {
-    let ClusterHealth { verdict, problems, warnings, .. } = &cluster.health;
+    let ClusterHealth { summary, problems, warnings, .. } = &cluster.health;
     let problems = problems.iter().map(|problem| ("problem", problem));
     let findings = problems.chain(warnings.iter().map(|warning| ("warning", warning)));
     let lines: String = findings
         .map(|(kind, Finding { what, advice })| format!("\n{kind}: {}\n  {}", printable(what), printable(advice)))
         .collect();
     let sets = if cluster.replica_sets.is_empty() { String::new() } else { format!("\n\n{}", sets_table(cluster)) };
-    format!("{}{lines}\n\n{}{sets}", printable(verdict), nodes_table(cluster))
+    format!("{}{lines}\n\n{}{sets}", printable(summary), nodes_table(cluster))
 }
 
 fn nodes_table(cluster: &ClusterStatus) -> String {

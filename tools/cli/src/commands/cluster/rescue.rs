@@ -40,7 +40,7 @@ pub(crate) fn run(args: &RescueArgs, json: bool) -> Result<()> {
         command(&[&args.lost[..], &rescue.awaited_nodes[..]].concat())
     );
     ensure!(
-        rescue.left_alone == 0,
+        rescue.skipped == 0,
         "nothing was rescued: for partitions whose nodes are all running, use `{}`",
         command(&[])
     );
@@ -81,8 +81,8 @@ fn in_words(rescue: &UncleanElection) -> String {
             counted(rescue.replica_sets.len(), "replica set")
         ));
     }
-    if rescue.left_alone > 0 {
-        lines.push(format!("skipped: {} without a leader", counted(rescue.left_alone, "partition")));
+    if rescue.skipped > 0 {
+        lines.push(format!("skipped: {} without a leader", counted(rescue.skipped, "partition")));
     }
     if !rescue.awaited_nodes.is_empty() {
         lines.push(format!("nodes that are down but not listed as lost: {}", listed(&rescue.awaited_nodes)));

@@ -161,13 +161,13 @@ impl LocalCluster<'_> {
             loop {
                 self.keep_running()?;
                 let seen = replication(&mut self.ports[index]).await;
-                if seen.as_ref().is_some_and(|seen| seen.nodes.len() >= self.nodes.len() && seen.health.is_well) {
+                if seen.as_ref().is_some_and(|seen| seen.nodes.len() >= self.nodes.len() && seen.health.is_healthy) {
                     break;
                 }
                 ensure!(
                     begun.elapsed() < START_WAIT,
                     "the cluster did not form within a minute (node {index}: {}); with --data-dir the logs are kept",
-                    seen.map_or_else(|| "no response".to_owned(), |seen| seen.health.verdict)
+                    seen.map_or_else(|| "no response".to_owned(), |seen| seen.health.summary)
                 );
                 sleep(LOOK_EVERY / 4).await;
             }
@@ -287,7 +287,7 @@ impl Report {
         let seen = replication(port).await?;
         self.metadata_leader = metadata_leader(&seen);
         self.nodes.iter_mut().for_each(|node| state_of(&seen, node.id).unwrap_or("down").clone_into(&mut node.state));
-        (self.whole, self.summary) = (seen.health.is_well, seen.health.verdict);
+        (self.whole, self.summary) = (seen.health.is_healthy, seen.health.summary);
 
         let topics: Topics = parse(&get(port, "/api/v1/topics").await?).ok()?;
         let names = topics.topics.iter().map(|topic| topic.topic.as_str());

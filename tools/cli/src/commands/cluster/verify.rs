@@ -24,7 +24,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 pub(crate) fn run(args: &VerifyArgs, json: bool) -> Result<()> {
     let (report, body) = block_on(final_report(args, json))?;
     let printed = if json { print_json(&body) } else { print_line(&text(&report, args)) };
-    if !report.is_agreed {
+    if !report.is_consistent {
         let Verification { differing, not_compared, partitions, .. } = report;
         bail!(
             "could not confirm that all replicas agree (partitions: {partitions} total, {differing} different, \
@@ -103,12 +103,12 @@ fn text(report: &Verification, args: &VerifyArgs) -> String {
 fn summary(report: &Verification) -> String {
     let Verification { agreeing, differing, not_compared, single_copy, .. } = report;
     let counts = format!("{agreeing} equal, {differing} different, {not_compared} not compared");
-    let verdict = match (report.is_agreed, agreeing) {
+    let result = match (report.is_consistent, agreeing) {
         (true, 0) => "there are no replicas to compare; ",
         (true, _) => "all replicas agree; ",
         (false, _) => "",
     };
-    format!("{verdict}partitions: {counts}, {single_copy} with one replica; {} read", human_bytes(report.read_bytes))
+    format!("{result}partitions: {counts}, {single_copy} with one replica; {} read", human_bytes(report.read_bytes))
 }
 
 fn finding_lines(finding: &PartitionFinding, repairs: bool) -> Vec<String> {

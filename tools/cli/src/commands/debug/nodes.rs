@@ -34,7 +34,8 @@ pub(super) async fn collect(mut port: Http) -> Result<Parts> {
         Ok(nodes) => nodes,
         Err(error) => {
             // A node that starts or stops lists no members, but responds to some requests.
-            let is_running = matches!(error.downcast_ref(), Some(HttpError::Refused { .. } | HttpError::Late { .. }));
+            let is_running =
+                matches!(error.downcast_ref(), Some(HttpError::Refused { .. } | HttpError::Timeout { .. }));
             let mut parts = if is_running { read(&mut port, "node", &OF_NODE).await } else { Parts::default() };
             parts.problems.push(format!("cannot list the nodes: {error:#}; try a different node with -b"));
             return Ok(parts);
@@ -65,7 +66,7 @@ async fn read(port: &mut Http, directory: &str, paths: &[(&str, &str)]) -> Parts
     let mut parts = Parts::default();
     for (name, path) in paths {
         match port.get(path).await {
-            Err(error @ (HttpError::Connect { .. } | HttpError::Late { .. })) => {
+            Err(error @ (HttpError::Connect { .. } | HttpError::Timeout { .. })) => {
                 parts.miss(&format!("{directory}/{name} or the rest of {directory}"), &error.into());
                 break;
             }

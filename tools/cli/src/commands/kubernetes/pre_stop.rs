@@ -38,8 +38,8 @@ pub(super) async fn run(args: &PreStopArgs) -> Result<()> {
         }
 
         let problem = match health(&mut http).await {
-            Ok(health) if health.is_well => return print_line("the cluster is healthy"),
-            Ok(health) => health.verdict,
+            Ok(health) if health.is_healthy => return print_line("the cluster is healthy"),
+            Ok(health) => health.summary,
             Err(error) => error.to_string(),
         };
         if dns::is_missing(&args.service).await {

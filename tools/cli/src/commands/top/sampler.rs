@@ -31,7 +31,7 @@ impl Sampler {
         };
         let cluster: ClusterStatus = serde_json::from_slice(&body).with_context(|| cannot_parse(CLUSTER_PATH))?;
         let node = cluster.own().with_context(|| cannot_parse(CLUSTER_PATH))?.clone();
-        let mut notes = Vec::from_iter((!cluster.health.is_well).then_some(cluster.health.verdict));
+        let mut notes = Vec::from_iter((!cluster.health.is_healthy).then_some(cluster.health.summary));
 
         let Shards { shards } = self.json(SHARDS_PATH).await?;
         let has_all_loads = shards.iter().all(|shard| shard.load.is_some() || shard.status.state == "silent");
@@ -80,8 +80,8 @@ impl Sampler {
     ) -> Result<T> {
         match self.json(path).await {
             Err(error) => match error.downcast_ref() {
-                Some(HttpError::Refused { said, .. }) => {
-                    notes.push(format!("cannot list {what} right now: {said}"));
+                Some(HttpError::Refused { reason, .. }) => {
+                    notes.push(format!("cannot list {what} right now: {reason}"));
                     Ok(T::default())
                 }
                 _ => Err(error),
@@ -97,7 +97,9 @@ impl Sampler {
             return error;
         }
         match self.http.get("/ready").await {
-            Err(HttpError::Refused { address, said, .. }) => anyhow::anyhow!("the broker at {address} says: {said}"),
+            Err(HttpError::Refused { address, reason, .. }) => {
+                anyhow::anyhow!("the broker at {address} says: {reason}")
+            }
             _ => error,
         }
     }
