@@ -4,6 +4,8 @@ use ouzel_protocol::access::AclBinding;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::states::SecurityMode;
+
 /// The stored users.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Users {
@@ -128,7 +130,7 @@ pub struct AclsDeleted {
 pub struct Session {
     /// Null while the node is starting.
     pub cluster_id: Option<String>,
-    pub mode: String,
+    pub mode: SecurityMode,
     pub user: Option<String>,
     pub cluster: Vec<String>,
     /// Whether the user may create any topics at all.

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::Bucket;
+use crate::states::{NodePhase, NodeState, Protocol, ShardState};
 
 /// The cluster as one node sees it. A single node has no replica sets.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
@@ -72,7 +73,7 @@ pub struct Node {
     pub native: Option<String>,
     pub admin: Option<String>,
     pub peer: Option<String>,
-    pub state: Option<String>,
+    pub state: Option<NodeState>,
     pub disk_free_bytes: Option<u64>,
     pub disk_total_bytes: Option<u64>,
     #[serde(flatten)]
@@ -84,7 +85,7 @@ pub struct Node {
 pub struct NodeStatus {
     pub node: u32,
     pub version: String,
-    pub phase: String,
+    pub phase: NodePhase,
     pub uptime_ms: u64,
     pub addresses: Addresses,
     pub listeners: Vec<Listener>,
@@ -112,7 +113,7 @@ pub struct Addresses {
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Listener {
     pub listener: String,
-    pub protocol: String,
+    pub protocol: Protocol,
     pub bound: String,
     /// If null, each client gets the address at which it reaches this machine.
     pub host: Option<String>,
@@ -123,7 +124,7 @@ pub struct Listener {
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct ShardStatus {
     pub shard: u16,
-    pub state: String,
+    pub state: ShardState,
     /// The reason why the shard is not online, or empty.
     pub reason: String,
     pub counters: BTreeMap<String, u64>,

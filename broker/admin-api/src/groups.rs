@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::missing::Missing;
+use crate::states::{GroupKind, GroupState};
 use crate::topics::ResourceSetting;
 
 /// The groups of all nodes.
@@ -24,9 +25,9 @@ pub struct GroupSummaries {
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummary {
     pub group: String,
-    pub kind: String,
+    pub kind: GroupKind,
     pub protocol_type: String,
-    pub state: String,
+    pub state: GroupState,
     pub members: usize,
     pub topics: Vec<String>,
     pub topics_left_out: usize,
@@ -82,8 +83,8 @@ pub struct LagSample {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Group {
     pub group: String,
-    pub kind: String,
-    pub state: String,
+    pub kind: GroupKind,
+    pub state: GroupState,
     pub protocol_type: String,
     pub assignor: String,
     pub epoch: Option<i32>,

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::states::{Decommission, MoveCause, MovePhase};
+
 /// The reassignments in progress, and each node's share of the partitions.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Moves {
@@ -21,7 +23,7 @@ pub struct Moves {
 pub struct Move {
     #[serde(flatten)]
     pub planned: PlannedMove,
-    pub phase: String,
+    pub phase: MovePhase,
     pub copied_bytes: u64,
     pub total_bytes: u64,
     pub blocker: Option<String>,
@@ -34,7 +36,7 @@ pub struct PlannedMove {
     pub partition: u32,
     pub from: Vec<u32>,
     pub to: Vec<u32>,
-    pub cause: String,
+    pub cause: MoveCause,
 }
 
 /// A node's share of the replicas and leaders.
@@ -47,14 +49,6 @@ pub struct NodeShare {
     pub weight: u64,
     pub copies: usize,
     pub preferred_leaders: usize,
-}
-
-/// The way in which a node leaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Decommission {
-    Drain,
-    Removal,
 }
 
 /// A request to drain or decommission a node. Only an explicit null lets the node stay.

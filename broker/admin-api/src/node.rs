@@ -8,12 +8,13 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::ShardStatus;
 use crate::error::ErrorBody;
 use crate::missing::Missing;
+use crate::states::{NodePhase, Protocol, ShardState};
 
 /// The result of a probe of all shards.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Liveness {
     pub healthy: bool,
-    pub phase: String,
+    pub phase: NodePhase,
     pub shards: Vec<ShardProbe>,
 }
 
@@ -21,7 +22,7 @@ pub struct Liveness {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ShardProbe {
     pub shard: u16,
-    pub state: String,
+    pub state: ShardState,
     pub reason: String,
 }
 
@@ -130,7 +131,7 @@ pub struct Connections {
 pub struct Connection {
     pub peer: String,
     pub client: Option<String>,
-    pub protocol: String,
+    pub protocol: Protocol,
     pub requests_in_flight: u64,
     pub age_ms: u64,
     pub shard: u16,

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::states::SecurityMode;
+
 /// The security of a cluster.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct SecurityStatus {
@@ -23,8 +25,7 @@ pub struct SecurityStatus {
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct NodeSecurity {
     pub node: u32,
-    /// `open`, `permissive`, `enforcing`, or `unknown` if the node does not report.
-    pub mode: String,
+    pub mode: SecurityMode,
     pub tokens: Vec<String>,
     pub ca: Option<String>,
     pub refuses_plain_links: Option<bool>,

@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::missing::Missing;
+use crate::states::{PartitionState, TopicHealth};
 
 /// The topics that the user may describe.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
@@ -21,7 +22,7 @@ pub struct ListedTopic {
     pub topic_id: String,
     pub partitions: u32,
     pub replicas: u16,
-    pub health: String,
+    pub health: TopicHealth,
 }
 
 /// The sizes and rates of the topics that the user may describe.
@@ -87,7 +88,7 @@ pub struct Partition {
     pub oldest_ms: Option<i64>,
     pub newest_ms: Option<i64>,
     pub uncompacted_bytes: Option<u64>,
-    pub state: String,
+    pub state: PartitionState,
     /// The age of the oldest open transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_for_ms: Option<u64>,

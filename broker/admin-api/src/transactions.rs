@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::missing::Missing;
+use crate::states::TransactionState;
 
 /// The unfinished transactions of all nodes, the oldest first.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -26,7 +27,7 @@ pub struct OpenTransaction {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Transaction {
     pub transactional_id: String,
-    pub state: &'static str,
+    pub state: TransactionState,
     pub producer_id: u64,
     pub epoch: u16,
     pub timeout_ms: u64,
@@ -39,7 +40,7 @@ impl From<&TransactionDescription> for Transaction {
         let partitions = described.partitions.iter().cloned();
         Self {
             transactional_id: described.id.clone(),
-            state: described.phase.into(),
+            state: <&str>::from(described.phase).into(),
             producer_id: described.producer_id.0,
             epoch: described.epoch.0,
             timeout_ms: described.timeout.as_millis() as u64,
@@ -61,5 +62,5 @@ pub struct TopicPartition {
 pub struct TransactionAborted {
     pub transactional_id: String,
     pub aborted: bool,
-    pub state: Option<&'static str>,
+    pub state: Option<TransactionState>,
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::states::UsageUnit;
+
 /// The tables of the cluster and of each node that has reported.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Usage {
@@ -17,7 +19,7 @@ pub struct Usage {
 pub struct TableUsage {
     pub table: String,
     pub node: Option<u32>,
-    pub unit: String,
+    pub unit: UsageUnit,
     pub used: u64,
     pub limit: u64,
     pub holders: Vec<Holding>,

@@ -15,6 +15,7 @@ use ouzel_protocol::NodeId;
 use ouzel_protocol::native::{Finding, Health, TopicHealth};
 
 use super::gate::HttpClient;
+use super::health::node_phase;
 use super::responses::{HandlerResult, Json};
 use super::{Admin, bucket, replica_sets};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
@@ -88,7 +89,7 @@ fn member(view: &View, health: &Health, node: NodeId) -> api::Node {
         native: view.address(node, ListenerProtocol::Native),
         admin: view.address(node, ListenerProtocol::Admin),
         peer: view.address(node, ListenerProtocol::Peer),
-        state: found.map(|found| found.state.clone()),
+        state: found.map(|found| found.state.as_str().into()),
         disk_free_bytes: disk.map(|disk| disk.free_bytes),
         disk_total_bytes: disk.map(|disk| disk.total_bytes),
         status: None,
@@ -113,7 +114,7 @@ fn own(admin: &Admin, mut node: api::Node, responses: &[SnapshotResult]) -> api:
     node.status = Some(api::NodeStatus {
         node: admin.node.0,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        phase: admin.broker.phase().to_string(),
+        phase: node_phase(admin.broker.phase()),
         uptime_ms: responses.iter().flatten().map(|shard| shard.uptime_ms).max().unwrap_or(0),
         addresses,
         listeners: bound.listeners.iter().map(listener_of).collect(),
@@ -127,7 +128,7 @@ fn listener_of(listener: &BoundListener) -> api::Listener {
     let endpoint = &listener.endpoint;
     api::Listener {
         listener: endpoint.listener.clone(),
-        protocol: endpoint.protocol.name().to_owned(),
+        protocol: endpoint.protocol.name().into(),
         bound: listener.bound.to_string(),
         host: endpoint.host.clone(),
         port: endpoint.port,
@@ -150,10 +151,12 @@ pub(super) async fn shards(State(admin): State<Arc<Admin>>) -> Json<api::Shards>
 
 fn shard_status(shard: u16, response: &SnapshotResult) -> api::ShardStatus {
     let (state, reason, counters) = match response.as_deref() {
-        Ok(ShardSnapshot { described, .. }) => (described.state, described.reason.clone(), described.counters.clone()),
-        Err(why) => ("silent", why.to_string(), BTreeMap::new()),
+        Ok(ShardSnapshot { described, .. }) => {
+            (described.state.into(), described.reason.clone(), described.counters.clone())
+        }
+        Err(why) => (api::ShardState::Silent, why.to_string(), BTreeMap::new()),
     };
-    api::ShardStatus { shard, state: state.to_owned(), reason, counters }
+    api::ShardStatus { shard, state, reason, counters }
 }
 
 fn shard_load(snapshot: &ShardSnapshot) -> api::ShardLoad {

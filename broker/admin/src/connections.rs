@@ -22,7 +22,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
         rows.extend(connections.into_iter().map(|open| api::Connection {
             peer: open.peer.to_string(),
             client: open.client,
-            protocol: open.protocol.to_owned(),
+            protocol: open.protocol.into(),
             requests_in_flight: open.requests_in_flight as u64,
             age_ms: open.age_ms,
             shard: open.shard,

@@ -115,8 +115,8 @@ fn summary(
 
     api::GroupSummary {
         group: group.group_id.clone(),
-        kind: group.kind.clone(),
-        state: group.state.clone(),
+        kind: group.kind.as_str().into(),
+        state: group.state.as_str().into(),
         protocol_type: group.protocol_type.clone(),
         members: group.members,
         topics: topics.iter().take(TOPIC_COUNT_MAX).map(ToString::to_string).collect(),

@@ -137,8 +137,8 @@ pub(super) async fn describe(
     let members = first_rows(described.members.iter().map(api::GroupMember::from));
     Ok(Json(api::Group {
         group: group_id,
-        kind: described.kind,
-        state: described.state,
+        kind: described.kind.as_str().into(),
+        state: described.state.as_str().into(),
         protocol_type: described.protocol_type,
         assignor: described.assignor,
         epoch: described.epoch.map(|epoch| epoch.0),

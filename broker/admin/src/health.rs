@@ -30,16 +30,23 @@ pub(super) async fn health(State(admin): State<Arc<Admin>>) -> (StatusCode, Json
         .map(|(shard, response): (u16, _)| match response {
             // The error of a write may have the name of a topic.
             Ok(response) if response.state == "poisoned" && admin.logins.is_enforcing() => {
-                api::ShardProbe { shard, state: response.state.to_owned(), reason: "see /api/v1/shards".to_owned() }
+                api::ShardProbe { shard, state: response.state.into(), reason: "see /api/v1/shards".to_owned() }
             }
-            Ok(response) => {
-                api::ShardProbe { shard, state: response.state.to_owned(), reason: response.reason.clone() }
-            }
-            Err(why) => api::ShardProbe { shard, state: "silent".to_owned(), reason: why.to_string() },
+            Ok(response) => api::ShardProbe { shard, state: response.state.into(), reason: response.reason.clone() },
+            Err(why) => api::ShardProbe { shard, state: api::ShardState::Silent, reason: why.to_string() },
         })
         .collect();
     let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(api::Liveness { healthy: is_healthy, phase: admin.broker.phase().to_string(), shards }))
+    (status, Json(api::Liveness { healthy: is_healthy, phase: node_phase(admin.broker.phase()), shards }))
+}
+
+/// Converts the broker's phase to the API's.
+pub(super) fn node_phase(phase: Phase) -> api::NodePhase {
+    match phase {
+        Phase::Starting => api::NodePhase::Starting,
+        Phase::Serving => api::NodePhase::Serving,
+        Phase::Stopping => api::NodePhase::Stopping,
+    }
 }
 
 /// Returns 200 if the broker is ready, else 503 with the reason.

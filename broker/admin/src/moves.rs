@@ -10,7 +10,7 @@ use ouzel_broker::admin::{ShardHandle, View};
 use ouzel_broker_core::driver::DriverInput;
 use ouzel_broker_core::planner::{self, ExplainedMove, Usage, traffic};
 use ouzel_broker_core::unclean_election::ElectedPartition;
-use ouzel_broker_core::{Cause, Command, Decommission, ListenerProtocol, MetadataImage};
+use ouzel_broker_core::{Cause, Command, Decommission, ListenerProtocol, MetadataImage, Phase};
 use ouzel_protocol::{ErrorCode, FeatureLevel, NodeId, PartitionId, ShardIndex};
 
 use super::Admin;
@@ -37,7 +37,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
         let copies = || moving.nodes.iter().filter_map(|node| progress.get(&(id, *node)));
         api::Move {
             planned: row(image, id, &moving.nodes, moving.cause),
-            phase: moving.phase.to_string(),
+            phase: move_phase(moving.phase),
             copied_bytes: copies().map(|copy| copy.copied_bytes.min(copy.total_bytes)).sum(),
             total_bytes: copies().map(|copy| copy.total_bytes).sum(),
             blocker: situation.obstacle(id, moving, &progress),
@@ -63,6 +63,10 @@ pub(super) async fn depart(
     let (departure, done) = match departure {
         Some(api::Decommission::Drain) => (Some(Decommission::Drain), "drained"),
         Some(api::Decommission::Removal) => (Some(Decommission::Removal), "removed"),
+        Some(api::Decommission::Unrecognized(_)) => {
+            let why = "`departure` must be `drain`, `removal` or null";
+            return Err(HttpError::of_code(ErrorCode::InvalidRequest, "cannot drain or remove the node", why));
+        }
         None => (None, "kept"),
     };
     let command = Command::SetDecommission { node: NodeId(node), departure };
@@ -190,7 +194,27 @@ fn row(image: &MetadataImage, id: PartitionId, to: &[NodeId], cause: Cause) -> a
         partition: index.0,
         from: ids(image.replicas(partition)),
         to: ids(to),
-        cause: cause.to_string(),
+        cause: move_cause(cause),
+    }
+}
+
+fn move_phase(phase: Phase) -> api::MovePhase {
+    match phase {
+        Phase::Queued => api::MovePhase::Queued,
+        Phase::Copying => api::MovePhase::Copying,
+        Phase::Frozen => api::MovePhase::Frozen,
+    }
+}
+
+fn move_cause(cause: Cause) -> api::MoveCause {
+    match cause {
+        Cause::Reassignment | Cause::RoundedReassignment => api::MoveCause::Reassignment,
+        Cause::Factor => api::MoveCause::Factor,
+        Cause::Drain => api::MoveCause::Drain,
+        Cause::Racks => api::MoveCause::Racks,
+        Cause::Balance => api::MoveCause::Balance,
+        Cause::Disks => api::MoveCause::Disks,
+        Cause::Cores { .. } => api::MoveCause::Cores,
     }
 }
 

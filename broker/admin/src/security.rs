@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use ouzel_admin_api::{self as api, Enforcement};
-use ouzel_broker::admin::{FullSecurityReport, SecurityMode, SecurityReports};
+use ouzel_broker::admin::{FullSecurityReport, SecurityReports};
 use ouzel_broker_core::Command;
 use ouzel_broker_core::access::{Access, AccessChange};
 use ouzel_protocol::peer::{CaClient, SecurityDetails, SecurityReport, Violation};
@@ -94,10 +94,10 @@ pub(super) async fn test_ca(
 fn row(node: NodeId, reported: Option<&FullSecurityReport>) -> api::NodeSecurity {
     let report = reported.map(|full| &full.report);
     let is_closed = reported.map(|full| full.report.is_enforcing || full.details.refuses_plain_links);
-    let mode = report.map_or("unknown".to_owned(), |report| match report {
-        SecurityReport { tokens, .. } if tokens.is_empty() => SecurityMode::Open.to_string(),
-        SecurityReport { is_enforcing: true, .. } => SecurityMode::Enforcing.to_string(),
-        _ => SecurityMode::Permissive.to_string(),
+    let mode = report.map_or(api::SecurityMode::Unknown, |report| match report {
+        SecurityReport { tokens, .. } if tokens.is_empty() => api::SecurityMode::Open,
+        SecurityReport { is_enforcing: true, .. } => api::SecurityMode::Enforcing,
+        _ => api::SecurityMode::Permissive,
     });
     let SecurityReport { tokens, certificate_seconds_left, warnings, .. } = report.cloned().unwrap_or_default();
     api::NodeSecurity {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use ouzel_admin_api as api;
-use ouzel_broker::admin::Authorizer;
+use ouzel_broker::admin::{Authorizer, SecurityMode};
 use ouzel_broker_core::access::Resource;
 
 use super::Admin;
@@ -20,9 +20,14 @@ pub(super) async fn describe(
     HttpClient { authorizer, .. }: HttpClient,
 ) -> Json<api::Session> {
     let view = admin.calls().view().await.ok();
+    let mode = match admin.broker.security().mode() {
+        SecurityMode::Open => api::SecurityMode::Open,
+        SecurityMode::Permissive => api::SecurityMode::Permissive,
+        SecurityMode::Enforcing => api::SecurityMode::Enforcing,
+    };
     Json(api::Session {
         cluster_id: view.and_then(|view| view.image.cluster_id()).map(|id| id.to_string()),
-        mode: admin.broker.security().mode().to_string(),
+        mode,
         user: authorizer.identity().map(|identity| identity.user.to_string()),
         cluster: operations(&authorizer, Resource::CLUSTER),
         may_create_topics: authorizer.may_create_topics(),

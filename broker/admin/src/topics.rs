@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use ouzel_admin_api as api;
-use ouzel_broker::admin::{LogQuery, LogSource, PartitionStatus};
+use ouzel_broker::admin::{LogQuery, LogSource};
 use ouzel_broker_core::{ConfigOrigin, MetadataImage, Topic};
 use ouzel_protocol::native::TopicHealth;
 
@@ -14,9 +14,6 @@ use super::gate::HttpClient;
 use super::responses::{HandlerResult, HttpError, Json, PathParams, age_ms};
 use super::{Admin, missing};
 use crate::limits::ADMIN_ROW_COUNT_MAX;
-
-/// The state of a partition that has a leader, but whose log was not reported.
-const UNKNOWN: &str = "unknown";
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) -> HandlerResult<api::Topics> {
     let mut calls = admin.calls();
@@ -28,7 +25,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, client: HttpClient) ->
         topic_id: topic.topic_id.to_string(),
         partitions: topic.partitions,
         replicas: topic.replicas,
-        health: topic.state().to_owned(),
+        health: topic.state().into(),
     };
     let topics: Vec<_> = health.topics.iter().take(ADMIN_ROW_COUNT_MAX).map(row).collect();
     let left_out = health.topics.len() - topics.len();
@@ -68,8 +65,11 @@ pub(super) async fn describe(
         let led = view.resolve(partition);
         let log = log.as_ref();
         let tier = view.image.tier_or_default(partition.partition_id);
-        let state =
-            if led.leader.is_some() { log.map_or(UNKNOWN, |log| &log.state) } else { PartitionStatus::OFFLINE.state };
+        let state = match (led.leader, log) {
+            (None, _) => api::PartitionState::Offline,
+            (Some(_), None) => api::PartitionState::Unknown,
+            (Some(_), Some(log)) => api::PartitionState::from(log.state.as_str()),
+        };
         api::Partition {
             partition: index.0,
             shard: led.shard.0,
@@ -87,7 +87,7 @@ pub(super) async fn describe(
             oldest_ms: log.and_then(|log| log.oldest_ms),
             newest_ms: log.and_then(|log| log.newest_ms),
             uncompacted_bytes: log.map(|log| log.uncompacted_bytes),
-            state: state.to_owned(),
+            state,
             open_for_ms: log.and_then(|log| log.open_since_ms).map(age_ms),
         }
     });

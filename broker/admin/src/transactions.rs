@@ -81,6 +81,6 @@ pub(super) async fn abort(
         audit(&client, format_args!("abort the transaction of {id}"));
     }
     let described = remote.ask(|client| async { client.admin().describe_transaction(&id).await }).await;
-    let state = described.ok().map(|described| <&str>::from(described.phase));
+    let state = described.ok().map(|described| api::TransactionState::from(<&str>::from(described.phase)));
     Ok(Json(api::TransactionAborted { transactional_id: id, aborted: is_aborted, state }))
 }

@@ -47,7 +47,7 @@ fn row(node: Option<NodeId>, table: &TableReport) -> api::TableUsage {
     api::TableUsage {
         table: table.name.clone(),
         node: node.map(|node| node.0),
-        unit: if table.counts_bytes { "bytes" } else { "entries" }.to_owned(),
+        unit: if table.counts_bytes { api::UsageUnit::Bytes } else { api::UsageUnit::Entries },
         used: table.used,
         limit: table.limit,
         holders: holders.collect(),

@@ -110,7 +110,7 @@ type Column = (&'static str, fn(&ShardStatus) -> String);
 /// The columns of the table of shards.
 const COLUMNS: [Column; 14] = [
     ("shard", |shard| shard.shard.to_string()),
-    ("state", |shard| shard.state.clone()),
+    ("state", |shard| shard.state.to_string()),
     ("partitions", |shard| counter(shard, counters::PARTITIONS).to_string()),
     ("connections", |shard| counter(shard, counters::CONNECTIONS).to_string()),
     ("payload", |shard| human_bytes(counter(shard, counters::PAYLOAD_BYTES))),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use ouzel_admin_api::client::{Http, HttpError};
-use ouzel_admin_api::{CaTest, Enforcement, NodeSecurity, SecurityStatus, UnreadyClient};
+use ouzel_admin_api::{CaTest, Enforcement, NodeSecurity, SecurityMode, SecurityStatus, UnreadyClient};
 use ouzel_protocol::units::counted;
 use ouzel_security::Keyring;
 use serde_json::{Value, json};
@@ -193,8 +193,12 @@ fn or_dash(text: String) -> String {
 
 /// Returns the state and the next step.
 fn summary(status: &SecurityStatus) -> String {
-    let count = |mode: &str| status.nodes.iter().filter(|node| node.mode == mode).count();
-    let (open, unknown) = (count("open"), count("unknown"));
+    let count = |mode: SecurityMode| status.nodes.iter().filter(|node| node.mode == mode).count();
+    let open = count(SecurityMode::Open);
+    let enforcing = count(SecurityMode::Enforcing);
+    // This includes modes from a newer version, because we cannot tell whether they are secure.
+    let unknown = status.nodes.len() - open - enforcing - count(SecurityMode::Permissive);
+
     let mut warnings = status.nodes.iter().flat_map(|node| &node.warnings);
     if let Some(conceded) = warnings.find(|warning| warning.starts_with(ouzel_broker::Concessions::NOT_SECURE)) {
         return conceded.clone();
@@ -205,7 +209,7 @@ fn summary(status: &SecurityStatus) -> String {
         let state = if is_rotating { "secure, except against the old token" } else { "secure" };
         return format!("{state}: every client needs TLS and authentication{}", if unknown > 0 { &silent } else { "" });
     }
-    let state = if count("enforcing") == status.nodes.len() { "secure, but not permanently" } else { "not secure" };
+    let state = if enforcing == status.nodes.len() { "secure, but not permanently" } else { "not secure" };
     let next = if open > 0 {
         format!(
             "no token on {}. Create one with `ouzel token create` unless another node has one, and restart the nodes \
@@ -234,7 +238,7 @@ fn text(status: &SecurityStatus) -> String {
         let ca = node.ca.clone().unwrap_or_default();
         [
             node.node.to_string(),
-            node.mode.clone(),
+            node.mode.to_string(),
             links.to_owned(),
             node.tokens.join(","),
             ca,
@@ -288,9 +292,10 @@ mod tests {
             ("permissive", false, client, "10.0.0.9"),
             ("permissive", false, vec![], "not secure: no client would fail"),
             ("enforcing", false, vec![], "secure, but not permanently"),
+            ("brand-new", false, vec![], "not secure: the mode of 1 node is unknown"),
             ("unknown", true, vec![], "secure: every client needs TLS and authentication; the mode of 1 node"),
         ] {
-            let nodes = vec![NodeSecurity { mode: mode.to_owned(), ..NodeSecurity::default() }];
+            let nodes = vec![NodeSecurity { mode: mode.into(), ..NodeSecurity::default() }];
             let text = text(&SecurityStatus { is_enforced, nodes, violations, ..SecurityStatus::default() });
             assert!(text.contains(expected), "{expected} is not in {text}");
         }

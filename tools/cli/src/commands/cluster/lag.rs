@@ -51,7 +51,7 @@ fn print(listed: GroupSummaries, text: &str, json: bool) -> Result<()> {
 fn row(group: &GroupSummary) -> Vec<String> {
     vec![
         group.group.clone(),
-        group.state.clone(),
+        group.state.to_string(),
         group.members.to_string(),
         bounded(group, group.lag.map(|lag| lag.to_string()), group.uncommitted_partitions),
         age(group),

@@ -5,7 +5,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use ouzel_admin_api::client::{Http, SESSION_PATH};
 use ouzel_admin_api::{
-    Balance, BalancePlan, Decommission, Move, Moves, NewDecommission, NodeShare, PlannedMove, Session, Upgrade,
+    Balance, BalancePlan, Decommission, Move, Moves, NewDecommission, NodeShare, PlannedMove, SecurityMode, Session,
+    Upgrade,
 };
 use ouzel_protocol::units::counted;
 use serde_json::{Value, json};
@@ -111,9 +112,8 @@ pub(crate) fn list(port: &AdminArgs, json: bool) -> Result<()> {
     }
     let now: Moves = parse(&body)?;
     let row = |node: &NodeShare| {
-        let state = match node.departure {
-            Some(Decommission::Drain) => "drain",
-            Some(Decommission::Removal) => "removal",
+        let state = match &node.departure {
+            Some(departure) => departure.as_str(),
             None if node.live => "up",
             None => "down",
         };
@@ -141,38 +141,43 @@ pub(crate) fn upgrade(port: &AdminArgs, json: bool) -> Result<()> {
 
 async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<()> {
     let id = args.node;
+    let is_removal = way == Decommission::Removal;
     let mut http = if args.cancel {
         args.port.http().await?
     } else {
-        let question = match way {
-            Decommission::Drain => format!("Move all partitions off node {id}?"),
-            Decommission::Removal => format!("Permanently remove node {id} from the cluster?"),
+        let question = if is_removal {
+            format!("Permanently remove node {id} from the cluster?")
+        } else {
+            format!("Move all partitions off node {id}?")
         };
         args.confirm.confirmed_http(&args.port, &question, json).await?
     };
 
     let before: Moves = parse(&http.get(MOVES).await?)?;
-    let advises_rotation = way == Decommission::Removal && !args.cancel && has_token(&mut http).await;
+    let advises_rotation = is_removal && !args.cancel && has_token(&mut http).await;
     let body = set_decommission(&mut http, id, (!args.cancel).then_some(way)).await?;
     if !args.cancel && !args.no_wait {
         // A node that is removed ends, so another one must tell.
         let own = http.node().await?.node == id;
         let mut others =
             before.nodes.iter().filter(|node| own && node.id != id && node.live && node.departure.is_none());
-        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| way == Decommission::Removal);
+        let other = others.find_map(|node| node.admin.as_deref()).filter(|_| is_removal);
         let mut http = other.map(|other| http.at(other)).unwrap_or(http);
         let left = |now: &Moves| {
             let Some(node) = now.nodes.iter().find(|node| node.id == id) else { return Ok(None) };
             ensure!(node.departure.is_some(), "someone cancelled the drain or removal of node {id}");
-            Ok((node.copies > 0 || way == Decommission::Removal).then_some(node.copies))
+            Ok((node.copies > 0 || is_removal).then_some(node.copies))
         };
         follow(&mut http, json, left).await?;
     }
-    let outcome = match way {
-        _ if args.cancel => "is back in service and will get partitions again",
-        _ if args.no_wait => "is draining; run `ouzel cluster moves` to see the progress",
-        Decommission::Drain => "is drained",
-        _ => "was removed",
+    let outcome = if args.cancel {
+        "is back in service and will get partitions again"
+    } else if args.no_wait {
+        "is draining; run `ouzel cluster moves` to see the progress"
+    } else if is_removal {
+        "was removed"
+    } else {
+        "is drained"
     };
     if json { print_json(&parse::<Value>(&body)?) } else { print_line(&format!("node {id} {outcome}")) }?;
     if advises_rotation {
@@ -184,7 +189,7 @@ async fn depart(args: &DepartureArgs, way: Decommission, json: bool) -> Result<(
 /// Returns whether the asked node has a token. The result only decides about advice, so a failure counts as none.
 async fn has_token(http: &mut Http) -> bool {
     let session = http.get(SESSION_PATH).await.ok().and_then(|body| parse::<Session>(&body).ok());
-    session.is_some_and(|session| matches!(session.mode.as_str(), "permissive" | "enforcing"))
+    session.is_some_and(|session| session.mode != SecurityMode::Open)
 }
 
 /// Begins all removals at once, so that no partition moves to a node that leaves next. If one is refused, the others
@@ -193,7 +198,7 @@ async fn begin_removals(http: &mut Http, nodes: &[&NodeShare]) -> Result<()> {
     for (begun_count, node) in nodes.iter().enumerate() {
         let Err(refusal) = set_decommission(http, node.id, Some(Decommission::Removal)).await else { continue };
         for begun in &nodes[..begun_count] {
-            let undone = set_decommission(http, begun.id, begun.departure).await;
+            let undone = set_decommission(http, begun.id, begun.departure.clone()).await;
             undone.with_context(|| format!("{refusal}; also failed to cancel the removal of node {}", begun.id))?;
         }
         return Err(refusal);
@@ -294,13 +299,13 @@ fn nothing_planned(plan: &BalancePlan) -> String {
 
 fn move_row(one: &Move) -> Vec<String> {
     let copied = format!("{} of {}", human_bytes(one.copied_bytes), human_bytes(one.total_bytes));
-    let state = one.blocker.as_deref().map_or(one.phase.clone(), |blocker| format!("{}: {blocker}", one.phase));
+    let state = one.blocker.as_deref().map_or(one.phase.to_string(), |blocker| format!("{}: {blocker}", one.phase));
     row(&one.planned, if one.total_bytes > 0 { &copied } else { "-" }, &state)
 }
 
 fn row(one: &PlannedMove, copied: &str, state: &str) -> Vec<String> {
     let PlannedMove { topic, partition, from, to, cause } = one;
-    vec![topic.clone(), partition.to_string(), listed(from), listed(to), cause.clone(), copied.into(), state.into()]
+    vec![topic.clone(), partition.to_string(), listed(from), listed(to), cause.to_string(), copied.into(), state.into()]
 }
 
 fn moves_table(count: usize, [bytes, remark]: [&str; 2], rows: impl Iterator<Item = Vec<String>>) -> String {

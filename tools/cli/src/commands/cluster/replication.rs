@@ -1,6 +1,6 @@
 //! The health, nodes and replica sets of a cluster as one admin port reports them, and their tables. Pure.
 
-use ouzel_admin_api::{ClusterHealth, ClusterStatus, Finding};
+use ouzel_admin_api::{ClusterHealth, ClusterStatus, Finding, NodeState};
 
 use crate::output::{listed, table};
 use crate::printable::printable;
@@ -28,7 +28,8 @@ fn nodes_table(cluster: &ClusterStatus) -> String {
     let rows = nodes.iter().map(|node| {
         let disk = node.disk_free_bytes.zip(node.disk_total_bytes);
         let disk = disk.map(|(free, total)| format!("{} of {}", human_bytes(free), human_bytes(total)));
-        let state = node.state.clone().map(|state| if node.maintenance { state + ", maintenance" } else { state });
+        let state = node.state.as_ref().map(NodeState::to_string);
+        let state = state.map(|state| if node.maintenance { state + ", maintenance" } else { state });
         let cells = [&state, &disk, &node.rack, &node.kafka, &node.admin];
         let cells = cells.map(|cell| cell.clone().unwrap_or_else(|| "-".to_owned()));
         [node.id.to_string()].into_iter().chain(cells).collect()
@@ -57,5 +58,5 @@ pub(super) fn metadata_leader(cluster: &ClusterStatus) -> Option<u32> {
 
 /// Returns the state of a node in one word.
 pub(super) fn state_of(cluster: &ClusterStatus, id: u32) -> Option<&str> {
-    cluster.nodes.iter().find(|node| node.id == id)?.state.as_deref()
+    cluster.nodes.iter().find(|node| node.id == id)?.state.as_ref().map(NodeState::as_str)
 }

@@ -1,7 +1,7 @@
 //! `ouzel cluster usage`: shows the use of each shared table, and its largest holders. Runs on the CLI's main thread.
 
 use anyhow::Result;
-use ouzel_admin_api::{HeldTopics, TableUsage, Usage};
+use ouzel_admin_api::{HeldTopics, TableUsage, Usage, UsageUnit};
 use serde_json::Value;
 
 use super::args::UsageArgs;
@@ -41,7 +41,7 @@ fn print_topics(HeldTopics { topics, left_out }: HeldTopics) -> Result<()> {
 
 /// Returns one row for each holder of a table, or one row without a holder.
 fn rows(usage: &TableUsage) -> Vec<Vec<String>> {
-    let amount = |value: u64| if usage.unit == "bytes" { human_bytes(value) } else { value.to_string() };
+    let amount = |value: u64| if usage.unit == UsageUnit::Bytes { human_bytes(value) } else { value.to_string() };
     let row = |holder: &str, held: String| {
         let owner = usage.node.map_or("cluster".to_owned(), |node| format!("node {node}"));
         let full = format!("{} %", usage.used.saturating_mul(100) / usage.limit.max(1));

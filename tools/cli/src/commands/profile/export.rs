@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
-use ouzel_admin_api::ClusterStatus;
 use ouzel_admin_api::client::CLUSTER_PATH;
+use ouzel_admin_api::{ClusterStatus, Protocol};
 use ouzel_client::{Address, Client, ClientError, ClientSecurity, Login, Tls};
 use ouzel_protocol::access::ADMIN_USER;
 use ouzel_protocol::native::NodeInfo;
@@ -283,7 +283,7 @@ fn of_status(status: &ClusterStatus, advertised: &[NodeInfo]) -> Option<Vec<Addr
     let own = status.own()?;
     let parsed = |address: &Option<String>| Address::parse(address.as_deref()?).ok();
     let host = advertised.iter().find(|node| own.node == node.node.0)?.host.as_str();
-    let listener = own.listeners.iter().find(|listener| listener.protocol == "kafka")?;
+    let listener = own.listeners.iter().find(|listener| listener.protocol == Protocol::Kafka)?;
     let mut kafka = vec![Address::new(listener.host.as_deref().unwrap_or(host), listener.port)];
     kafka.extend(status.nodes.iter().skip(1).filter_map(|node| parsed(&node.kafka)));
     Some(kafka)

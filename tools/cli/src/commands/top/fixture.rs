@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use ouzel_admin_api::{
-    Cache, Connection, GroupSummary, Journal, LatencyBucket, LatencyHistogram, Memory, NodeCounters, NodeStatus,
-    ShardDetails, ShardLoad, ShardStatus,
+    Cache, Connection, GroupKind, GroupState, GroupSummary, Journal, LatencyBucket, LatencyHistogram, Memory,
+    NodeCounters, NodePhase, NodeStatus, Protocol, ShardDetails, ShardLoad, ShardState, ShardStatus,
 };
 
 use super::picture::{TopSnapshot, TopicRow};
@@ -17,7 +17,7 @@ pub(super) fn sample(at: Instant) -> Sample {
         status: ShardStatus {
             shard,
             reason: String::new(),
-            state: "online".to_string(),
+            state: ShardState::Online,
             counters: BTreeMap::from([("payload_bytes".to_string(), 1 << 20), ("journal_commits".to_string(), 10)]),
         },
         queues: BTreeMap::from([("produce".to_string(), 2), ("groups".to_string(), 1)]),
@@ -40,8 +40,8 @@ pub(super) fn sample(at: Instant) -> Sample {
     };
     let group = GroupSummary {
         group: "billing".to_string(),
-        state: "Stable".to_string(),
-        kind: "consumer".to_string(),
+        state: GroupState::Stable,
+        kind: GroupKind::Consumer,
         members: 2,
         lag: Some(7),
         lag_seconds: Some(9.0),
@@ -52,7 +52,7 @@ pub(super) fn sample(at: Instant) -> Sample {
         node: NodeStatus {
             node: 1,
             version: "0.1.0".to_string(),
-            phase: "serving".to_string(),
+            phase: NodePhase::Serving,
             uptime_ms: 3_723_000,
             ..NodeStatus::default()
         },
@@ -100,7 +100,7 @@ pub(super) fn picture() -> TopSnapshot {
     let connection = |port: u16| Connection {
         peer: format!("127.0.0.1:{port}"),
         client: Some("rdkafka".to_string()),
-        protocol: "kafka".to_string(),
+        protocol: Protocol::Kafka,
         requests_in_flight: 1,
         age_ms: u64::from(port),
         shard: 1,

@@ -54,7 +54,7 @@ fn overview(before: Option<&Sample>, now: &Sample, seconds: f64) -> Overview {
         node: now.node.node.into(),
         node_count: now.node_count,
         version: now.node.version.clone(),
-        phase: now.node.phase.clone(),
+        phase: now.node.phase.to_string(),
         uptime_ms: now.node.uptime_ms,
         bytes_in_per_s: rate(|counters| counters.received_bytes as f64),
         bytes_out_per_s: rate(|counters| counters.sent_bytes as f64),
@@ -98,7 +98,7 @@ fn shard_row(before: Option<&ShardDetails>, now: &ShardDetails, seconds: f64) ->
     let load = now.load.clone().unwrap_or_default();
     ShardRow {
         shard: now.status.shard,
-        state: now.status.state.clone(),
+        state: now.status.state.to_string(),
         reason: now.status.reason.clone(),
         busy_ratio: None,
         payload_bytes_per_s: counter_rate(before, now, "payload_bytes", seconds),
@@ -123,8 +123,8 @@ fn group_row(before: Option<&GroupSummary>, now: &GroupSummary, seconds: f64) ->
 
     GroupRow {
         group: now.group.clone(),
-        kind: now.kind.clone(),
-        state: now.state.clone(),
+        kind: now.kind.to_string(),
+        state: now.state.to_string(),
         members: now.members as u64,
         lag: now.lag,
         lag_seconds: now.lag_seconds,

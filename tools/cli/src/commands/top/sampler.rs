@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::{CLUSTER_PATH, Http, HttpError};
-use ouzel_admin_api::{ClusterStatus, Connections, GroupSummaries, Shards, TopicSummaries, TopicSummary};
+use ouzel_admin_api::{ClusterStatus, Connections, GroupSummaries, ShardState, Shards, TopicSummaries, TopicSummary};
 use serde::de::DeserializeOwned;
 
 use super::picture::TopicRow;
@@ -34,7 +34,10 @@ impl Sampler {
         let mut notes = Vec::from_iter((!cluster.health.is_healthy).then_some(cluster.health.summary));
 
         let Shards { shards } = self.json(SHARDS_PATH).await?;
-        let has_all_loads = shards.iter().all(|shard| shard.load.is_some() || shard.status.state == "silent");
+        // A newer version may have other states in which a shard reports no load.
+        let has_all_loads = shards.iter().all(|shard| {
+            shard.load.is_some() || matches!(shard.status.state, ShardState::Silent | ShardState::Unrecognized(_))
+        });
         ensure!(has_all_loads, cannot_parse(SHARDS_PATH));
 
         let topics: TopicSummaries = self.json_or_note("/api/v1/cluster/topics", "topics", &mut notes).await?;

@@ -107,7 +107,7 @@ fn lists_are_sorted_filtered_and_scrolled() {
 #[test]
 fn a_group_shows_its_lag_and_whether_it_catches_up() {
     let lines = screen(&mut view(), 80, 24, &[KeyCode::Char('3')]);
-    assert_eq!(words(&lines, "billing"), ["billing", "consumer", "Stable", "2", "4", "9s", "-3.0"]);
+    assert_eq!(words(&lines, "billing"), ["billing", "Consumer", "Stable", "2", "4", "9s", "-3.0"]);
 }
 
 #[test]
