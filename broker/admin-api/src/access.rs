@@ -1,4 +1,4 @@
-//! Users, ACLs and the session of the console.
+//! Users, ACLs and console sessions.
 
 use ouzel_protocol::access::AclBinding;
 use schemars::JsonSchema;
@@ -13,14 +13,14 @@ pub struct Users {
     pub left_out: usize,
 }
 
-/// A user with its SCRAM mechanisms.
+/// A user and the SCRAM mechanisms that it can log in with.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct User {
     pub user: String,
     pub mechanisms: Vec<String>,
 }
 
-/// A user to create.
+/// A request to create a user.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
@@ -28,28 +28,28 @@ pub struct NewUser {
     pub password: String,
 }
 
-/// The new password of a user.
+/// A request to change a user's password.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewPassword {
     pub password: String,
 }
 
-/// The response to the creation of a user.
+/// The result of creating a user.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct UserCreated {
     pub user: String,
     pub created: bool,
 }
 
-/// The response to the change of a password.
+/// The result of changing a password.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct UserChanged {
     pub user: String,
     pub changed: bool,
 }
 
-/// The response to the deletion of a user.
+/// The result of deleting a user.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct UserDeleted {
     pub user: String,
@@ -99,7 +99,7 @@ pub struct AclSelection {
     pub preset: Option<PresetRow>,
 }
 
-/// The ACLs of a role. Each topic and group is a pattern type and a name.
+/// The standard ACLs for a role. Each topic and group is given as a pattern type and a name.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PresetRow {
@@ -111,21 +111,21 @@ pub struct PresetRow {
     pub groups: Vec<(String, String)>,
 }
 
-/// The added ACLs.
+/// The ACLs that were created.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct AclsCreated {
     pub acls: Vec<AclRow>,
     pub created: bool,
 }
 
-/// The deleted ACLs.
+/// The ACLs that were deleted.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct AclsDeleted {
     pub acls: Vec<AclRow>,
     pub deleted: bool,
 }
 
-/// The security mode of the node, the user, and the user's operations on the cluster.
+/// The current user, what they may do on the cluster, and the node's security mode.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Session {
     /// Null while the node is starting.
@@ -141,7 +141,7 @@ pub struct Session {
     pub may_grant: bool,
 }
 
-/// The user's operations on a topic or a group, which need not exist.
+/// The operations that the user may perform on a topic or a group, whether or not it exists.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Permissions {
     pub operations: Vec<String>,

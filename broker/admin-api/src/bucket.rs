@@ -1,4 +1,4 @@
-//! The bucket of a cluster, and the backups that an operator requests.
+//! The cluster's bucket and its backups.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ pub struct Bucket {
     pub url: String,
     pub endpoint: Option<String>,
     pub region: Option<String>,
-    /// The folder of this cluster's objects.
+    /// The cluster id, which is the prefix of this cluster's objects.
     pub cluster_id: Option<String>,
-    /// The tiered records of all topics. Packs and deleted records do not count.
+    /// The size of all topics' records in tiered storage, not counting backup packs or deleted records.
     pub remote_bytes: u64,
-    /// The time of the newest backup, in milliseconds since 1970; null if the node knows none.
+    /// When the newest backup was taken, in milliseconds since 1970. Null if the node does not know of one.
     pub last_backup_ms: Option<i64>,
     pub last_backup_age_ms: Option<u64>,
 }
@@ -34,7 +34,7 @@ pub struct RequestedBackup {
     pub is_done: bool,
     pub number: Option<u64>,
     pub time_ms: Option<i64>,
-    /// The time before which the cluster does not delete the backup.
+    /// The cluster keeps the backup at least until this time.
     pub expires_ms: Option<i64>,
     /// The partitions that are incomplete because records were deleted during the backup.
     pub overtaken_partitions: u32,
@@ -45,10 +45,10 @@ pub struct RequestedBackup {
     pub error: Option<String>,
 }
 
-/// The newest backups of the cluster.
+/// The cluster's most recent backups.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Backups {
-    /// The newest one is first.
+    /// The backups, newest first.
     pub backups: Vec<Backup>,
     /// The number of older backups that are not listed.
     pub left_out: usize,
@@ -59,7 +59,7 @@ pub struct Backups {
 pub struct Backup {
     pub number: u64,
     pub time_ms: i64,
-    /// The time before which the cluster does not delete the backup.
+    /// The cluster keeps the backup at least until this time.
     pub expires_ms: i64,
     pub topics: Option<u32>,
     pub partitions: Option<u32>,

@@ -1,8 +1,8 @@
 //! The client for a broker's admin port, on tokio. It keeps one connection open, and limits how long a response may
 //! take and how large it may be.
 //!
-//! Given several addresses, it stays with one until that fails. It then retries a read at the next address, but never a
-//! change.
+//! If it has several addresses, it uses one until that fails. It then retries a read at the next address, but it never
+//! retries a change, because that may already have been applied.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -23,49 +23,49 @@ use tokio::task::JoinSet;
 use crate::cluster::{ClusterStatus, NodeStatus};
 use crate::error::ErrorBody;
 
-/// Timeout of one query, in milliseconds. The broker itself gives up after ten seconds, but a person does so sooner.
+/// The timeout for a read, in milliseconds. The broker gives up after ten seconds, but users won't wait that long.
 const RESPONSE_MS_MAX: u64 = 5_000;
-/// Timeout of a change, in milliseconds. It outlasts the broker's own limit, so that the outcome is known.
+/// The timeout for a change, in milliseconds. It is longer than the broker's own, so that we learn the outcome.
 const CHANGE_RESPONSE_MS_MAX: u64 = 11_000;
-/// Time without a response after which one more address is probed.
+/// How long to wait for a probe before also probing the next address.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
-/// Largest response, in bytes: several times the limits of the admin server.
+/// The maximum size of a response, in bytes. This is several times what the admin server will send.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
-/// Reason why a request to the admin port at `address` failed.
+/// An error from a request to the admin port at `address`.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
-    /// Nobody listens at the address, or the name has no address.
+    /// Nothing is listening at the address, or the host name does not resolve.
     #[error("cannot reach the admin port at {address}")]
     Connect { address: String, source: std::io::Error },
-    /// The server accepts the connection, but does not respond in time.
+    /// The server did not respond in time.
     #[error("{address} did not respond within {seconds} s")]
     Timeout { address: String, seconds: u64 },
-    /// The connection ended, or the response is not HTTP.
+    /// The connection was closed, or the response was not HTTP.
     #[error("{address} closed the connection ({source}); check that it is the admin port")]
     Broken { address: String, source: Box<dyn std::error::Error + Send + Sync> },
-    /// The handshake of TLS has failed.
+    /// The TLS handshake failed.
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: String, reason: String },
-    /// The broker requires TLS or a login, or it refuses the login, or the user lacks a permission.
+    /// The broker requires TLS or a login, the login failed, or the user is missing a permission.
     #[error("{address} denied access: {reason}")]
     Denied { address: String, status: StatusCode, reason: String },
-    /// The broker refuses the request, or the server is no broker. `reason` is the reason in the response.
+    /// The broker rejected the request, or the server is not a broker. `reason` comes from the response.
     #[error("{reason} ({status} from {address}{path})")]
     Refused { address: String, path: String, status: StatusCode, reason: String },
     /// The node does not match [`Http::for_cluster`] or [`Http::for_node`], and has ignored the request.
     #[error("the admin port at {address} belongs to a different {}", if *.is_for_node { "node" } else { "cluster" })]
     Misdirected { address: String, is_for_node: bool },
-    /// None of several addresses responds.
+    /// None of the addresses responded.
     #[error("none of the cluster's admin ports is reachable: {}", .reasons.join("; "))]
     AllUnreachable { reasons: Vec<String> },
-    /// A change has got no response.
+    /// A change was sent but got no response, so it may or may not have been applied.
     #[error("{source}; the change may have been made, so check that before you repeat it")]
     Unconfirmed { source: Box<HttpError> },
 }
 
 impl HttpError {
-    /// Returns whether no node of the cluster responded.
+    /// Returns whether the request failed to reach a node of the intended cluster.
     fn is_unreachable(&self) -> bool {
         matches!(self, Self::Connect { .. } | Self::Timeout { .. } | Self::Broken { .. } | Self::Misdirected { .. })
     }
@@ -77,7 +77,7 @@ impl HttpError {
     }
 }
 
-/// The path of the status of the cluster.
+/// The path that returns the cluster's status.
 pub const CLUSTER_PATH: &str = "/api/v1/cluster";
 /// The path that describes the current user and names the cluster.
 pub const SESSION_PATH: &str = "/api/v1/session";
@@ -86,12 +86,12 @@ pub const CLUSTER_HEADER: &str = "x-ouzel-cluster";
 /// The request header with the id of the intended node. Any other node responds with 421.
 pub const NODE_HEADER: &str = "x-ouzel-node";
 
-/// A client of the admin port of one node at a time.
+/// An admin API client, which talks to one node at a time.
 #[derive(Debug)]
 pub struct Http {
     /// The address in use.
     address: String,
-    /// The addresses of other nodes.
+    /// The addresses to fail over to.
     spares: Vec<String>,
     security: ClientSecurity,
     /// The headers that name the intended cluster and node.
@@ -102,13 +102,13 @@ pub struct Http {
 #[derive(Debug)]
 struct Connection {
     sender: SendRequest<Full<Bytes>>,
-    /// The `Host` header. It contains the address of the connection and not its name, because the admin server refuses
-    /// names that it does not know.
+    /// The `Host` header. It contains the IP address instead of the host name, because the admin server rejects names
+    /// that it does not know.
     host: HeaderValue,
 }
 
 impl Http {
-    /// Returns a client that connects with its first request. `addresses` are separated by commas.
+    /// Creates a client for a comma-separated list of addresses. It does not connect until the first request.
     pub fn new(addresses: &str) -> Http {
         let mut addresses = addresses.split(',').map(str::to_owned);
         let address = addresses.next().unwrap_or_default();
@@ -121,12 +121,12 @@ impl Http {
         }
     }
 
-    /// Returns the address to which the last request went.
+    /// Returns the address that the last request was sent to.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Uses TLS and a login. Without TLS, the login is not sent, because HTTP would reveal its secret.
+    /// Sets the TLS settings and credentials. Credentials are only sent over TLS, because plain HTTP would reveal them.
     #[must_use]
     pub fn with_security(self, security: &ClientSecurity) -> Http {
         Http { security: security.clone(), connection: None, ..self }
@@ -172,7 +172,7 @@ impl Http {
 
     /// Posts JSON to `path` at one address, and returns the response body.
     pub async fn post(&mut self, path: &str, request: &impl Serialize) -> Result<Bytes, HttpError> {
-        // A request on a kept connection may be sent twice.
+        // A request that fails on a reused connection is resent, which is not safe for a change.
         self.connection = None;
         self.choose_address().await?;
 
@@ -183,7 +183,7 @@ impl Http {
         })
     }
 
-    /// Changes to the best address. Returns whether that is another one than before.
+    /// Switches to the best address, and returns whether the address changed.
     async fn choose_address(&mut self) -> Result<bool, HttpError> {
         if self.spares.is_empty() {
             return Ok(false);
@@ -219,7 +219,7 @@ impl Http {
         }
     }
 
-    /// Sends a request with each secret of the login, until the broker accepts one.
+    /// Sends a request, trying each of the login's secrets until the broker accepts one.
     async fn send(&mut self, path: &str, json: Option<Bytes>) -> Result<Bytes, HttpError> {
         let mut request = Request::new(Full::default());
         if let Some(json) = json {
@@ -262,7 +262,7 @@ impl Http {
         if status == StatusCode::OK { Ok(body) } else { Err(self.refusal(&request.uri().to_string(), status, &body)) }
     }
 
-    /// Returns the status of the node.
+    /// Fetches the status of the node that this client is talking to.
     pub async fn node(&mut self) -> Result<NodeStatus, HttpError> {
         let body = self.get(CLUSTER_PATH).await?;
         let status = serde_json::from_slice::<ClusterStatus>(&body);
@@ -276,8 +276,8 @@ impl Http {
         kept: &mut Option<Connection>,
         request: &Request<Full<Bytes>>,
     ) -> Result<(StatusCode, Bytes), HttpError> {
-        // The server closes a connection that is idle for some seconds. That is no error: the request is sent again on
-        // a new one.
+        // The server closes a connection that is idle for some seconds. That is not an error, so we resend the
+        // request on a new one.
         if let Some(connection) = kept
             && let Ok(response) = connection.ask(request).await
         {
@@ -297,7 +297,7 @@ impl Http {
         let host = HeaderValue::from_str(&host).expect("an address is a header");
         let stream = self.start_tls(socket).await?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|source| self.broken(source))?;
-        // The task ends with the sender, and the sender gets its error too.
+        // The task ends when the sender is dropped, and any error is also reported through the sender.
         tokio::spawn(connection);
         Ok(Connection { sender, host })
     }
@@ -388,7 +388,7 @@ mod tests {
         server_with(response, response).await
     }
 
-    /// Starts such a server with another response for the probe.
+    /// Starts a server like [`server`], but with a different response to the readiness probe.
     async fn server_with(to_probe: &'static str, response: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address").to_string();

@@ -1,4 +1,4 @@
-//! The health of the cluster, its nodes and its replica sets.
+//! The cluster's health, nodes and replica sets.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct ClusterStatus {
 }
 
 impl ClusterStatus {
-    /// Returns the status of the node that has responded.
+    /// Returns the status of the node that sent this response.
     pub fn own(&self) -> Option<&NodeStatus> {
         self.nodes.first()?.status.as_ref()
     }
@@ -43,7 +43,7 @@ pub struct ClusterHealth {
     pub topics: AffectedTopics,
 }
 
-/// A problem or a warning, with its remedy.
+/// A problem or a warning, with advice on how to fix it.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Finding {
     pub what: String,
@@ -60,7 +60,7 @@ pub struct AffectedTopics {
     pub one_replica: Vec<String>,
 }
 
-/// A member of the cluster. Its state and its disk are null if it has joined after the survey.
+/// A member of the cluster. Its state and disk space are null if it joined after the health check ran.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Node {
     pub id: u32,
@@ -80,7 +80,7 @@ pub struct Node {
     pub status: Option<NodeStatus>,
 }
 
-/// The details that only the responding node has.
+/// The details that are only available for the responding node.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct NodeStatus {
     pub node: u32,
@@ -94,13 +94,13 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// Returns the sum of a counter over all shards; 0 if no shard has it.
+    /// Returns the sum of a counter over all shards, or 0 if no shard has it.
     pub fn shard_total(&self, name: &str) -> u64 {
         self.shards.iter().filter_map(|shard| shard.counters.get(name)).fold(0, |sum, value| sum.saturating_add(*value))
     }
 }
 
-/// The addresses that a node has bound.
+/// The addresses that a node is listening on.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Addresses {
     pub kafka: Option<String>,
@@ -109,13 +109,13 @@ pub struct Addresses {
     pub shards: Vec<String>,
 }
 
-/// A listener with the host and port that the broker gives to its clients.
+/// A listener, with the host and port that the broker advertises to clients.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Listener {
     pub listener: String,
     pub protocol: Protocol,
     pub bound: String,
-    /// If null, each client gets the address at which it reaches this machine.
+    /// If null, each client is given the address that it connected to.
     pub host: Option<String>,
     pub port: u16,
 }
@@ -125,7 +125,7 @@ pub struct Listener {
 pub struct ShardStatus {
     pub shard: u16,
     pub state: ShardState,
-    /// The reason why the shard is not online, or empty.
+    /// Why the shard is not online. Empty if it is.
     pub reason: String,
     pub counters: BTreeMap<String, u64>,
 }

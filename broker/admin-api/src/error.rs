@@ -1,9 +1,9 @@
-//! The body of a response that reports a failure.
+//! The body of an error response.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An error: what failed, and why.
+/// An error, which says what failed and why.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct ErrorBody {
     pub what: String,

@@ -10,7 +10,7 @@ use crate::missing::Missing;
 use crate::states::{GroupKind, GroupState};
 use crate::topics::ResourceSetting;
 
-/// The groups of all nodes.
+/// The groups in the whole cluster.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummaries {
     pub groups: Vec<GroupSummary>,
@@ -21,7 +21,7 @@ pub struct GroupSummaries {
     pub complete: bool,
 }
 
-/// A group with its topics. The lag is null unless all end offsets are known.
+/// A summary of a group. The lag is null unless all end offsets are known.
 #[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct GroupSummary {
     pub group: String,
@@ -34,7 +34,7 @@ pub struct GroupSummary {
     pub lag: Option<u64>,
     /// The age of the oldest unread batch.
     pub lag_seconds: Option<f64>,
-    /// Partitions whose end is unknown.
+    /// Partitions whose end offset is unknown.
     #[serde(default)]
     pub unknown_partitions: u64,
     /// Partitions that `lag_seconds` does not cover. If there are any, it is a lower bound.
@@ -47,7 +47,7 @@ pub struct GroupSummary {
     pub jobs: Option<Jobs>,
 }
 
-/// The records of a share group. Its lag is the sum of `waiting` and `locked`. Null means unknown.
+/// The job counts of a share group, each null if it is unknown. The group's lag is `waiting` plus `locked`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 pub struct Jobs {
     /// Unfinished jobs that are waiting for a worker.
@@ -64,14 +64,14 @@ pub struct Jobs {
     pub expired: Option<u64>,
 }
 
-/// The last hour of a group's lag, the oldest sample first.
+/// A group's lag over the last hour, oldest sample first.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct LagHistory {
     pub every_ms: u64,
     pub samples: Vec<LagSample>,
 }
 
-/// The lag at one time. Null means unknown.
+/// The lag at one point in time, or null if it was unknown.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct LagSample {
     pub at_ms: u64,
@@ -132,7 +132,7 @@ impl From<&MemberDescription> for GroupMember {
     }
 }
 
-/// A member's partitions of one topic.
+/// The partitions of one topic that are assigned to a member.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Assignment {
     pub topic: String,
@@ -160,14 +160,14 @@ pub struct GroupSettings {
     pub settings: Vec<ResourceSetting>,
 }
 
-/// A change of a group's settings. Null returns a setting to its default.
+/// A request to change a group's settings. A null value resets a setting to its default.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GroupChange {
     pub configs: BTreeMap<String, Option<String>>,
 }
 
-/// The response to the change of a group.
+/// The result of changing a group's settings.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct GroupChanged {
     pub group: String,
@@ -176,7 +176,7 @@ pub struct GroupChanged {
     pub warnings: Option<BTreeMap<String, String>>,
 }
 
-/// A request to move the offsets of a group.
+/// A request to reset a group's offsets.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reset {
@@ -184,12 +184,12 @@ pub struct Reset {
     pub topic: Option<String>,
     /// One partition of `topic`, or null for all.
     pub partition: Option<u32>,
-    /// The target, which is limited to the offsets that each partition has.
+    /// The target, which is clamped to each partition's range of offsets.
     pub to: ResetTarget,
     pub dry_run: bool,
 }
 
-/// The target of a reset. A timestamp is in milliseconds since 1970, and a shift counts from the committed offset.
+/// The target of a reset. A timestamp is in milliseconds since 1970, and a shift is relative to the committed offset.
 #[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ResetTarget {
@@ -200,7 +200,7 @@ pub enum ResetTarget {
     Shift(i64),
 }
 
-/// The plan or the result of a reset.
+/// The result of an offset reset, or of its dry run.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct MovedOffsets {
     pub group: String,
@@ -222,7 +222,7 @@ pub struct MovedOffset {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Redrive {
-    /// The most letters to move. One request never moves more than 1,000, which is also the default.
+    /// The maximum number of dead letters to move. One request never moves more than 1,000, which is also the default.
     pub count: Option<u64>,
     /// The topics that jobs may be written to. The default is the topic with the group's name.
     #[serde(default)]
@@ -247,7 +247,7 @@ pub struct Redriven {
     pub stuck: Vec<StuckLetter>,
 }
 
-/// A dead letter that cannot be moved, and holds up the later ones in its partition.
+/// A dead letter that cannot be moved, and so blocks the later ones in its partition.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct StuckLetter {
     pub partition: u32,
@@ -255,7 +255,7 @@ pub struct StuckLetter {
     pub reason: String,
 }
 
-/// The response to the deletion of a group.
+/// The result of deleting a group.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct GroupDeleted {
     pub group: String,

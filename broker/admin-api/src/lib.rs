@@ -1,7 +1,9 @@
-//! ouzel-admin-api: the types and the client of the admin API. This crate knows nothing of the inside of a broker.
+//! The request and response types of ouzel's admin API, and an HTTP client for it. This crate does not depend on the
+//! broker's internals.
 //!
-//! The comments of the types appear in the OpenAPI document. A field of a response has a default only if a node may
-//! omit it. `left_out` counts the rows that a list omits.
+//! The doc comments on these types also appear in the OpenAPI document. A response field only has a default if a node
+//! may omit it, and a `left_out` field counts the rows that were cut from a long list. States and kinds are enums with
+//! an `Unrecognized` variant, so that a tool can read the responses of a newer cluster.
 #![forbid(unsafe_code)]
 #![expect(missing_docs, reason = "the names of most fields suffice")]
 

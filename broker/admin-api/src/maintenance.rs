@@ -1,16 +1,16 @@
-//! The maintenance of a node.
+//! Maintenance mode.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A request to begin or end the maintenance of a node.
+/// A request to put a node into maintenance mode, or to take it out.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MaintenanceChange {
     pub maintenance: bool,
 }
 
-/// The progress of a node's maintenance.
+/// A node's progress towards being safe to stop.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Maintenance {
     pub node: u32,
@@ -18,10 +18,10 @@ pub struct Maintenance {
     pub live: bool,
     /// Whether the node can be stopped: it is in maintenance, and no replica set needs it as leader or for a majority.
     pub done: bool,
-    /// The replicated partitions that the node leads.
+    /// The number of replicated partitions that the node still leads.
     pub leaders: usize,
     pub leads_metadata: bool,
-    /// Set if no other node can lead the metadata, as in a cluster of two.
+    /// Whether no other node can become the metadata leader, as in a two-node cluster.
     pub only_metadata_voter: bool,
     /// Why the cluster still needs this node.
     pub blocker: Option<String>,

@@ -1,4 +1,4 @@
-//! Reassignments of partitions, and the changes of the cluster that cause them.
+//! Partition reassignments, and the cluster operations that cause them.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ pub struct NodeShare {
     pub preferred_leaders: usize,
 }
 
-/// A request to drain or decommission a node. Only an explicit null lets the node stay.
+/// A request to drain or remove a node. An explicit null cancels either.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("required" = ["departure"]))]
@@ -60,21 +60,21 @@ pub struct NewDecommission {
     pub departure: Option<Decommission>,
 }
 
-/// The departure of a node after a change.
+/// The result of starting or cancelling a node's drain or removal.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct NodeDecommission {
     pub node: u32,
     pub departure: Option<Decommission>,
 }
 
-/// A request to even out the nodes.
+/// A request to rebalance the partitions across the nodes.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Balance {
     pub dry_run: bool,
 }
 
-/// The reassignments that even out the nodes.
+/// The reassignments that rebalance the cluster.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct BalancePlan {
     pub dry_run: bool,
@@ -82,12 +82,12 @@ pub struct BalancePlan {
     pub moves: Vec<ExplainedMove>,
     /// The reassignments that were already in progress.
     pub in_progress: usize,
-    /// The partitions that the plan may not move.
+    /// The number of partitions that cannot be moved because they were assigned manually.
     pub pinned: usize,
-    /// Empty if the plan cannot use the traffic.
+    /// Each node's traffic. Empty if the plan could not take traffic into account.
     #[serde(default)]
     pub traffic: Vec<PlannedTraffic>,
-    /// The reason why the plan cannot use the traffic.
+    /// Why the plan could not take traffic into account.
     pub traffic_blocker: Option<String>,
 }
 
@@ -117,11 +117,11 @@ pub struct NewUncleanElection {
     #[serde(default)]
     pub lost_nodes: BTreeSet<u32>,
     pub accept_loss: bool,
-    /// The id of the plan that an earlier response has shown.
+    /// The plan's id, from an earlier response.
     pub plan: Option<String>,
 }
 
-/// The plan or the result of an unclean election.
+/// The result of an unclean election, or the plan for one.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct UncleanElection {
     pub rescued: bool,
@@ -136,7 +136,7 @@ pub struct UncleanElection {
     pub partitions: Vec<ElectedPartition>,
 }
 
-/// A partition with the node that has its longest replica.
+/// A partition, and the node that has its longest replica.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct ElectedPartition {
     pub topic: String,

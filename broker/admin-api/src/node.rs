@@ -10,7 +10,7 @@ use crate::error::ErrorBody;
 use crate::missing::Missing;
 use crate::states::{NodePhase, Protocol, ShardState};
 
-/// The result of a probe of all shards.
+/// The result of a liveness probe, which checks every shard.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Liveness {
     pub healthy: bool,
@@ -18,7 +18,7 @@ pub struct Liveness {
     pub shards: Vec<ShardProbe>,
 }
 
-/// The state of a probed shard.
+/// One shard's response to a liveness probe.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ShardProbe {
     pub shard: u16,
@@ -26,7 +26,7 @@ pub struct ShardProbe {
     pub reason: String,
 }
 
-/// The readiness of a node for clients.
+/// The result of a readiness probe, which checks whether the node can serve clients.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Readiness {
     pub ready: bool,
@@ -40,7 +40,7 @@ pub struct Shards {
     pub shards: Vec<ShardDetails>,
 }
 
-/// A shard with the lengths of its queues. Only a silent shard has no load.
+/// A shard's status, queue lengths and load. The load is missing if the shard did not respond.
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct ShardDetails {
     #[serde(flatten)]
@@ -92,7 +92,7 @@ pub struct NodeCounters {
     pub started_ms: u64,
     /// The CPU time of the whole process, user and system.
     pub cpu_seconds: f64,
-    /// The CPU time of each shard's thread, in the order of the shards.
+    /// The CPU time of each shard's thread, indexed by shard.
     pub shard_cpu_seconds: Vec<f64>,
     pub rss_bytes: u64,
     pub received_bytes: u64,
@@ -108,7 +108,7 @@ pub struct NodeCounters {
 pub struct LatencyHistogram {
     /// The buckets, in ascending order.
     pub buckets: Vec<LatencyBucket>,
-    /// The number of all requests, including those that were too slow for the last bucket.
+    /// The total number of requests, including those that were too slow for the last bucket.
     pub count: u64,
 }
 
@@ -119,14 +119,14 @@ pub struct LatencyBucket {
     pub count: u64,
 }
 
-/// The connections of clients to a node.
+/// A node's client connections.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Connections {
     pub connections: Vec<Connection>,
     pub left_out: usize,
 }
 
-/// The connection of a client.
+/// A client connection.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
 pub struct Connection {
     pub peer: String,
@@ -137,7 +137,7 @@ pub struct Connection {
     pub shard: u16,
 }
 
-/// The interval that ends at `at_ms`: bytes and requests per second, and the latency of produce requests.
+/// The traffic in the interval that ends at `at_ms`, in bytes and requests per second, and the produce latency.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Sample {
     pub at_ms: u64,
@@ -149,14 +149,14 @@ pub struct Sample {
     pub p99_us: Option<u64>,
 }
 
-/// The last hour of the cluster's traffic and lag, the oldest sample first.
+/// The cluster's traffic and lag over the last hour, oldest sample first.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ClusterHistory {
     pub every_ms: u64,
     pub samples: Vec<ClusterSample>,
 }
 
-/// The traffic of all nodes but `missing_nodes`, the sum of all groups' lag, and their largest lag in seconds.
+/// The traffic of all nodes except `missing_nodes`, the total lag of all groups, and their largest lag in seconds.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct ClusterSample {
     #[serde(flatten)]
@@ -166,14 +166,15 @@ pub struct ClusterSample {
     pub lag_seconds: Option<f64>,
 }
 
-/// The busiest clients of the cluster, the busiest first.
+/// The cluster's busiest clients, in descending order of traffic.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Clients {
     pub clients: Vec<ClientSummary>,
     pub missing: Option<Missing>,
 }
 
-/// The open connections with one client id from one host. `in` counts requests, and `out` responses.
+/// The open connections that share a client id and a host. `bytes_in_per_s` measures their requests, and
+/// `bytes_out_per_s` their responses.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct ClientSummary {
     pub client: String,
@@ -187,23 +188,23 @@ pub struct ClientSummary {
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Configuration {
     pub settings: Vec<Setting>,
-    /// The keys that can be changed for the whole cluster while it runs.
+    /// The settings that can be changed for the whole cluster at runtime.
     pub changeable: Vec<&'static str>,
-    /// The keys that were changed in this way.
+    /// The settings that have been changed at runtime.
     pub changed: Vec<&'static str>,
 }
 
-/// A change of the cluster's settings. Null removes an earlier change.
+/// A request to change the cluster's settings. A null value removes an earlier override.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfigurationChange {
     pub configs: BTreeMap<String, Option<String>>,
-    /// Allows a change after which the cluster deletes data sooner.
+    /// Whether to allow a change that makes the cluster delete data sooner.
     #[serde(default)]
     pub accept_loss: bool,
 }
 
-/// The response to a change of the cluster's settings.
+/// The result of changing the cluster's settings.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ConfigurationChanged {
     pub changed: bool,
@@ -234,7 +235,7 @@ pub struct NodeLevel {
     pub initial_level: String,
 }
 
-/// A change of the log level. Null restores the initial level.
+/// A request to change the log level. Null restores the initial level.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(extend("required" = ["level"]))]

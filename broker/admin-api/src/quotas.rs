@@ -16,7 +16,7 @@ pub struct Quotas {
 /// A quota in a response.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ListedQuota {
-    /// The clients, in words.
+    /// A description of the clients that the quota applies to.
     pub entity: String,
     #[serde(flatten)]
     pub quota: Quota,

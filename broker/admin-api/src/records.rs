@@ -1,9 +1,9 @@
-//! Records that are read or produced.
+//! Reading and producing records.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Records of one partition. The next request continues at `next_offset`.
+/// A page of records from one partition. The next page starts at `next_offset`.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Records {
     pub topic: String,
@@ -14,7 +14,7 @@ pub struct Records {
     pub first_offset: u64,
     pub next_offset: u64,
     pub scanned: u64,
-    /// The timestamps of the first and the last examined record.
+    /// The timestamps of the first and last records that were scanned.
     pub scanned_ms: Option<[i64; 2]>,
     pub records: Vec<RecordRow>,
 }
@@ -45,7 +45,7 @@ pub struct Header {
     pub value: Option<Field>,
 }
 
-/// A key or a value. `bytes` is its full size, also if it is `cut`.
+/// A key or a value. `bytes` is its full size, even if `cut` says that the content was truncated.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Field {
     pub bytes: usize,
@@ -56,7 +56,7 @@ pub struct Field {
     pub schema: Option<FieldSchema>,
 }
 
-/// The bytes of a field: text if they are UTF-8 without invisible characters, else hex.
+/// A field's content, as text if it is UTF-8 without invisible characters, and otherwise as hex.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Content {
@@ -64,7 +64,7 @@ pub enum Content {
     Hex(String),
 }
 
-/// The schema that a field names.
+/// The schema that a field refers to.
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(untagged)]
 pub enum FieldSchema {
@@ -88,7 +88,7 @@ pub struct NewRecord {
     pub headers: Vec<(String, String)>,
 }
 
-/// The position of a produced record.
+/// The partition and offset that a record was written to.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct RecordProduced {
     pub topic: String,

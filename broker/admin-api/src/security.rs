@@ -1,11 +1,11 @@
-//! The security of all nodes, its enforcement, and the test of a new CA.
+//! Checking and enforcing security, and testing a new CA.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::states::SecurityMode;
 
-/// The security of a cluster.
+/// A cluster's security status.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct SecurityStatus {
     pub is_enforced: bool,
@@ -21,7 +21,7 @@ pub struct SecurityStatus {
     pub warnings: Vec<String>,
 }
 
-/// The security of a node. Tokens and the CA are fingerprints.
+/// A node's security status. Tokens and the CA are identified by their fingerprints.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct NodeSecurity {
     pub node: u32,
@@ -33,7 +33,7 @@ pub struct NodeSecurity {
     pub warnings: Vec<String>,
 }
 
-/// A client that would fail under enforcement.
+/// A client that would be rejected if security were enforced.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct Violation {
     pub node: u32,
@@ -63,14 +63,14 @@ pub struct Enforcement {
     pub keep_passwords: bool,
 }
 
-/// The response to the enforcement of security.
+/// The result of enforcing security.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Enforced {
     pub is_enforced: bool,
     pub changed: bool,
 }
 
-/// The duration of a test of the new CA.
+/// A request to test for some time whether clients trust the new CA.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CaTest {

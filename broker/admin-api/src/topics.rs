@@ -33,16 +33,17 @@ pub struct TopicSummaries {
     pub missing: Option<Missing>,
 }
 
-/// A topic in the whole cluster. Sizes and rates are null unless the leaders of all partitions have reported.
+/// A topic's totals across the cluster. Sizes and rates are null unless every partition's leader has reported.
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 pub struct TopicSummary {
     pub topic: String,
     pub internal: bool,
     pub partitions: u64,
     pub unknown_partitions: u64,
-    /// Offsets from the log starts to the ends. Compacted records and transaction markers count too.
+    /// The number of offsets between each partition's log start and end, so it includes transaction markers and records
+    /// that compaction has removed.
     pub records: Option<u64>,
-    /// The size of one copy on disk.
+    /// The size of one replica on disk.
     pub bytes: Option<u64>,
     /// The size of the records in the bucket.
     #[serde(default)]
@@ -66,7 +67,7 @@ pub struct Topic {
     pub missing: Option<Missing>,
 }
 
-/// A partition with its replicas and its log. In the states `offline` and `unknown`, its statistics are unknown.
+/// A partition's replicas and log statistics. The statistics are null if its state is `offline` or `unknown`.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Partition {
     pub partition: u32,
@@ -79,7 +80,7 @@ pub struct Partition {
     pub end_offset: Option<u64>,
     pub last_stable_offset: Option<u64>,
     pub bytes: Option<u64>,
-    /// The size of the records in the bucket. The newest of them may count in `bytes` too.
+    /// The size of the records in the bucket. The newest of them may also be counted in `bytes`.
     #[serde(default)]
     pub remote_bytes: u64,
     /// The offset after the last record in the bucket.
@@ -101,7 +102,7 @@ pub struct TopicSettings {
     pub settings: Vec<ResourceSetting>,
 }
 
-/// A setting, with the default that holds unless the topic or the group overrides it.
+/// A setting, and the default that applies unless the topic or group overrides it.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct ResourceSetting {
     pub key: &'static str,
@@ -113,7 +114,7 @@ pub struct ResourceSetting {
     pub warning: Option<String>,
 }
 
-/// A topic to create. Absent fields have their defaults.
+/// A request to create a topic. Omitted fields get their defaults.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTopic {
@@ -124,19 +125,20 @@ pub struct NewTopic {
     pub configs: BTreeMap<String, String>,
 }
 
-/// A change of a topic: its new number of partitions, and settings. Null returns a setting to its default.
+/// A request to change a topic's partition count or settings. A null value resets a setting to its default.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TopicChange {
     pub partitions: Option<u32>,
     #[serde(default)]
     pub configs: BTreeMap<String, Option<String>>,
-    /// Allows a change that deletes records now.
+    /// Whether to allow a change that deletes records immediately.
     #[serde(default)]
     pub accept_loss: bool,
 }
 
-/// The response to the creation of a topic. `partial_failure` names any part that has failed after the commit.
+/// The result of creating a topic. `partial_failure` describes any step that failed after the change was committed, and
+/// is otherwise empty.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicCreated {
     pub topic: String,
@@ -146,7 +148,7 @@ pub struct TopicCreated {
     pub warnings: Option<BTreeMap<String, String>>,
 }
 
-/// The response to the change of a topic.
+/// The result of changing a topic.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicChanged {
     pub topic: String,
@@ -155,7 +157,7 @@ pub struct TopicChanged {
     pub warnings: Option<BTreeMap<String, String>>,
 }
 
-/// The response to the deletion of a topic.
+/// The result of deleting a topic.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicDeleted {
     pub topic: String,
@@ -163,10 +165,10 @@ pub struct TopicDeleted {
     pub partial_failure: String,
 }
 
-/// The response to the deletion of all records of a topic.
+/// The result of deleting all of a topic's records.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicEmptied {
     pub topic: String,
-    /// The new first offset of each partition.
+    /// Each partition's new log start offset.
     pub log_start_offsets: Vec<u64>,
 }

@@ -1,4 +1,4 @@
-//! Unfinished transactions, and their abort.
+//! Listing and aborting unfinished transactions.
 
 use ouzel_client::TransactionDescription;
 use schemars::JsonSchema;
@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::missing::Missing;
 use crate::states::TransactionState;
 
-/// The unfinished transactions of all nodes, the oldest first.
+/// The cluster's unfinished transactions, oldest first.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct Transactions {
     pub transactions: Vec<OpenTransaction>,
@@ -50,7 +50,7 @@ impl From<&TransactionDescription> for Transaction {
     }
 }
 
-/// A partition of a transaction.
+/// A partition that is part of a transaction.
 #[derive(Debug, Serialize, JsonSchema)]
 pub struct TopicPartition {
     pub topic: String,

@@ -1,4 +1,4 @@
-//! The use of the shared tables, and their largest holders.
+//! How full the size-limited tables are, and who uses the most of them.
 
 use std::collections::BTreeSet;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::states::UsageUnit;
 
-/// The tables of the cluster and of each node that has reported.
+/// The usage of the cluster-wide tables, and of the tables on each node that reported.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Usage {
     pub tables: Vec<TableUsage>,
     pub missing_nodes: BTreeSet<u32>,
 }
 
-/// The use of a table, in `bytes` or `entries`. A table of the cluster has no node.
+/// The usage of one table. `node` is null for a cluster-wide table.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct TableUsage {
     pub table: String,
@@ -25,21 +25,21 @@ pub struct TableUsage {
     pub holders: Vec<Holding>,
 }
 
-/// One holder's part of a table.
+/// The share of a table that is charged to one user or client address.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Holding {
     pub holder: String,
     pub held: u64,
 }
 
-/// The topics with their holders, the one with the most partitions first.
+/// The topics and who they are charged to, in descending order of partition count.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct HeldTopics {
     pub topics: Vec<HeldTopic>,
     pub left_out: usize,
 }
 
-/// A topic with its holder.
+/// A topic, and the user or client address that it is charged to.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct HeldTopic {
     pub topic: String,

@@ -1,18 +1,18 @@
-//! Comparisons of replicas.
+//! Verifications, which check that the replicas of each partition have the same records.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A verification to begin.
+/// A request to start a verification.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewVerification {
     /// The topic, or null for all.
     pub topic: Option<String>,
-    /// Whether replicas that differ are rewritten.
+    /// Whether to rewrite replicas that differ.
     #[serde(default)]
     pub repair: bool,
-    /// Whether all chunks in the bucket are read and checked too.
+    /// Whether to also read and check every chunk in the bucket.
     #[serde(default)]
     pub remote: bool,
 }
@@ -33,18 +33,18 @@ pub struct Verification {
     pub read_bytes: u64,
     pub findings: Vec<PartitionFinding>,
     pub left_out: u64,
-    /// With `remote`, the chunks that were read without a fault.
+    /// The number of chunks that were read and found intact, if `remote` was set.
     #[serde(default)]
     pub intact_chunks: u64,
     /// Chunks that are missing or damaged, and partitions whose chunks were not read.
     #[serde(default)]
     pub chunk_failures: u64,
-    /// The first of those failures, each as a sentence.
+    /// Descriptions of the first few of those failures.
     #[serde(default)]
     pub chunk_findings: Vec<String>,
 }
 
-/// A partition that differs, has differed, or was not compared.
+/// A partition whose replicas differ, were repaired, or could not be compared.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct PartitionFinding {
     pub topic: String,
@@ -57,7 +57,7 @@ pub struct PartitionFinding {
     pub is_repaired: bool,
 }
 
-/// The records in which one node differs.
+/// A range of records in which one node's replica differs from the others.
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 pub struct Difference {
     pub node: u32,
