@@ -91,6 +91,19 @@ impl KafkaKey {
         resources::GROUP
     }
 
+    /// Returns the broker keys that a tool can set at run time. The metadata stores no others from this table.
+    pub(crate) fn storable_broker_keys() -> impl Iterator<Item = &'static Self> {
+        broker::KEYS.iter().filter(|key| {
+            let is_rejected = matches!(key.treatment, Treatment::Rejected(_));
+            key.update_mode != UpdateMode::ReadOnly && key.protects.is_none() && !is_rejected
+        })
+    }
+
+    /// Returns the quota keys of all kinds of entities.
+    pub(crate) fn of_quotas() -> impl Iterator<Item = &'static Self> {
+        resources::CLIENT_QUOTA.iter().chain(resources::IP_QUOTA)
+    }
+
     /// Looks up a broker key. A name like `listener.name.internal.max.connections` returns the key that it overrides.
     pub fn broker(name: &str) -> Option<&'static Self> {
         let Some(rest) = name.strip_prefix("listener.name.") else { return find(broker::KEYS, name) };

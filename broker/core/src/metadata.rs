@@ -37,6 +37,7 @@ mod record;
 mod restore;
 mod restore_state;
 mod sets;
+mod setting_levels;
 mod setting_lists;
 mod settings;
 mod shares;

@@ -1,5 +1,6 @@
 //! The table of cluster settings. The configuration file, `ouzel config`, DescribeConfigs and the metadata all read it,
-//! so a new setting only needs a [`ClusterKey`], a row here, and the code for its effect.
+//! so a new setting only needs a [`ClusterKey`], a row here, the code for its effect, and a feature level in
+//! `metadata/setting_levels.rs`.
 
 use std::ops::RangeInclusive;
 
@@ -23,7 +24,7 @@ pub struct ClusterSetting {
     /// The reason for the default, without a full stop.
     pub why: &'static str,
     pub(super) default: u64,
-    pub(super) domain: Domain,
+    pub(crate) domain: Domain,
     pub(super) needs_bucket: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The table of the group settings that have an effect. Kafka's other group keys are only stored, and are listed in
-//! `kafka_keys`. A new setting takes one row here, its rule in `rules.rs`, and, after the first release, a feature
-//! level.
+//! `kafka_keys`. A new setting takes one row here, its rule in `rules.rs`, and a feature level in
+//! `metadata/setting_levels.rs`.
 
 use ouzel_protocol::check_topic_name;
 use ouzel_protocol::share::LOCK_COUNT_MAX;
@@ -20,7 +20,7 @@ pub struct GroupSetting {
     pub cluster_key: Option<ClusterKey>,
     /// Its effect, in a sentence.
     pub about: &'static str,
-    pub(super) domain: Domain,
+    pub(crate) domain: Domain,
 }
 
 impl GroupSetting {

@@ -11,6 +11,7 @@ use ouzel_protocol::{
 use super::batch_limits::BatchLimits;
 use super::cluster::Registration;
 use super::owner_id::OwnerId;
+use super::setting_levels;
 use super::{Cause, Decommission, FinalOffset, MetadataImage, ReplicaAssignment, RestoreStart, TierChange, internal};
 use crate::ClusterKey;
 use crate::access::AccessChange;
@@ -172,10 +173,24 @@ impl Command {
 
     /// Returns the lowest feature level whose binaries can read the record of the command.
     ///
-    /// No command needs more than the oldest level yet. When one does, match on it here, but without recursion: Rust
-    /// 1.95 miscompiles a function that returns the `max` of its own call (`docs/design/testing.md`).
+    /// Do not use recursion here, because Rust 1.95 miscompiles a function that returns the `max` of its own call
+    /// (`docs/design/testing.md`).
     pub(super) fn level(&self) -> FeatureLevel {
-        FeatureLevel::OLDEST
+        match self {
+            Self::CreateTopic { configs, .. }
+            | Self::BeginRestore { configs, .. }
+            | Self::CreateAssigned { configs, .. } => level_of_values(configs, setting_levels::of_topic),
+            Self::AlterTopic { configs, .. } => level_of_changes(configs, setting_levels::of_topic),
+            Self::FoundSettings { configs, .. } => level_of_values(configs, setting_levels::of_broker),
+            Self::AlterCluster { configs } | Self::AlterNode { configs, .. } => {
+                level_of_changes(configs, setting_levels::of_broker)
+            }
+            Self::AlterGroupSettings { changes, .. } => level_of_changes(changes, setting_levels::of_group),
+            Self::AlterAccess { change: AccessChange::SetQuotas { rates, stored, .. } } => {
+                setting_levels::of_quotas(rates, stored)
+            }
+            _ => FeatureLevel::OLDEST,
+        }
     }
 
     /// Returns the number of moves or sets that the command names.
@@ -224,6 +239,16 @@ impl Command {
             _ => self.move_count() <= MOVE_COUNT_MAX,
         }
     }
+}
+
+/// Returns the level that is needed to store all of these settings.
+fn level_of_values(values: &[(String, String)], level_of: fn(&str, &str) -> FeatureLevel) -> FeatureLevel {
+    setting_levels::highest(values.iter().map(|(name, text)| level_of(name, text)))
+}
+
+/// Returns the level that these changes need. A removal needs none, because the record only has the remaining values.
+fn level_of_changes(changes: &[(String, Option<String>)], level_of: fn(&str, &str) -> FeatureLevel) -> FeatureLevel {
+    setting_levels::highest(changes.iter().filter_map(|(name, text)| Some(level_of(name, text.as_deref()?))))
 }
 
 choices! {

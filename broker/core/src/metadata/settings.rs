@@ -11,6 +11,7 @@ use ouzel_protocol::NodeId;
 
 use super::MetadataImage;
 use super::record::Record;
+use super::setting_levels;
 use crate::cluster_settings::{ClusterKey, ClusterSettings, NodeOverrides};
 use crate::error::MetadataError;
 use crate::kafka_keys::{KafkaKey, UpdateMode};
@@ -188,11 +189,21 @@ impl MetadataImage {
     }
 
     /// Returns the image for a backup. No snapshot has the configuration of a single node, so that becomes a change.
+    ///
+    /// The configuration may use a setting above the node's feature level. The backup then gets that setting's level,
+    /// so that an older binary asks for an upgrade instead of reporting damage.
     #[must_use]
     pub fn with_own_settings(&self) -> Self {
         let mut image = self.clone();
         if !self.shares_settings() {
             image.change_settings(|sources| sources.changed = self.settings_in_force());
+
+            let values = image.settings.changed.entries();
+            let level =
+                setting_levels::highest(values.iter().map(|(name, text)| setting_levels::of_broker(name, text)));
+            if level > image.level() {
+                image.raised_level = Some(level);
+            }
         }
         image
     }

@@ -1,4 +1,5 @@
-//! The table of topic settings. A new setting takes one row here and the code for its effect.
+//! The table of topic settings. A new setting takes one row here, the code for its effect, and a feature level in
+//! `metadata/setting_levels.rs`.
 //!
 //! Kafka's own settings get their range from `kafka_keys`, which also says why some of them have no effect. Every other
 //! row has a rule. Constants only.
@@ -23,7 +24,7 @@ pub struct TopicSetting {
     pub default: &'static str,
     /// Its effect, in a sentence.
     pub about: &'static str,
-    pub(super) domain: Domain,
+    pub(crate) domain: Domain,
     obeyed: Obeyed,
     /// Whether the setting is described even if nobody has set it.
     pub(super) is_listed: bool,

@@ -104,7 +104,15 @@ pub(super) async fn offer_settings(member: Rc<ShardPeers>) {
     }
     let own = state.topics.image().node_settings().entries();
     let configs: Vec<_> = own.into_iter().map(|(name, text)| (name.to_owned(), text)).collect();
-    while is_wanted() && propose(state, Command::FoundSettings { node, configs: configs.clone() }).await.is_err() {
+    let command = Command::FoundSettings { node, configs };
+
+    // The retries are silent, and in this case they only end once the operator has raised the feature level.
+    if is_wanted()
+        && let Err(error) = state.topics.image().check_enabled(&command)
+    {
+        tracing::warn!(%error, "the cluster cannot use this node's settings yet");
+    }
+    while is_wanted() && propose(state, command.clone()).await.is_err() {
         state.shard.sleep(RETRY).await;
     }
 }
