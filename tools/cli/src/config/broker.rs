@@ -354,6 +354,81 @@ mod tests {
         assert_eq!(config.cluster_settings.value(ClusterKey::OffsetsRetentionMinutes), i32::MAX as u64);
     }
 
+    /// A legal value for each node setting, in an order in which each one has the settings that it depends on.
+    const NODE_VALUES: &[(&str, &str)] = &[
+        ("data_dir", "/var/lib/ouzel"),
+        ("topics", "orders:6"),
+        ("kafka", "127.0.0.1:19092"),
+        ("native", "127.0.0.1:19192"),
+        ("admin", "127.0.0.1:19191"),
+        ("admin.hosts", "ouzel.example"),
+        ("schema.registry.url", "http://registry.example:8081"),
+        ("advertise", "broker.example"),
+        ("node.id", "3"),
+        ("peer", "127.0.0.1:19492"),
+        ("join", "other.example"),
+        ("rack", "east"),
+        ("shards", "2"),
+        ("cpus", "0,1"),
+        ("memory.bytes.max", "2GiB"),
+        ("journal.bytes.max", "2GiB"),
+        ("background.bytes.per.second.max", "64MiB"),
+        ("connections.max", "7"),
+        ("connections.per.source.max", "7"),
+        ("connections.max.idle.ms", "7"),
+        ("spin.us", "7"),
+        ("executor", "epoll"),
+        ("remote.storage.url", "s3://bucket"),
+        ("remote.storage.endpoint", "https://store.example:9000"),
+        ("remote.storage.region", "east"),
+        ("remote.storage.credentials.file", "credentials"),
+        ("remote.storage.proxy", "http://proxy.example:3128"),
+        ("remote.storage.kms.key.id", "alias/ouzel"),
+        ("remote.storage.read.only", "true"),
+        ("token.file", "other-token"),
+        ("security.mode", "permissive"),
+        ("tls.cert.file", "cert.pem"),
+        ("tls.key.file", "key.pem"),
+        ("tls.names", "ouzel.example"),
+        ("tls.client.ca.file", "ca.pem"),
+        ("ssl.principal.mapping.rules", "RULE:^CN=(.*)$/$1/"),
+        ("super.users", "User:alice"),
+        ("sasl.oauthbearer.jwks.endpoint.url", "https://other.example/keys"),
+        ("sasl.oauthbearer.expected.issuer", "other"),
+        ("sasl.oauthbearer.expected.audience", "other"),
+        ("connections.max.reauth.ms", "7"),
+    ];
+
+    #[test]
+    fn every_node_setting_reaches_the_configuration_of_the_broker() {
+        for setting in SETTINGS.iter().filter(|setting| setting.scope == Scope::Node) {
+            let has_value = NODE_VALUES.iter().any(|(key, _)| *key == setting.key);
+            assert!(has_value, "add a value for `{}` to NODE_VALUES", setting.key);
+        }
+
+        // The sizes must not depend on the host, and the settings of OAuth are only legal together.
+        let mut pairs = vec![
+            ("shards", "1"),
+            ("memory.bytes.max", "1GiB"),
+            ("journal.bytes.max", "1GiB"),
+            ("token.file", "token"),
+            ("sasl.oauthbearer.jwks.endpoint.url", "https://login.example/keys"),
+            ("sasl.oauthbearer.expected.issuer", "login"),
+            ("sasl.oauthbearer.expected.audience", "ouzel"),
+        ];
+        for &(key, text) in NODE_VALUES {
+            let before = fields(&pairs);
+            pairs.push((key, text));
+            assert!(fields(&pairs) != before, "`{key}` has no effect: copy it into its field in `broker_config`");
+        }
+    }
+
+    /// Formats the broker's configuration, without the list of settings that is only displayed.
+    fn fields(pairs: &[(&str, &str)]) -> String {
+        let config = load(pairs).broker_config().expect("possible");
+        format!("{:?}", BrokerConfig { settings: Vec::new(), ..config })
+    }
+
     #[test]
     fn a_cluster_setting_at_its_default_counts_as_not_set() {
         let pairs = [("default.replication.factor", "auto"), ("backup.interval.ms", "5m"), ("balance.enable", "false")];
@@ -365,15 +440,19 @@ mod tests {
     fn defaults_are_those_of_the_broker() {
         let config = load(&[]).broker_config().expect("possible");
         let plain = BrokerConfig::new("./ouzel-data");
-        assert_eq!(config.shards, plain.shards);
-        assert_eq!(config.cluster_settings, plain.cluster_settings);
         // The host may lower these two.
         assert!(config.memory_bytes_max <= plain.memory_bytes_max);
         assert!(config.journal_bytes_max <= plain.journal_bytes_max);
-        assert_eq!(
-            (config.clients.count_max, config.clients.idle_ms),
-            (plain.clients.count_max, plain.clients.idle_ms)
-        );
-        assert_eq!((config.spin_us, config.executor, config.native), (plain.spin_us, plain.executor, plain.native));
+
+        // An embedded broker also has no Kafka or admin listener by default. All other fields must be equal.
+        let expected = BrokerConfig {
+            kafka: config.kafka,
+            admin: config.admin,
+            memory_bytes_max: config.memory_bytes_max,
+            journal_bytes_max: config.journal_bytes_max,
+            is_journal_auto: true,
+            ..plain
+        };
+        assert_eq!(fields(&[]), format!("{expected:?}"));
     }
 }
