@@ -302,6 +302,9 @@ async fn a_node_that_has_missed_deletion_and_compaction_catches_up_and_leads() {
 
 #[test]
 fn a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory() {
+    if support::log::ran_in_own_process("a_node_returns_with_more_shards_or_with_a_copied_or_emptied_directory") {
+        return;
+    }
     support::log::keep();
     let mut nodes = Nodes::new([1, 2, 1]);
     let topic = nodes.create("t", 4, &[]);

@@ -167,6 +167,9 @@ fn restarted(data_dir: &Path, other: &str) -> (Option<i64>, Option<i64>) {
 
 #[test]
 fn a_start_reads_the_snapshot_and_the_log_after_it() {
+    if log::ran_in_own_process("a_start_reads_the_snapshot_and_the_log_after_it") {
+        return;
+    }
     log::keep();
     let dir = directory();
     let other = neighbour("readers");

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -39,9 +40,10 @@ pub(crate) fn start_at(data_dir: &Path, native: SocketAddr) -> RunningBroker {
 }
 
 pub(crate) fn start(data_dir: &Path) -> RunningBroker {
-    // No other process uses this address, so none takes the port during a restart.
+    // No other test uses this address, so none takes the port during a restart.
+    static NEXT_HOST: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
-    start_at(data_dir, SocketAddr::from(([127, high, low, 1], 0)))
+    start_at(data_dir, SocketAddr::from(([127, high, low, NEXT_HOST.fetch_add(1, Ordering::Relaxed)], 0)))
 }
 
 pub(crate) async fn connect(broker: &RunningBroker) -> Client {

@@ -45,8 +45,9 @@ impl Nodes {
     }
 
     pub(crate) fn unstarted(shards: [u16; 3]) -> Self {
-        static NEXT_HOST: AtomicU8 = AtomicU8::new(2);
-        let first = NEXT_HOST.fetch_add(3, Ordering::Relaxed);
+        // Each cluster gets three addresses of its own, and the last byte has room for 84 clusters.
+        static CLUSTER_COUNT: AtomicU8 = AtomicU8::new(0);
+        let first = 2 + 3 * (CLUSTER_COUNT.fetch_add(1, Ordering::Relaxed) % 84);
         let [.., high, low] = std::process::id().to_be_bytes();
         let address = |node: u8, port| SocketAddr::from(([127, high, low, first + node], port));
         let directory = support::directory();

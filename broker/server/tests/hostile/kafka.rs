@@ -309,6 +309,9 @@ fn a_client_that_stops_within_a_frame_is_closed_after_the_timeout() {
 
 #[test]
 fn frames_that_stop_within_their_body_are_closed_when_others_need_the_memory() {
+    if log::ran_in_own_process("kafka::frames_that_stop_within_their_body_are_closed_when_others_need_the_memory") {
+        return;
+    }
     let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, hello_ms: 3_600_000, ..patient() });
     let part = [&[0, 0x40, 0, 0][..], &[0; 100 * 1024]].concat();
     let stalled: Vec<TcpStream> = (0..100)

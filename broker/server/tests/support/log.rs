@@ -3,6 +3,7 @@
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tracing::Level;
@@ -15,6 +16,22 @@ pub fn keep() {
     STARTED.get_or_init(|| {
         tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false).with_writer(|| LogCapture).init();
     });
+}
+
+/// Gives a test a log of its own, for when it can't tell its lines from those of other tests. Runs the test with this
+/// full name in a child process and returns true, after which the caller is done. In the child, it returns false.
+#[must_use]
+pub fn ran_in_own_process(test: &str) -> bool {
+    const IS_CHILD: &str = "OUZEL_TEST_OWN_PROCESS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return false;
+    }
+
+    let mut command = Command::new(std::env::current_exe().expect("own path"));
+    let output = command.args([test, "--exact", "--include-ignored"]).env(IS_CHILD, "1").output().expect("started");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.success() && text.contains("running 1 test"), "{text}");
+    true
 }
 
 struct LogCapture;

@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -206,9 +207,10 @@ impl Drop for Broker {
 
 /// Returns an address whose port is free. The next port, which the shard uses, is free too.
 pub(crate) fn free_neighbours() -> String {
-    // No other process uses this address, so none takes the ports during a restart.
+    // No other test uses this address, so none takes the ports during a restart.
+    static NEXT_HOST: AtomicU8 = AtomicU8::new(1);
     let [.., high, low] = std::process::id().to_be_bytes();
-    let host = Ipv4Addr::new(127, high, low, 1);
+    let host = Ipv4Addr::new(127, high, low, NEXT_HOST.fetch_add(1, Ordering::Relaxed));
     for _ in 0..1000 {
         let first = TcpListener::bind((host, 0)).expect("a free port").local_addr().expect("bound");
         if first.port().checked_add(1).is_some_and(|above| TcpListener::bind((first.ip(), above)).is_ok()) {

@@ -61,6 +61,14 @@ pub(super) fn install(is_verbose: bool) -> anyhow::Result<()> {
 
 /// Returns the subscriber that counts and checks the log lines.
 pub(super) fn subscriber(is_verbose: bool) -> impl Subscriber {
+    // While a process has only one subscriber, tracing asks the first thread that reaches a log statement whether it is
+    // enabled, and caches the answer. A test without a subscriber would then hide that line from the test next to it.
+    #[cfg(test)]
+    {
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
+    }
+
     tracing_subscriber::registry().with(Log { is_verbose })
 }
 
