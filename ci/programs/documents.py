@@ -37,7 +37,7 @@ def paragraphs(text):
 
 def has_test(file, name):
     """Returns whether a file has a test of Rust, a test of pytest, or a scenario of the simulator with this name."""
-    pattern = rf"(?m)#\[(tokio::)?test.*\s+(async )?fn {name}\(|^def (?=test_){name}\(|^ +{name}: \w+ =>"
+    pattern = rf"(?m)#\[(tokio::)?test.*\s+(#\[ignore.*\s+)?(async )?fn {name}\(|^def (?=test_){name}\(|^ +{name}: \w+ =>"
     return file.exists() and bool(re.search(pattern, file.read_text()))
 
 

@@ -67,7 +67,7 @@ def nemesis(name, usual_s, words):
 def compaction_power_cuts(name, usual_s, seeds):
     """Returns simulated power cuts during compaction, with new seeds in each run."""
     line = (f"set -x; OUZEL_COMPACTION_SEED=$SRANDOM OUZEL_COMPACTION_SEEDS={seeds} "
-            "ci/nextest --color never --profile spare-cpu --ignore-default-filter --test store compaction::a_power_cut")
+            "ci/nextest --color never --profile spare-cpu --test store compaction::a_power_cut")
     return Step(name, usual_s, f"bash -c '{line}'", Load.COMPUTES, Results.add_nextest, needs=(BUILD_DEV.name,))
 
 
@@ -91,7 +91,7 @@ MUTATIONS = [
 ]
 REAL_MUTATIONS = on_dev("mutations-storage-real", 150, "ci/pytest ci/tests/power_cut --mutations -m timed", Load.TIMED)
 COMPUTING = [
-    nextest("crates-slow", 300, "--profile spare-cpu --ignore-default-filter -E 'not default() and not test(/(^|::)timed::/)'"),
+    nextest("crates-slow", 300, "--profile spare-cpu --run-ignored only"),
     on_dev("deps-faults", 100, "ci/pytest ci/tests/test_deps.py", Load.COMPUTES),
     # ci/test plays the first 2,000 seeds.
     simulator("sim-replicas", 50, "replicas --seed 2001 --seeds 8000"),

@@ -1,4 +1,4 @@
-"""Runs the tests of the crates with cargo-nextest. A test that is marked as ignored runs like any other."""
+"""Runs the tests of the crates with cargo-nextest. Ignored tests run too, unless `--run-ignored` says otherwise."""
 import os
 import sys
 
@@ -10,5 +10,9 @@ def main():
         return 1
     program = install.Installed().program(*install.NEXTEST)
 
+    arguments = sys.argv[1:]
+    if not any(word.startswith("--run-ignored") for word in arguments):
+        arguments = ["--run-ignored", "all", *arguments]
+
     os.chdir(command.ROOT)
-    os.execv(program, [program, "nextest", "run", "--locked", "--workspace", "--run-ignored", "all", *sys.argv[1:]])
+    os.execv(program, [program, "nextest", "run", "--locked", "--workspace", *arguments])

@@ -37,6 +37,7 @@ def main():
         # `--target` is given so that build scripts are not instrumented.
         steps.cargo_test("AddressSanitizer", "cargo", "+nightly", "test", "-p", "ouzel-runtime", "--features", "glommio", "--lib", "--tests",
                          "--target", "x86_64-unknown-linux-gnu", "--target-dir", os.path.join(command.TARGET, "sanitize"),
+                         "--", "--include-ignored",
                          env={**os.environ, "RUSTFLAGS": os.environ.get("RUSTFLAGS", "") + " -Zsanitizer=address"})
     if asked.only != "asan":
         if succeeds("cargo", "+nightly", "miri", "--version") or succeeds("rustup", "component", "add", "miri", "rust-src", "--toolchain", "nightly"):

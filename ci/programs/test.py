@@ -20,7 +20,7 @@ STEPS = [
     simulator("sim-tiers", 60, "cluster --tiers --seeds 10"),
     simulator("sim-transactions", 100, "cluster --transactions --seeds 15"),
     simulator("sim-queues", 70, "cluster --transactions --queues --seeds 10"),
-    nextest("crates", 600, "--profile untimed"),
+    nextest("crates", 600, "--run-ignored default"),
     cargo_test("crates-doc", 60, "--workspace --doc"),
     nextest("timed-crates", 60, "--profile timed", Load.TIMED),
     on_dev("timed-suites", 60, "ci/pytest ci/tests --short -m timed --durations 20", Load.TIMED),

@@ -14,7 +14,7 @@ const EXECUTOR_VARIABLE: &str = "OUZEL_TEST_EXECUTOR";
 /// The arguments that select the conformance tests that pass at any load.
 const UNTIMED: &[&str] = &["conformance::", "--skip", "::timed::"];
 /// The arguments that select the other conformance tests.
-const TIMED: &[&str] = &["::timed::"];
+const TIMED: &[&str] = &["::timed::", "--include-ignored"];
 
 /// Returns the executor under test.
 fn executor() -> ExecutorKind {
@@ -74,11 +74,13 @@ mod timed {
 
     #[cfg(feature = "glommio")]
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn the_timed_conformance_tests_pass_on_glommio() {
         assert_tests_pass(ExecutorKind::Glommio, TIMED);
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn the_timed_conformance_tests_pass_on_epoll() {
         fallback::assert_tests_pass_on_epoll(TIMED);
     }

@@ -457,6 +457,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn members_of_both_protocols_never_share_a_partition_and_settle() {
     if let Ok(seed) = std::env::var("OUZEL_GROUP_SEED") {
         return run(seed.parse().expect("a number"));

@@ -492,6 +492,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn requests_that_need_more_nodes_get_codes_that_clients_retry() {
         let mut nodes = Nodes::new([1; 3]);
         let topic = nodes.create("t", 1, &[("min.insync.replicas", "3")]);
@@ -549,6 +550,7 @@ mod timed {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "timed: needs a quiet machine"]
     async fn the_native_client_leaves_a_leader_that_does_not_respond() {
         let mut nodes = Nodes::new([1; 3]);
         let leader = nodes.leader(nodes.create("t", 1, &[]), 0);

@@ -156,6 +156,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn the_steady_paths_neither_allocate_for_records_nor_copy_more_than_they_must() {
         exempt_this_thread();
         let _turn = TURN.lock();

@@ -84,6 +84,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn when_memory_is_short_stalled_requests_are_closed_together_and_the_log_says_so_in_a_few_lines() {
         let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
         let began = Instant::now();

@@ -555,6 +555,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn data_wakes_a_sleeping_shard_without_a_delay() {
         const ROUNDS: usize = 40;
         let mut round_trips = on_shard(|shard| async move {

@@ -241,6 +241,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn timers_fire_in_order_of_their_deadlines() {
         let fired = on_shard(|shard| async move {
             let fired = Rc::new(RefCell::new(Vec::new()));
@@ -267,6 +268,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_task_that_yields_for_ever_starves_neither_timers_nor_io() {
         on_shard(|shard| async move {
             let turns = Rc::new(Cell::new(0_u64));

@@ -308,6 +308,7 @@ fn a_compacted_log_has_the_latest_value_of_every_key() {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn a_power_cut_or_a_kill_at_any_step_of_a_compaction_loses_nothing() {
     play(60, |disk, rng| match rng.random_range(0..3) {
         0 => disk.kill_after(rng.random_range(1..4000)),

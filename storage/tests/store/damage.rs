@@ -263,6 +263,7 @@ fn check_report(fixture: &Fixture, path: &Path, at: usize, cut: &[CutReport]) {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn every_flipped_bit_is_refused_reported_or_without_effect() {
     let tally = on_every_core(|core, cores| flip_bits(History::Short, DATA, core, cores, 1));
     println!("{tally:?}");
@@ -352,6 +353,7 @@ fn tear(history: History, last_batches: &[(u64, usize)], blocks: usize) -> (u64,
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn every_sector_wise_torn_tail_is_cut_and_reported() {
     for history in [History::Short, History::Wrapped] {
         let (cut, whole) = tear(history, &[(0, 1_000), (1, 700)], 1);

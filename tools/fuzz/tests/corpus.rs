@@ -34,6 +34,7 @@ fn every_target_keeps_its_promises_on_the_corpus() {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn every_target_keeps_its_promises_on_mutations_of_the_corpus() {
     let campaign = Campaign::from_environment();
     // Two threads, each with every second target. The two slowest targets simulate a disk, and are in different halves.

@@ -145,6 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow: a long search"]
     fn a_full_disk_loses_nothing_acknowledged_and_accepts_appends_after_a_topic_is_deleted() {
         for seed in [1, 2] {
             let played = play(Steps { seed, only: None, stride: 7 }).unwrap();

@@ -174,6 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "slow: a long search"]
     fn no_failed_operation_loses_an_acknowledged_batch() {
         for failure in Failure::value_variants() {
             let tally = play(*failure, Steps { seed: 2, only: None, stride: 13 }).unwrap();

@@ -31,6 +31,7 @@ fn random_event(rng: &mut SmallRng, shard: &mut Shard) {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn every_schedule_keeps_the_invariants_and_ends_in_a_stable_group() {
     let mut done = Coverage::default();
     for seed in seeds(SCHEDULES) {

@@ -267,6 +267,7 @@ impl Schedule {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn a_snapshot_with_the_records_since_its_start_equals_the_whole_log() {
     let seeds = seeds(SCHEDULES);
     let mut compared = 0;

@@ -155,6 +155,7 @@ fn a_restored_cluster_deletes_nothing_of_its_predecessor() {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn late_sweeps_and_late_uploads_harm_no_tier_and_no_backup_and_leave_nothing_behind() {
     for seed in 0..100 {
         let mut random = SmallRng::seed_from_u64(seed);

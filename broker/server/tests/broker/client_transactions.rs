@@ -276,6 +276,7 @@ mod timed {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_producer_continues_after_the_timeout_of_its_transaction() {
         let (_broker, client, _dir) = fixture().await;
         let config = |transaction_timeout| ProducerConfig::default().transaction_timeout(transaction_timeout);
@@ -296,6 +297,7 @@ mod timed {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_transaction_survives_restarts_and_a_commit_without_a_broker_is_unknown() {
         let (broker, client, dir) = fixture().await;
         let native = broker.addresses().native;

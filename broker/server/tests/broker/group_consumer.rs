@@ -402,6 +402,7 @@ mod timed {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_member_that_stops_polling_leaves_and_rejoins_on_its_next_poll() {
         let dir = directory();
         let broker = start(dir.path());

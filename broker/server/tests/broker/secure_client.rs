@@ -160,6 +160,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "timed: needs a quiet machine"]
     async fn no_request_fails_while_sessions_expire() {
         let dir = directory();
         let node = Node::start(dir.path(), 3_000).await;

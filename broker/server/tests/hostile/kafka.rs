@@ -124,6 +124,7 @@ fn an_unknown_version_of_api_versions_gets_the_list_of_versions() {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn a_truncated_request_ends_its_connection_and_changes_nothing() {
     let mut fixture = Fixture::start(patient());
     for (api, offered) in ApiKey::offered() {
@@ -343,6 +344,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn clients_that_send_ten_thousand_requests_and_read_nothing_delay_no_other_client() {
         let mut fixture = Fixture::start(ClientLimits { shortage_ms: SOON_MS, ..patient() });
         let value = "x".repeat(100 * 1024);
@@ -385,6 +387,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_client_that_reads_no_responses_is_closed_after_the_timeout_and_a_long_poll_is_not() {
         let mut fixture = Fixture::start(ClientLimits { wait_ms: SOON_MS, ..patient() });
         let value = "x".repeat(500 * 1024);

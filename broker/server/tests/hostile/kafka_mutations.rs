@@ -105,6 +105,7 @@ fn frame(rng: &mut SmallRng, offered: &[(ApiKey, i16)]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn the_broker_survives_mutated_requests_and_serves_other_clients() {
     let seed = number("OUZEL_FUZZ_SEED", 1);
     // A broken invariant aborts the process, and the captured output of the test would be lost. `writeln!` is not

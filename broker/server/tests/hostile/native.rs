@@ -154,6 +154,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn clients_that_read_no_responses_are_closed_and_delay_no_other_reader() {
         let dir = directory();
         let broker = start(dir.path(), ClientLimits { shortage_ms: SOON_MS, ..patient() });
@@ -169,6 +170,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn an_idle_connection_is_closed_and_a_long_poll_is_not() {
         let dir = directory();
         let broker = start(dir.path(), ClientLimits { idle_ms: SOON_MS, ..patient() });
@@ -184,6 +186,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_client_that_stops_before_the_hello_or_within_a_frame_is_closed() {
         let dir = directory();
         let broker = start(dir.path(), ClientLimits { hello_ms: SOON_MS, wait_ms: SOON_MS, ..patient() });
@@ -203,6 +206,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_client_that_reads_no_responses_is_closed_after_the_timeout() {
         let dir = directory();
         let broker = start(dir.path(), ClientLimits { wait_ms: SOON_MS, ..patient() });

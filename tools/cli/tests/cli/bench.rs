@@ -307,6 +307,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn targets_take_turns_in_every_workload_and_share_one_page() {
         let directory = directory();
         let broker = Broker::start(&directory.path().join("data"), &["--shards", "2"]);

@@ -167,6 +167,7 @@ mod timed {
     use super::*;
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_count_that_is_not_reached_in_time_is_a_failure() {
         let directory = directory();
         let broker = Broker::start(directory.path(), &["--shards", "1"]);

@@ -38,6 +38,7 @@ macro_rules! move_scenarios {
         }
 
         $(#[test]
+        #[ignore = "slow: the move scenarios take two minutes together"]
         fn $test() {
             let _log = tracing::subscriber::set_default(super::events::subscriber(true));
             $scenario();

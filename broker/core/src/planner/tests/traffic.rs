@@ -297,6 +297,7 @@ fn noise_never_brings_back_an_earlier_layout() {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn short_bursts_move_nothing_and_long_ones_that_take_turns_settle() {
     for_each_seed(|cluster, rng| {
         let bursts = [(); 3].map(|()| cluster.random_workload(rng));

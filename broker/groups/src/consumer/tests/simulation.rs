@@ -437,6 +437,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn random_schedules_never_give_a_partition_twice_and_settle() {
     if let Ok(seed) = std::env::var("OUZEL_GROUP_SEED") {
         return run(seed.parse().expect("a number"));

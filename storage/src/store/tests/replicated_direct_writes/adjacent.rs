@@ -219,6 +219,7 @@ fn the_journal_takes_the_batches_of_a_failed_write_and_refers_to_the_others_of_t
 }
 
 #[test]
+#[ignore = "slow: a long search"]
 fn adjacent_batches_survive_power_cuts_between_new_leaders_padding_and_recycling() {
     Mutation::DirectWriteWithoutSync.assert_caught_by(|| cut_power_in_random_histories(0..150));
     Mutation::DirectWriteWithoutName.assert_caught_by(|| cut_power_in_random_histories(150..300));

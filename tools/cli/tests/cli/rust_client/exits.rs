@@ -94,6 +94,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_consumer_leaves_without_committing_however_main_ends() {
         for fixture in [Fixture::plain(), Fixture::with_tls_and_sasl()] {
             for exit in [Exit::Panic, Exit::WhileATaskOwnsTheConsumer, Exit::Return] {
@@ -119,6 +120,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_static_member_keeps_its_partitions_for_its_next_start() {
         let fixture = Fixture::plain();
         let mut config = config("g");
@@ -133,6 +135,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_worker_leaves_and_its_job_is_released_long_before_the_lock_expires() {
         let fixture = Fixture::with_tls_and_sasl();
         fixture.main(current_thread(), async |client| {
@@ -154,6 +157,7 @@ mod timed {
     }
 
     #[test]
+    #[ignore = "timed: needs a quiet machine"]
     fn a_frozen_broker_delays_the_shutdown_once_and_never_blocks_a_live_runtime() {
         let fixture = Fixture::plain();
         let dropped_at = fixture.main(current_thread(), async |client| {

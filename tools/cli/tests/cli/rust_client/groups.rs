@@ -144,6 +144,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_stream_that_waits_keeps_its_partitions_and_an_abandoned_one_loses_them() {
         let (_broker, client) = start(1).await;
         let mut member =

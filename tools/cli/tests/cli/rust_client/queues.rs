@@ -118,6 +118,7 @@ mod timed {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "timed: needs a quiet machine"]
     async fn quick_single_jobs_share_their_syncs() {
         let (broker, client) = start(1).await;
         let sync_count = || -> u32 {
@@ -139,6 +140,7 @@ mod timed {
     }
 
     #[tokio::test]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_job_outlives_the_login_of_its_worker() {
         let directory = directory();
         let [token, ca, data] = ["token", "ca.pem", "data"].map(|name| directory.path().join(name));
@@ -162,6 +164,7 @@ mod timed {
     }
 
     #[tokio::test]
+    #[ignore = "timed: needs a quiet machine"]
     async fn a_job_keeps_its_lock_for_as_long_as_it_lives() {
         let (_broker, client) = start(1).await;
         set(&client, "share.record.lock.duration.ms", "1500").await;

@@ -194,6 +194,7 @@ mod tests {
     use crate::cluster::health_scenarios::await_finding;
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_new_copy_is_read_back_before_its_only_source_is_deleted() {
         Mutation::MoveWithoutVerification.assert_caught_by(|| {
             play(|| {
@@ -218,6 +219,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn records_that_are_written_during_a_move_are_verified_too() {
         play(|| {
             let mut fixture = Fixture::new(4, &[KEEPER]);
@@ -233,6 +235,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_node_that_was_down_deletes_its_copy_once_it_has_verified_the_only_replica() {
         play(|| {
             let mut fixture = lowered_without_the_keeper();
@@ -244,6 +247,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_node_that_was_down_keeps_its_copy_for_good_if_the_only_replica_has_given_records_up() {
         play(|| {
             let mut fixture = lowered_without_the_keeper();
@@ -261,6 +265,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_node_that_was_down_keeps_its_copy_for_good_if_the_only_replica_has_a_new_disk() {
         play(|| {
             let mut fixture = lowered_without_the_keeper();
@@ -280,6 +285,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn tiering_stays_on_while_a_replica_is_down_and_is_switched_off_when_it_is_back() {
         play(|| {
             let mut fixture = Fixture::with_bucket(4, &REPLICAS, Kind::Plain);
@@ -300,6 +306,7 @@ mod tests {
     /// Rules B9 and B16 share this code. The test needs a follower that relies on a tier although the topic does not
     /// have `remote.storage.enable`, as after a restore.
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn compaction_discards_no_tier_that_a_follower_needs() {
         Mutation::DiscardWithoutVerification.assert_caught_by(|| {
             play(|| {

@@ -84,6 +84,7 @@ mod tests {
     use crate::cluster::health_scenarios::await_finding;
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_kept_replica_is_in_the_status_and_outlives_later_assignments() {
         play(|| {
             let mut fixture = rescued();
@@ -102,6 +103,7 @@ mod tests {
 
     /// Only a learner has the newest metadata, and only the first backup has the records.
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_restore_keeps_a_copy_that_has_moved_between_the_backups() {
         play(|| {
             let mut fixture = Fixture::new(6, &[KEEPER]);
@@ -123,6 +125,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_copied_directory_keeps_the_partitions_that_have_left_its_node() {
         play(|| {
             let mut fixture = Fixture::new(4, &[1, 2, KEEPER]);
@@ -138,6 +141,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn a_node_that_learns_of_an_unclean_election_before_its_recovery_keeps_its_replica() {
         play(|| {
             let mut fixture = rescued();
@@ -155,6 +159,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: the move scenarios take two minutes together"]
     fn the_copy_of_a_cancelled_move_stays_until_its_source_returns_and_for_good_if_that_may_have_lost_records() {
         for (is_killed, is_lost) in [(false, false), (true, false), (true, true)] {
             play(|| {

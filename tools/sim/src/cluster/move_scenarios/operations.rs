@@ -21,6 +21,7 @@ pub(super) fn play(scenario: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn an_unclean_election_keeps_the_batch_whose_commit_the_survivor_has_missed() {
     play(|| {
         let mut fixture = Fixture::new(5, &[1, 2, 3]);
@@ -45,6 +46,7 @@ fn an_unclean_election_keeps_the_batch_whose_commit_the_survivor_has_missed() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn an_unclean_election_gives_a_lost_only_replica_an_empty_assignment_and_its_old_node_gives_way() {
     play(|| {
         let mut fixture = Fixture::new(4, &[3]);
@@ -62,6 +64,7 @@ fn an_unclean_election_gives_a_lost_only_replica_an_empty_assignment_and_its_old
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_full_disk_at_any_step_only_delays_a_shard_transfer() {
     for nth in 1..=24 {
         play(|| {
@@ -79,6 +82,7 @@ fn a_full_disk_at_any_step_only_delays_a_shard_transfer() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn large_partitions_leave_a_full_node_by_themselves() {
     play(|| {
         let mut fixture = Fixture::new(4, &[1]);
@@ -110,6 +114,7 @@ fn large_partitions_leave_a_full_node_by_themselves() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_source_whose_disk_hangs_costs_only_one_freeze() {
     play(|| {
         let mut fixture = Fixture::new(4, &[1]);

@@ -16,6 +16,7 @@ use crate::cluster::ledger::Kind;
 use crate::cluster::{events, rot};
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_reassignment_waits_until_its_source_and_its_target_run() {
     for (down, words) in [(3, "because the partition has no leader"), (2, "because node 2 is down")] {
         play(|| {
@@ -29,6 +30,7 @@ fn a_reassignment_waits_until_its_source_and_its_target_run() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
     for (cut, words) in [(3, "because no node with a replica can be reached"), (1, "because node 1 is not in sync")] {
         play(|| {
@@ -43,6 +45,7 @@ fn a_move_waits_until_the_peer_ports_of_its_nodes_are_open() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_drain_takes_another_node_if_its_target_dies_or_has_no_room() {
     for dies in [false, true] {
         play(|| {
@@ -76,6 +79,7 @@ fn a_drain_takes_another_node_if_its_target_dies_or_has_no_room() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
     for is_raised in [false, true] {
         play(|| {
@@ -102,6 +106,7 @@ fn a_throttle_holds_a_drain_until_it_is_raised_or_a_copy_is_missing() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_damaged_node_heals_while_an_unrelated_one_is_dead() {
     play(|| {
         let mut fixture = Fixture::new(5, &[0, 1, 2, 3, 4]);
@@ -117,6 +122,7 @@ fn a_damaged_node_heals_while_an_unrelated_one_is_dead() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn an_only_replica_is_repaired_from_the_new_node_of_its_move() {
     play(|| {
         let mut fixture = Fixture::new(4, &[3]);
@@ -135,6 +141,7 @@ fn an_only_replica_is_repaired_from_the_new_node_of_its_move() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_repair_waits_for_a_dead_replica_only_until_its_removal_begins() {
     play(|| {
         let mut fixture = Fixture::new(4, &[0, 1, 3]);
@@ -152,6 +159,7 @@ fn a_repair_waits_for_a_dead_replica_only_until_its_removal_begins() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_repair_waits_until_its_disk_has_space() {
     play(|| {
         let mut fixture = Fixture::new(4, &[0, 1, 3]);
@@ -166,6 +174,7 @@ fn a_repair_waits_until_its_disk_has_space() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_removal_waits_until_enough_nodes_run_for_its_replicas() {
     play(|| {
         let mut fixture = Fixture::new(4, &[0, 1, 3]);
@@ -181,6 +190,7 @@ fn a_removal_waits_until_enough_nodes_run_for_its_replicas() {
 }
 
 #[test]
+#[ignore = "slow: the move scenarios take two minutes together"]
 fn a_removal_waits_for_a_dead_voter_until_that_is_removed_too() {
     play(|| {
         let mut fixture = Fixture::new(5, &[0, 1, 3]);
