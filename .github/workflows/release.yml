@@ -32,6 +32,14 @@ jobs:
       command: .ci/run
       minutes: 120
 
+  prerelease:
+    needs: names
+    uses: ./.github/workflows/script.yml
+    with:
+      name: prerelease
+      command: ci/prerelease
+      minutes: 180
+
   files:
     needs: names
     uses: ./.github/workflows/script.yml
@@ -43,7 +51,7 @@ jobs:
 
   attest:
     if: github.event_name == 'push'
-    needs: [tests, files]
+    needs: [tests, prerelease, files]
     runs-on: ubuntu-24.04
     permissions: { contents: read, id-token: write, attestations: write }
     steps:

@@ -1,4 +1,4 @@
-"""Runs the checks that ci/test leaves out: the README's real commands, ci/lint, the packages, the console, the remaining
+"""Runs the checks that ci/test leaves out: the README's real commands, ci/lint, the console, the remaining
 mutations, and the suites against the release binary, also on glommio. Run it after ci/test, whose build it reuses, and
 before a large change is merged. `--resume` continues a run that was interrupted or has failed.
 
@@ -18,11 +18,6 @@ TIMED_SECURITY = ("permissions", "impostors", "strangers", "sessions", "quotas")
 SECURITY = (*TIMED_SECURITY, "clients", "tools", "hosts", "operations")
 # This test switches on a mutation, which only the dev build has.
 TIER_MUTATION = "a_log_start_that_no_tier_covers"
-ECOSYSTEM = {
-    **{tool: f"test_{tool}.py" for tool in ("streams", "connect", "debezium", "flink", "mirror", "migration", "registry", "terraform")},
-    **{tool: f"test_counting.py -k {tool}" for tool in ("faust", "quix")},
-    **{f"{tool}-once": f"test_exactly_once.py -k {tool}" for tool in ("streams", "flink", "connect")},
-}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -137,8 +132,6 @@ WAITING = [
     on_glommio("groups", 100, "ci/pytest ci/tests/groups -n 4 --short"),
     on_glommio("queues", 120, f"ci/pytest ci/tests/queues --short {UNTIMED}"),
     on_release("kafka-images", 240, "ci/pytest ci/tests/kafka_images"),
-    # With an empty cache, the recipe for Rust compiles for up to 15 minutes.
-    dataclasses.replace(on_release("testcontainers", 180, "ci/pytest ci/tests/testcontainers"), limit_s=3600),
     on_release("differential", 150, "ci/pytest ci/tests/differential"),
     on_release("cluster-view", 90, "ci/pytest ci/tests/test_cluster_view.py"),
     on_release("console", 330, "ci/pytest ci/tests/console"),
@@ -147,11 +140,8 @@ WAITING = [
     on_release("security-turns", 200, "ci/pytest ci/tests/security/test_turns.py"),
     *(on_release(f"security-{name}", 80, f"ci/pytest ci/tests/security/test_{name}.py", Load.TIMED if name in TIMED_SECURITY else Load.WAITS)
       for name in SECURITY),
-    *(on_release(f"ecosystem-{name}", 240, f"ci/pytest ci/tests/ecosystem/{tests}") for name, tests in ECOSYSTEM.items()),
 ]
 STALLING = [
-    # No planned step may stall its client for more than 5 s.
-    on_release("helm", 1300, "ci/pytest ci/tests/helm", Load.STALLS),
     on_release("runbooks", 600, f"ci/pytest ci/tests/runbooks -n 3 {UNTIMED}", Load.STALLS),
     nemesis("transactions", 260, "--seed 1 --minutes 3 --transactions"),
     nemesis("shards", 150, "--seed 1 --minutes 0 --serial --shards 16 --no-bucket --faults kill-all,cut,port,clock,wipe,journal,segment,index,metadata"),
@@ -168,8 +158,6 @@ STALLING = [
     nemesis("slow-links", 40, "--scenario slow-links"),
 ]
 TIMED = [
-    # It has a short watchdog, and it needs the host's dpkg for itself.
-    on_release("package", 200, "ci/pytest ci/tests/package", Load.TIMED),
     # Its clients leave no CPU for a second nemesis.
     on_release("nemesis-aged", 260, "ci/nemesis --seed 7 --minutes 2 --aged", Load.TIMED),
     on_release("nemesis-mistakes", 260, "ci/nemesis --seed 3 --minutes 2 --mistakes", Load.TIMED),

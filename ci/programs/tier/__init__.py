@@ -1,4 +1,4 @@
-"""A tier of the tests: a fixed list of steps, each with a time limit. ci/test, ci/full and ci/soak are tiers.
+"""A tier of the tests: a fixed list of steps, each with a time limit, such as ci/test or ci/full.
 
 Every step runs, however long the earlier ones took. A step fails if it exceeds its limit, if it crashes, if it reports
 no check, or if it skips a check without an excuse.

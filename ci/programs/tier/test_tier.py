@@ -12,12 +12,12 @@ import pytest
 
 from harness import command
 from harness.results import ALLOW_SKIPS, LINE, Results
-from programs import full, soak, test, tier
+from programs import full, prerelease, soak, test, tier
 from programs.tier.history import History
 from programs.tier.step import Load, Step
 
 PASSES = "echo 1 passed, 0 failed, 0 skipped"
-TIERS = {"test": test.STEPS, "full": full.STEPS, "soak": soak.steps(0)}
+TIERS = {"test": test.STEPS, "full": full.STEPS, "prerelease": prerelease.STEPS, "soak": soak.steps(0)}
 
 
 def script(text, name="stub", **fields):
@@ -181,11 +181,12 @@ def test_a_tier_runs_every_program():
     scripts = [path for path in Path(command.ROOT, "ci").iterdir() if path.is_file() and os.access(path, os.X_OK)]
     commands = {f"ci/{path.name}" for path in scripts}
     used = {word for steps in TIERS.values() for step in steps for word in step.command.split()}
-    assert commands - used == {"ci/start", "ci/quick", "ci/test", "ci/full", "ci/soak"}
+    assert commands - used == {"ci/start", "ci/quick", "ci/test", "ci/full", "ci/prerelease", "ci/soak"}
 
 
 def test_a_step_names_each_module_that_has_the_marker_full():
-    used = {Path(command.ROOT, word) for step in full.STEPS if "not full" not in step.command for word in step.command.split()}
+    steps = [*full.STEPS, *prerelease.STEPS]
+    used = {Path(command.ROOT, word) for step in steps if "not full" not in step.command for word in step.command.split()}
     for path in Path(command.ROOT, "ci", "tests").rglob("test_*.py"):
         if "mark.full" in path.read_text():
             assert used & {path, path.parent}, path
