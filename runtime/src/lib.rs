@@ -19,6 +19,7 @@
 //! | `mailbox`, `sync`, `park` | Connect tasks, on one core or on several, and other threads. |
 //! | `tail` | Shares memory that grows while others read it. |
 //! | `allocator` | Returns very large blocks of memory to the kernel when they are freed. |
+//! | `live_bytes` | Counts the bytes that are allocated and not yet freed. |
 //! | `host` | Examines the host: io_uring, direct I/O, fsync times. |
 //! | `sim`, `sim_net` | Simulate disks that lose power, a clock and a network. `sim_net` is the seam to sockets. |
 //! | `counting`, `histogram` | Count allocations and copies, and record times. |
@@ -40,6 +41,7 @@ mod helper;
 mod histogram;
 pub mod host;
 mod listener;
+mod live_bytes;
 mod mailbox;
 mod outgoing;
 mod pace;
@@ -75,6 +77,7 @@ pub use fs::{FileSystem, Fs};
 pub use histogram::{Histogram, HistogramCounts};
 pub use host::{ProbeError, ProbeReport, probe};
 pub use listener::Listener;
+pub use live_bytes::{MeteredAllocator, live_bytes};
 pub use mailbox::{Inbox, Mailbox, SendError};
 pub use outgoing::Outgoing;
 pub use pace::{cancel_safe, interruptible, is_turn_over, pace};

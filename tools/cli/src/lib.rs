@@ -43,7 +43,7 @@ mod urls;
 use std::process::ExitCode;
 
 use clap::CommandFactory;
-use ouzel_runtime::MappingAllocator;
+use ouzel_runtime::{MappingAllocator, MeteredAllocator};
 
 use crate::args::{Cli, Command};
 use crate::commands::cluster::args::ClusterCommand;
@@ -57,7 +57,8 @@ use crate::logging::LogFormat;
 /// Threads often free batches that another thread has allocated. mimalloc has a heap for each thread, so they do not
 /// share a lock. It would keep very large blocks resident after they are freed, so it does not get them.
 #[global_allocator]
-static ALLOCATOR: MappingAllocator<mimalloc::MiMalloc> = MappingAllocator(mimalloc::MiMalloc);
+static ALLOCATOR: MeteredAllocator<MappingAllocator<mimalloc::MiMalloc>> =
+    MeteredAllocator(MappingAllocator(mimalloc::MiMalloc));
 
 /// Runs the command line of this process.
 pub fn main() -> ExitCode {

@@ -16,6 +16,7 @@ pub(super) fn write(text: &mut Text, started: SystemTime) {
     if let Some(bytes) = known.get(counters::RSS_BYTES) {
         text.family(&table::PROCESS_RESIDENT).sample(&[], *bytes);
     }
+    text.family(&table::HEAP_LIVE).sample(&[], ouzel_runtime::live_bytes());
     let since = started.duration_since(UNIX_EPOCH).unwrap_or_default();
     text.family(&table::PROCESS_START).sample(&[], since.as_secs_f64());
     if let Some(count) = process::open_files() {

@@ -105,6 +105,9 @@ metrics! {
 
     PROCESS_CPU = Counter "process_cpu_seconds_total" [] "CPU time of the process, user and system.";
     PROCESS_RESIDENT = Gauge "process_resident_memory_bytes" [] "Resident memory of the process.";
+    HEAP_LIVE = Gauge "ouzel_heap_live_bytes" []
+        "Heap memory that is allocated and not yet freed, including the caches. Unlike resident memory, it leaves \
+         out the free memory that the allocator keeps.";
     PROCESS_START = Gauge "process_start_time_seconds" [] "When the broker started, as a Unix timestamp.";
     PROCESS_OPEN_FDS = Gauge "process_open_fds" [] "Open file descriptors.";
     PROCESS_MAX_FDS = Gauge "process_max_fds" [] "Maximum number of open file descriptors.";
