@@ -267,6 +267,8 @@ pub enum Mutation {
     SingleNodeRestoreIgnored,
     /// Gossip that was relayed before a link ended still counts as a sign of life.
     OldGossipCounts,
+    /// Each client connection leaks 64 KiB.
+    ConnectionLeaksMemory,
 }
 
 thread_local! {

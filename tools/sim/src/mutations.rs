@@ -18,7 +18,7 @@ const SHOWN_CHARS: usize = 140;
 
 const MISSING: &str = "this build has no mutations: use the dev profile";
 
-/// A simulator that has the option `--mutations`, or the tests of a crate.
+/// A simulator that has the option `--mutations`, or the tests that stand in for one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Simulator {
     PowerCut,
@@ -26,6 +26,8 @@ pub(crate) enum Simulator {
     Cluster,
     /// The tests of the transaction coordinator and of the storage, with `Mutation::assert_caught_by`.
     Tests,
+    /// The suites in `ci/tests`, which run a real broker.
+    Suites,
 }
 
 impl Simulator {
@@ -161,6 +163,7 @@ impl Simulator {
             | Mutation::CompactionPassesStable
             | Mutation::AbortedKeysNoted
             | Mutation::CommittedStaysTransactional => Self::Tests,
+            Mutation::ConnectionLeaksMemory => Self::Suites,
         }
     }
 }

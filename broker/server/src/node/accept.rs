@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use ouzel_protocol::mutation::Mutation;
 use ouzel_runtime::{Listener, TaskHandle, pace};
 
 use crate::api::kafka;
@@ -110,6 +111,10 @@ async fn serve(
     scratch: Rc<Scratch>,
     mut frames: FrameReader,
 ) {
+    if Mutation::ConnectionLeaksMemory.is_active() {
+        std::hint::black_box(vec![1_u8; 64 * 1024].leak());
+    }
+
     open.serves(&connection);
     if connection.protocol == WireProtocol::Kafka {
         match frames.begins_with_hello(&connection.state.shard, connection.watch()).await {

@@ -44,13 +44,23 @@ def measure(nodes, at, directory):
             values |= gauges(page) | disk_use(node, sizes) | descriptors(process)
             values |= count_by_kind(trends.THREADS, names_in(process / "task", lambda task: (task / "comm").read_text().strip()))
             values |= {trends.MEMORY: node.memory_bytes() / MIB, trends.HOST_LOAD: os.getloadavg()[0] / os.cpu_count(),
-                       trends.HEAP: (node.memory_bytes("RssAnon") - sum(values.get(name, 0) for name in CACHES)) / MIB}
+                       **memory_without_caches(node, page)}
             samples.append(trends.Sample(at, node.id, node.process.pid, {name: value for name, value in values.items() if value is not None}))
 
             listing = "".join(f"{size} {path}\n" for path, size in sorted(sizes.items()))
             for kind, text in {"metrics": page, "smaps": (process / "smaps").read_text(), "files": listing}.items():
                 (directory / f"node-{node.id}-{at:05.0f}.{kind}").write_text(text)
     return samples
+
+
+def memory_without_caches(node, page):
+    """Returns a node's live heap and anonymous memory in MiB, each without the caches on its page of metrics."""
+    values = gauges(page)
+    cached = sum(values.get(name, 0) for name in CACHES)
+    return {
+        trends.HEAP: (values["ouzel_heap_live_bytes"] - cached) / MIB,
+        trends.ANONYMOUS: (node.memory_bytes("RssAnon") - cached) / MIB,
+    }
 
 
 def descriptors(process):

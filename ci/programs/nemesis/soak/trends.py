@@ -9,13 +9,15 @@ from dataclasses import dataclass
 from programs.nemesis.history import Violation
 
 CHECKS = {"leaks": "memory, descriptors, threads and disk use level off on the nodes that never restart"}
-MEMORY, HEAP = "resident memory, MiB", "anonymous memory without the caches, MiB"
+MEMORY, ANONYMOUS = "resident memory, MiB", "anonymous memory without the caches, MiB"
+HEAP = "live heap without the caches, MiB"
 DESCRIPTORS, OTHER_DESCRIPTORS = "descriptors", "descriptors without open segments"
 THREADS, DISK, FILES = "threads", "disk use, MiB", "files"
 CPU, HOST_LOAD = "CPU, % of a core", "load average of the host, for each core"
 LATENCIES = {api: f"p99 of {api}, ms" for api in ("Produce", "OffsetCommit", "ShareAcknowledge")}
 # The growth from the second quarter to the fourth that counts as a leak. Moves of partitions cause smaller ones.
-LEAKS = {HEAP: 16, OTHER_DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
+# Anonymous memory is there for leaks outside Rust's heap. It includes the allocator's free memory, so it gets more room.
+LEAKS = {HEAP: 16, ANONYMOUS: 64, OTHER_DESCRIPTORS: 40, THREADS: 4, DISK: 64, FILES: 200}
 # The report shows any other figure if it grows by this share.
 SHOWN_SHARE = 0.1
 QUARTERS = 4
