@@ -9,14 +9,12 @@ Examples:
   bench/chart --svg docs/benchmark.svg
   bench/chart --svg /tmp/chart.svg --json > results.json
 """
-import contextlib
 import json
 import os
 import sys
 from html import escape
 
-from benchmarks import measuring, queues
-from benchmarks.compare import ERRORS
+from benchmarks import measuring, servers
 from harness import install
 from harness.results import table
 
@@ -52,7 +50,7 @@ def main():
 
     try:
         report = measure(asked, flags)
-    except ERRORS as error:
+    except measuring.ERRORS as error:
         raise SystemExit(f"bench/chart: {error}") from error
 
     chart = svg(report)
@@ -63,18 +61,19 @@ def main():
 
 
 def measure(asked, flags):
-    with measuring.prepared(asked) as machine, contextlib.ExitStack() as stack:
-        servers = dict(queues.started(machine, stack))
-        servers["ouzel"].warm_up(machine)
-        servers["ouzel"].delete("warm-up")
+    with measuring.prepared(asked) as machine, servers.started(machine, machine.directory) as sides:
+        sides["ouzel"].warm_up(machine)
+        sides["ouzel"].delete("warm-up")
 
         # A JVM that has a single core can need more than the usual minute to compile its code.
         if not asked.quick and not any(flag.startswith("--warmup-max") for flag in flags):
             flags = [*flags, "--warmup-max", 180]
 
+        # Without fsync, Kafka handles more requests and so compiles its code sooner. It therefore warms up first.
+        targets = {"ouzel": sides["ouzel"], "kafka": sides["Kafka"], "kafka-fsync": sides["Kafka"]}
+
         def run(*workloads):
-            # Without fsync, Kafka handles more requests and so compiles its code sooner. It therefore warms up first.
-            return machine.suite({**servers, "kafka-fsync": servers["kafka"]}, *workloads, "--config", "kafka-fsync:flush.messages=1",
+            return machine.suite(targets, *workloads, "--config", "kafka-fsync:flush.messages=1",
                                  "--rounds", asked.rounds, *flags)
 
         report = run()

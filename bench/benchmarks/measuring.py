@@ -1,8 +1,7 @@
-"""Tools of bench/bars and bench/compare: runs of `ouzel bench` and fio, our own broker, and figures from
-/proc and /sys. Ends every process that it starts, and judges nothing."""
+"""Tools that the benchmarks share: runs of `ouzel bench` and fio, our own broker, and figures from /proc and /sys. Ends
+every process that it starts, and judges nothing."""
 
 import argparse
-import collections
 import contextlib
 import glob
 import json
@@ -13,7 +12,7 @@ import subprocess
 import tempfile
 import time
 
-from harness import brokers, command, volumes
+from harness import brokers, command, install, volumes, wire
 
 BROKER_CORE = 0
 GENERATOR_CORE = 1
@@ -24,16 +23,20 @@ REFERENCE_SPREAD_MAX = 1.5
 RUN_S_MAX = 1800
 SETTLE_S_MAX = 60
 QUIET_S = 0.25
-
-Device = collections.namedtuple("Device", "read_bytes written_bytes flushes")
+# The fio job that shows how fast the disk syncs small writes.
+FIO_SYNC = ("--size=16M", "--bs=4k", "--rw=write", "--fdatasync=1")
 
 
 class Missing(Exception):
     """The reason why a sample cannot be taken: a program is missing, or a run failed. The bar is then not measured."""
 
 
+# The failures that end a benchmark with a message instead of a traceback.
+ERRORS = (Missing, install.Unavailable, wire.Refused, OSError, RuntimeError)
+
+
 def parser(name, text):
-    """Returns a parser with the options of bench/bars and bench/compare."""
+    """Returns a parser with the options that the benchmarks share."""
     made = command.parser(name, text, keep=False, profile=False, skips=False)
     made.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N", default=3, help="rounds of which medians are taken (default: 3)")
     made.add_argument("--quick", action="store_true", help="short windows, a small journal, less data: to see that it runs, not to judge by")
@@ -71,6 +74,11 @@ def prepared(asked):
 
 def spread(values):
     return max(values) / min(values)
+
+
+def number(value):
+    """Formats a figure, with decimals only if it is small."""
+    return f"{value:,.0f}" if value >= 20 else f"{value:.2f}"
 
 
 def pinned(core):
@@ -144,15 +152,14 @@ class Machine:
     def free_bytes(self):
         return shutil.disk_usage(self.directory).free
 
-    def device(self):
-        """Returns the counters of the directory's block device, or None if it has none, as on btrfs."""
-        number = os.stat(self.directory).st_dev
-        path = f"/sys/dev/block/{os.major(number)}:{os.minor(number)}"
+    def device_bytes(self):
+        """Returns the bytes read from and written to the directory's disk, or None if it has none, as on btrfs."""
+        device = os.stat(self.directory).st_dev
+        path = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
         if not os.path.exists(path):
             return None
-        # The kernel counts flushes only for whole disks.
         counters = volumes.counters(f"{path}/.." if os.path.exists(f"{path}/partition") else path)
-        return Device(counters.read_bytes, counters.written_bytes, counters.flushes)
+        return counters.read_bytes, counters.written_bytes
 
     def settle(self, *servers):
         """Writes the page cache back, and waits until the servers are idle and the disk gets no more free space."""

@@ -4,13 +4,10 @@ Both have their defaults, so ouzel syncs each acknowledgement of jobs and Kafka 
 the JVM has compiled its code. Further flags go to `ouzel bench`, like --report FILE or --locks 4000. Exits with 1 if a
 job is lost or repeated.
 """
-import contextlib
-import os
 import subprocess
 import sys
 
-from benchmarks import measuring
-from benchmarks.compare import ERRORS, servers
+from benchmarks import measuring, servers
 
 # A broker is warm once its compilers take less than this share of its CPU time in a turn.
 COMPILER_SHARE_MAX = 0.05
@@ -20,10 +17,10 @@ WARM_UP_TURN_COUNT_MAX = 12
 def main():
     asked, flags = measuring.parser("bench/queues", __doc__).parse_known_args()
     try:
-        with measuring.prepared(asked) as machine, contextlib.ExitStack() as stack:
+        with measuring.prepared(asked) as machine, servers.started(machine, machine.directory) as sides:
             command = [machine.binary, "bench", "queue", *flags]
             targets = []
-            for name, server in started(machine, stack):
+            for name, server in (("ouzel", sides["ouzel"]), ("kafka", sides["Kafka"])):
                 target = ["--target", f"{name}={server.bootstrap}", "--broker-pid", f"{name}={server.process.pid}"]
                 targets += target
                 if not asked.quick:
@@ -32,18 +29,8 @@ def main():
             command += [*targets, "--rounds", str(asked.rounds)]
             command += ["--seconds", "1"] * asked.quick + ["--json"] * asked.json
             return subprocess.run(command, preexec_fn=measuring.pinned(measuring.GENERATOR_CORE), check=False).returncode
-    except ERRORS as error:
+    except measuring.ERRORS as error:
         raise SystemExit(f"bench/queues: {error}") from error
-
-
-def started(machine, stack):
-    """Starts both brokers, which `stack` ends. Yields each with its name."""
-    for name, modes in (("ouzel", servers.ouzel), ("kafka", servers.kafka)):
-        server = next(modes(machine, os.path.join(machine.directory, name))).server
-        stack.callback(server.kill)
-        if not server.runs():
-            server.start()
-        yield name, server
 
 
 def warm_up(name, server, command):

@@ -6,11 +6,10 @@ import statistics
 from dataclasses import dataclass
 from typing import Callable
 
+from benchmarks import servers
 from benchmarks.bars import backfill, cluster, consumers, slices, tls, volume
 from benchmarks.bars import samples as take
-from benchmarks.compare import servers
-from benchmarks.compare import tables as comparison
-from benchmarks.measuring import REFERENCE_SPREAD_MAX, spread
+from benchmarks.measuring import BOUND_SHARE, REFERENCE_SPREAD_MAX, number, spread
 
 # The loads that try to exceed the memory budget.
 MEMORY_LOADS = ("producers", "idle connections", "unfinished requests", "slow readers")
@@ -39,6 +38,16 @@ def median(rounds, pick):
     return statistics.median(pick(samples) for samples in rounds)
 
 
+def ratio_to(rounds, peer, key):
+    """Returns the median of ouzel's figure relative to the peer's."""
+    return median(rounds, lambda s: s["ouzel"][key] / s[peer][key])
+
+
+def client_bound(rounds):
+    """Returns the servers whose generator was the bottleneck (rule M1)."""
+    return [name for name in rounds[0] if median(rounds, lambda s: s[name].get("generator_share", 0)) > BOUND_SHARE]
+
+
 def verdict(is_met, measured):
     return Verdict("holds" if is_met else "falls short", measured)
 
@@ -58,18 +67,18 @@ def on_steady_reference(found, *references):
 
 
 def peer_bar(name, load, peer, bound, key="mb_per_s"):
-    """Returns a bar on a load of bench/compare. A rate must reach the bound, and a latency must not exceed it."""
+    """Returns a bar on a load of loads.py. A rate must reach the bound, and a latency must not exceed it."""
     is_rate = key == "mb_per_s"
 
     def judge(rounds):
         taken = [samples[load] for samples in rounds]
-        ratio = comparison.ratio(taken, peer, key)
-        own, other = (comparison.number(median(taken, lambda s, at=at: s[at][key])) for at in ("ouzel", peer))
+        ratio = ratio_to(taken, peer, key)
+        own, other = (number(median(taken, lambda s, at=at: s[at][key])) for at in ("ouzel", peer))
         text = f"{ratio:.2f} ({own} of {other} {'MB/s' if is_rate else 'ms'})"
         if mib := taken[0]["ouzel"].get("stored_mib"):
             text += f", {mib} MiB of records, {servers.MEMORY_MIB} MiB of memory"
-        if limited := comparison.client_bound(taken):
-            text += f", client-bound: {' and '.join(limited)}, {comparison.ratio(taken, 'Kafka', 'cpu_s_per_gb'):.2f} x Kafka's CPU"
+        if limited := client_bound(taken):
+            text += f", client-bound: {' and '.join(limited)}, {ratio_to(taken, 'Kafka', 'cpu_s_per_gb'):.2f} x Kafka's CPU"
         is_met = ratio >= bound if is_rate else ratio <= bound
         # A generator that holds the peer back must not win the bar for ouzel.
         found = Verdict("void", text) if is_met and peer in limited else verdict(is_met, text)
@@ -82,7 +91,7 @@ def suite_bar(name, bound):
     def judge(rounds):
         taken = [samples[name] for samples in rounds]
         speedup = median(taken, lambda s: s["ratios"][0]["speedup"])
-        own, other = (comparison.number(median(taken, lambda s, at=at: s["summaries"][at]["figure"]["median"])) for at in (0, 1))
+        own, other = (number(median(taken, lambda s, at=at: s["summaries"][at]["figure"]["median"])) for at in (0, 1))
         text = f"{speedup:.2f} ({own} against {other} {taken[0]['metric']})"
 
         def flaws(sample):
@@ -123,7 +132,7 @@ def judge_ten_readers(rounds):
     """
     taken = [samples["ten-readers"] for samples in rounds]
     shared = median(taken, lambda s: s["ouzel"]["hit_share"])
-    own, other = (comparison.number(median(taken, lambda s, at=at: s[at]["mb_per_s"])) for at in ("ouzel", "Kafka"))
+    own, other = (number(median(taken, lambda s, at=at: s[at]["mb_per_s"])) for at in ("ouzel", "Kafka"))
     return verdict(shared >= 0.7, f"{shared:.2f}; {own} MB/s, and Kafka {other}")
 
 

@@ -4,26 +4,22 @@ machine, and returns the report of its run."""
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from benchmarks.bars import loads
 from benchmarks.bars.fixtures import on
-from benchmarks.compare import loads
 from benchmarks.measuring import Serve
 
 
-def beside_kafka(machine):
-    return loads.started(machine, ["kafka"], 0.6 * machine.seconds, all_modes=False)
-
-
 def against_kafka(name):
-    return on(beside_kafka)(lambda machine, contest: contest.take(name))
+    return on(loads.beside_kafka)(lambda machine, contest: contest.take(name))
 
 
 def suite_against_kafka(workload, *flags):
     """Returns a sample that runs one round of a workload of `ouzel bench` against ouzel, and Kafka without fsync."""
-    @on(beside_kafka)
+    @on(loads.beside_kafka)
     def sample(machine, contest):
-        for mode in contest.modes:
-            contest.warm_up(mode, None)
-        report = machine.suite({mode.name: mode.server for mode in contest.modes}, workload, *flags, "--rounds", 1)
+        for server in contest.sides.values():
+            contest.warm_up(server)
+        report = machine.suite(contest.sides, workload, *flags, "--rounds", 1)
         return {key: report["workloads"][0][key] for key in ("metric", "ratios", "summaries")}
     return sample
 

@@ -1,1 +1,1 @@
-"""Checks `bench/compare --cluster`: that it runs, and that it objects to a run which must not be quoted."""
+"""Checks `bench/compare`: that it runs, and that it objects to a run which must not be quoted."""

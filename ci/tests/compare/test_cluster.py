@@ -6,9 +6,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks import measuring
-from benchmarks.compare import cluster
-from benchmarks.compare.cluster import cpu, report, sides
+from benchmarks import compare, measuring
+from benchmarks.compare import cpu, report, sides
 from harness import kafka
 from harness.program import Program, execute
 
@@ -43,7 +42,7 @@ def test_busy_cores_lower_the_rate(testbed):
     for core in os.sched_getaffinity(0):
         testbed.start(Program(["taskset", "-c", str(core), "sha256sum", "/dev/zero"], testbed.path("busy.log")))
 
-    rate, [sentence] = cluster.choose_rate([side], [200, 100], cluster.QUICK)
+    rate, [sentence] = compare.choose_rate([side], [200, 100], compare.QUICK)
     assert rate == 100
     assert "ouzel had too little CPU" in sentence
 
@@ -62,7 +61,7 @@ def test_each_sign_of_starvation_is_named(change, count, evidence):
 
 def test_a_quick_run_beside_kafka_has_a_clean_ledger_and_a_void_plot(testbed):
     directory = Path(testbed.mkdir("report"))
-    execute("bench/compare", "kafka", "--cluster", "--quick", "--rate", 500, "--ouzel", testbed.binary, "--report", directory)
+    execute("bench/compare", "kafka", "--quick", "--rate", 500, "--ouzel", testbed.binary, "--report", directory)
 
     turns = json.loads((directory / "samples.json").read_text())["turns"]
     assert all(turns[name][-1]["end_to_end"]["p50"] > 0 for name in ("ouzel", "Kafka"))

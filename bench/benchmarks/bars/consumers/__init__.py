@@ -6,11 +6,11 @@ import statistics
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+from benchmarks import servers
 from benchmarks.bars.consumers import programs
 from benchmarks.bars.consumers.programs import CLIENTS, FRANZ_GO, KAFKA_GO, LIBRDKAFKA
 from benchmarks.bars.fixtures import on
 from benchmarks.bars.slices import Probe
-from benchmarks.compare import servers
 from benchmarks.measuring import GENERATOR_CORE
 from harness import wire
 from harness.results import until
@@ -31,16 +31,9 @@ FAST_CLIENTS = (LIBRDKAFKA, FRANZ_GO)
 def backlogs(machine):
     """Starts ouzel and Kafka, and stores the same records in both. That also wraps ouzel's journal three times."""
     programs.commands()
-    with machine.new_directory(6) as directory, contextlib.ExitStack() as stack:
-        sides = {}
-        for make in (servers.ouzel, servers.kafka):
-            mode = next(make(machine, os.path.join(directory, make.__name__)))
-            server = sides[mode.name] = mode.server
-            stack.callback(server.kill)
-            if not server.runs():
-                server.start()
-
-            server.create("live", 1, False)
+    with machine.new_directory(6) as directory, servers.started(machine, directory) as sides:
+        for server in sides.values():
+            server.create("live", 1)
             store(server, "archive", ARCHIVE_PARTITIONS, ARCHIVE_RECORD_BYTES, batch_records=980, batches=10)
             batches = BACKLOG_RECORDS // 10 // len(BACKLOG_PARTITIONS)
             store(server, "backlog", BACKLOG_PARTITIONS, BACKLOG_RECORD_BYTES, batch_records=10, batches=batches)
@@ -50,7 +43,7 @@ def backlogs(machine):
 
 
 def store(server, topic, partitions, record_bytes, batch_records, batches):
-    server.create(topic, len(partitions), False)
+    server.create(topic, len(partitions))
     batch = wire.batch(*(os.urandom(record_bytes) for _ in range(batch_records)), timestamp=int(1000 * time.time()))
     with wire.Client(server.bootstrap) as client:
         for _ in range(batches):

@@ -7,7 +7,7 @@ import secrets
 import subprocess
 
 from benchmarks import measuring
-from benchmarks.compare.cluster import cpu
+from benchmarks.compare import cpu
 from harness import install, logins, volumes
 from harness.kafka_cluster import KafkaCluster
 from harness.program import Program

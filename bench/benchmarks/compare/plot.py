@@ -3,8 +3,8 @@ import html
 import math
 import textwrap
 
-from benchmarks.compare.cluster import report
-from benchmarks.compare.tables import number
+from benchmarks.compare import report
+from benchmarks.measuring import number
 
 COLORS = {"ouzel": "#0072b2", "Kafka": "#d57a00"}
 LEGENDS = {"ouzel": "ouzel, with fsync", "Kafka": "Kafka, without fsync"}

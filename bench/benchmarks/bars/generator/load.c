@@ -1,4 +1,4 @@
-// The load generator of bench/compare. It talks to a broker on the loopback interface, and prints one JSON object.
+// The librdkafka client of the bars. It talks to a broker on the loopback interface, and prints one JSON object.
 #include "load.h"
 
 #include <malloc.h>

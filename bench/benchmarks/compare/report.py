@@ -1,8 +1,7 @@
 """The figures of a run, its conditions, and the reasons not to trust it. Pure."""
 from benchmarks import measuring
-from benchmarks.compare.cluster import cpu
-from benchmarks.compare.cluster.sides import RECORD_BYTES
-from benchmarks.compare.tables import number
+from benchmarks.compare import cpu
+from benchmarks.compare.sides import RECORD_BYTES
 from harness.results import table
 
 CPU, MEMORY = "CPU of brokers and kernel workers, cores", "resident memory of a node, MiB"
@@ -15,7 +14,7 @@ def text(found):
     rows = [["", *columns, *(f"ouzel / {peer}" for peer in peers)]]
     for label, ours in columns["ouzel"].items():
         ratios = [f"{ours / theirs:.2f}" if (theirs := columns[peer][label]) else "" for peer in peers]
-        rows.append([label, *(number(column[label]) for column in columns.values()), *ratios])
+        rows.append([label, *(measuring.number(column[label]) for column in columns.values()), *ratios])
 
     controls = "; ".join(f"{one['writes_per_s']:,.0f} a second, the slowest {one['max_ms']:.1f} ms" for one in found["fio"])
     notes = [*ledgers(found), *found["rejected_rates"], f"fio's synced writes before each round: {controls}.",
