@@ -226,8 +226,16 @@ def judge_volume_write_back(rounds):
 
 
 def judge_tls(rounds):
-    produce, fetch = (median(rounds, lambda s, at=at: s["tls"]["TLS"][at] / s["tls"]["plain"][at]) for at in ("produce", "fetch"))
-    return verdict(produce <= 3 and fetch <= 2, f"produce {produce:.2f} x, fetch {fetch:.2f} x")
+    """Compares the CPU time with TLS to the least that it could be, which is that of plaintext plus the cipher.
+
+    Plaintext alone would be an unfair reference, because on many CPUs the cipher costs more than a whole fetch.
+    """
+    taken = [samples["tls"] for samples in rounds]
+    produce = median(taken, lambda s: s["TLS"]["produce"] / (s["plain"]["produce"] + s["cipher"]))
+    fetch = median(taken, lambda s: s["TLS"]["fetch"] / (s["plain"]["fetch"] + s["cipher"]))
+    cipher = median(taken, lambda s: s["cipher"])
+    text = f"produce {produce:.2f} x, fetch {fetch:.2f} x, with {cipher:.2f} CPU s/GB for the cipher"
+    return verdict(produce <= 2 and fetch <= 2, text)
 
 
 def judge_cluster_latency(rounds):
@@ -280,7 +288,7 @@ BARS = [
     Bar("partitions-100000", "<= 1.5 x CPU of 10,000, <= 512 MiB", ("crowd-10000", "crowd-100000"), judge_crowd),
     Bar("volume-writes", "<= 2,700 of 3,000 writes a second", ("volume-1", "volume-16"), judge_volume_writes),
     Bar("volume-write-back", "p99 <= 30 ms at 20 of 125 MB/s", ("volume-even",), judge_volume_write_back),
-    Bar("tls", "CPU <= 3 x plain, 2 x for a fetch", ("tls",), judge_tls),
+    Bar("tls", "CPU <= 2 x (plaintext + cipher)", ("tls",), judge_tls),
     Bar("cluster-latency", "p50 <= 3 x one node", ("cluster-latency",), judge_cluster_latency),
     Bar("early-acks", "p50 <= 0.25 x the default level", ("early-acks",), judge_early_acks),
     Bar("cluster-partitions", "< 3 % idle, fail-over < 2 s", ("three-nodes-partitions",), judge_cluster_partitions),

@@ -1,9 +1,12 @@
 """The samples of the CPU that TLS costs a broker. Broker and generator share all cores."""
 import contextlib
 import json
+import re
 
 from benchmarks.bars.fixtures import on
-from harness import brokers
+from benchmarks.measuring import Missing
+from harness import brokers, command
+from harness.security.ca import openssl
 from harness.security.deployment import Deployment
 
 # Records of 1 KiB in each turn.
@@ -13,6 +16,7 @@ RECORDS = 500_000
 @contextlib.contextmanager
 def plain_and_secure(machine):
     """Starts a broker without TLS and one with it, and fills their caches."""
+    command.prepared("install_programs", "openssl:openssl")
     with machine.new_directory(4) as directory, Deployment(machine.binary, directory, None) as deployment:
         settings = {"journal.bytes.max": "256MiB", "memory.bytes.max": "1GiB"}
         sides = {"plain": deployment.started(brokers.Ouzel(machine.binary, deployment.path("plain"), 1, settings), True),
@@ -23,14 +27,15 @@ def plain_and_secure(machine):
 
 @on(plain_and_secure)
 def both_sides(machine, sides):
-    return {name: cpu_s_per_gb(machine, broker) for name, broker in sides.items()}
+    costs = {name: cpu_s_per_gb(machine, broker) for name, broker in sides.items()}
+    return {**costs, "cipher": cipher_s_per_gb()}
 
 
 def cpu_s_per_gb(machine, broker):
     """Produces large batches and fetches them. Returns the broker's CPU for each direction."""
-    def run(command, *words):
+    def run(kind, *words):
         before = broker.cpu_s()
-        report = json.loads(broker.run("bench", command, "--topic", "load", "--warmup", 0, "--json", *words))
+        report = json.loads(broker.run("bench", kind, "--topic", "load", "--warmup", 0, "--json", *words))
         machine.settle(broker)
         return (broker.cpu_s() - before) / (report["records"] * 1024 / 1e9)
 
@@ -38,6 +43,19 @@ def cpu_s_per_gb(machine, broker):
     costs = {"produce": run("produce", "--partitions", 1, "--batch-bytes", "960KiB", *records), "fetch": run("consume", *records)}
     broker.run("topic", "delete", "load", "--yes")
     return costs
+
+
+def cipher_s_per_gb():
+    """Returns the CPU time that this machine needs for the broker's preferred cipher alone, on full TLS records.
+
+    The figure comes from OpenSSL and not from ouzel, so that a slower cipher in ouzel cannot raise its own limit.
+    """
+    output = openssl("speed", "-mr", "-seconds", 1, "-bytes", 16384, "-evp", "aes-128-gcm").decode()
+    # The result looks like `+F:25:AES-128-GCM:4030540800.00`, and ends with the bytes per second of CPU time.
+    result = re.search(r"^\+F:.*:([\d.]+)$", output, re.MULTILINE)
+    if not result:
+        raise Missing(f"openssl speed printed no result: {output!r}")
+    return 1e9 / float(result[1])
 
 
 SAMPLES = {"tls": both_sides}
