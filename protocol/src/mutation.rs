@@ -131,7 +131,7 @@ pub enum Mutation {
     RestartDropsArrival,
     /// A replica takes a list of partitions from before the last change of its set (rule V4).
     OldManifest,
-    /// A replica applies the operations of an earlier stay (rule V5).
+    /// A replica applies the operations of an earlier assignment (rule V5).
     LateRowsApplied,
     /// The first epoch in a new assignment is the last one of the old assignment (rule V6).
     SwitchKeepsEpoch,
@@ -145,7 +145,7 @@ pub enum Mutation {
     LossKeepsMove,
     /// An append uses capacity that it has reserved in an earlier assignment (rule V8).
     RoomNotChecked,
-    /// A leader continues at the offset that it staged in an earlier stay (rule V8).
+    /// A leader continues at the offset that it staged in an earlier assignment (rule V8).
     StagedIsTrusted,
     /// A replica skips the operations of a partition that another shard has not handed over yet (rule V9).
     AppliedBeforeHandover,
@@ -157,7 +157,7 @@ pub enum Mutation {
     TombstoneLeavesDuringMove,
     /// A new copy does not remember the producers of its batches.
     ProducersStayBehind,
-    /// A node keeps the snapshot of groups from an earlier stay.
+    /// A node keeps the snapshot of groups from an earlier assignment.
     OldGroupSnapshot,
     /// A leader appends a transactional batch without asking its coordinator (rule X1).
     AppendWithoutEnrolment,
