@@ -368,7 +368,7 @@ impl Replica {
             _ => self.allowed_by_recovery(message),
         };
         let Some(message) = message else { return };
-        let RaftMessage { kind, term, from, stamp_ms, is_copying, is_leadership_transfer, .. } = message;
+        let RaftMessage { kind, term, from, echoed_ms, is_busy, records_differ, .. } = message;
         let may_campaign = self.may_campaign();
         self.full_disks.hear(&message);
         match kind {
@@ -386,13 +386,13 @@ impl Replica {
                 return;
             }
             RaftKind::Append | RaftKind::Heartbeat if term >= self.term() => {
-                self.stamp = self.stamp.max((term, stamp_ms));
-                self.everywhere = message.everywhere;
+                self.stamp = self.stamp.max((term, message.sent_ms));
+                self.everywhere = message.min_matched;
                 self.is_receipt_due |= message.wants_receipt;
                 self.elections.heard_leader(from, ELECTION_TICKS);
             }
             RaftKind::TimeoutNow => {
-                self.transfer_until_ms = stamp_ms;
+                self.transfer_until_ms = message.transfer_deadline_ms;
                 // A leader only hands over to a follower that has all of its entries.
                 self.crash = None;
             }
@@ -408,8 +408,8 @@ impl Replica {
         if let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.term == term)
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
         {
-            leadership.heard(&mut self.node, from, (stamp_ms, now_ms), is_copying);
-            leadership.note_differs(from, is_leadership_transfer);
+            leadership.heard(&mut self.node, from, (echoed_ms, now_ms), is_busy);
+            leadership.note_differs(from, records_differ);
         }
     }
 
@@ -419,7 +419,7 @@ impl Replica {
         let bytes_max = self.config.window_bytes_max + self.config.pending_bytes_max;
         let is_full = is_busy && self.node.store().pending_bytes + self.window_unflushed() > bytes_max;
         // A leader that has given a leadership transfer up relies on its lease again. A restarted replica cannot tell.
-        let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.stamp_ms);
+        let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.transfer_deadline_ms);
         match message.kind {
             RaftKind::Append => !is_full,
             RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),

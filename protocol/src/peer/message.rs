@@ -61,8 +61,9 @@ choices! {
         /// Tells a follower to take over.
         10: TimeoutNow;
         /// Says that the sender may have lost writes, and asks for the receiver's term and last entry (rule G17).
+        /// Unless it is 0, `commit` is the index that the sender is waiting to see committed.
         11: Inquiry;
-        /// Has the last entry in `log_term` and `index`. `reject` is set if the sender may have lost writes too.
+        /// Has the last entry in `log_term` and `index`. `commit` is 0 unless the sender is a serving leader.
         12: InquiryResponse;
         /// Says that the sender has the leader's entries up to `index` in memory, and is writing them (rule G33).
         13: Receipt;
@@ -156,23 +157,33 @@ structures! {
         commit_term: u64;
         reject: bool;
         reject_hint: u64;
-        /// Set in a vote request that the leader has asked for. In the response to an append or to a heartbeat, it says
-        /// that the sender's records differ, so that it takes no leadership transfer (rule G32).
+        /// Set in a vote request if the leader has told the candidate to take over.
         is_leadership_transfer: bool;
-        /// Set while the sender wants neither a snapshot nor the leadership: it has a snapshot, is not fit, or stops.
-        is_copying: bool;
-        /// Set by a follower whose disk is full, and by a leader that takes no records because disks are full.
+        /// Set in the response to an append or a heartbeat if a comparison has found that the sender's records differ
+        /// from the other replicas', so the leader must not hand over to it (rule G32).
+        records_differ: bool;
+        /// Set in inquiries, position requests and their responses while the sender may have lost writes (rule G17).
+        is_recovering: bool;
+        /// Set while the sender wants neither a snapshot nor the leadership, because it is already installing a
+        /// snapshot, is not fit to lead, or is stopping.
+        is_busy: bool;
+        /// Set while the sender takes no new records because of full disks: its own, or a leader's majority.
         is_full: bool;
         /// Set in an append that the follower should confirm with a [`RaftKind::Receipt`] before its fsync.
         wants_receipt: bool;
         /// Set while the sender may be missing entries that were acknowledged early, because it crashed (rule G35).
         has_crashed: bool;
-        /// The leader's clock in milliseconds. A follower sends the last value back, which extends the leader's lease.
-        /// The messages of a leadership transfer have the time of its end.
-        stamp_ms: u64;
-        /// Every replica has the entries up to this index.
-        everywhere: u64;
-        /// The entries behind `index`.
+        /// The time at which a leader sent this message, in milliseconds on its own clock. Other senders leave it 0.
+        sent_ms: u64;
+        /// The latest `sent_ms` that a follower has seen in this term, or 0. It tells the leader how recently the
+        /// follower has heard from it, which is what extends the lease.
+        echoed_ms: u64;
+        /// The time at which the leader gives up on a leadership transfer, on that leader's clock. It is set in a
+        /// [`RaftKind::TimeoutNow`] and in the vote requests that follow from it, and is 0 otherwise.
+        transfer_deadline_ms: u64;
+        /// The index up to which every replica has the log, as far as the sender knows.
+        min_matched: u64;
+        /// The entries that follow `index`.
         entries: Vec<LogEntry>;
         snapshot: Option<Snapshot>;
     }

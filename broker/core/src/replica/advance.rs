@@ -156,25 +156,27 @@ impl Replica {
 
     fn stamped(&mut self, message: eraftpb::Message) -> RaftMessage {
         let mut message = convert::from_raft(self.config.set, &message);
-        message.everywhere = self.everywhere;
+        message.min_matched = self.everywhere;
         message.is_full = self.is_full();
         message.wants_receipt = self.wants_receipt(&message);
         message.has_crashed = self.crash.is_some();
-        message.is_copying =
+        message.is_busy =
             self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
         if let Some(leadership) = &mut self.leadership {
-            let until_ms = leadership.transfer_until_ms().filter(|_| message.kind == RaftKind::TimeoutNow);
-            message.stamp_ms = until_ms.unwrap_or(self.now_ms);
+            message.sent_ms = self.now_ms;
+            if message.kind == RaftKind::TimeoutNow {
+                message.transfer_deadline_ms = leadership.transfer_until_ms().unwrap_or(self.now_ms);
+            }
             if let Some(snapshot) = &message.snapshot {
                 leadership.offered(message.to, snapshot.index, self.node.store(), self.now_ms);
             }
         } else if message.is_leadership_transfer {
-            message.stamp_ms = self.transfer_until_ms;
+            message.transfer_deadline_ms = self.transfer_until_ms;
         } else if self.stamp.0 == message.term {
-            message.stamp_ms = self.stamp.1;
+            message.echoed_ms = self.stamp.1;
         }
         if matches!(message.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse) {
-            message.is_leadership_transfer = self.elections.differs;
+            message.records_differ = self.elections.differs;
         }
         message
     }

@@ -49,34 +49,47 @@ pub(super) fn to_raft(message: RaftMessage) -> Message {
     }
 }
 
+/// Converts a message from raft-rs, and leaves the fields that raft-rs doesn't know about for the caller to fill in.
 pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
     let Message { term, log_term, index, commit, commit_term, reject, reject_hint, .. } = *message;
-    let snapshot = message.snapshot.as_ref().map(eraftpb::Snapshot::get_metadata).map(|at| Snapshot {
-        index: at.index,
-        term: at.term,
-        members: from_members(at.get_conf_state()),
+    let kind = KINDS.iter().find(|(_, theirs)| *theirs == message.msg_type).expect("followers forward nothing").0;
+    let snapshot = message.snapshot.as_ref().map(eraftpb::Snapshot::get_metadata).map(|metadata| Snapshot {
+        index: metadata.index,
+        term: metadata.term,
+        members: from_members(metadata.get_conf_state()),
         content: Payload::default(),
     });
+
+    // raft-rs has no field for `is_recovering`, so our own kinds keep it in `reject` while they are in its queue.
+    let is_own_kind = matches!(
+        kind,
+        RaftKind::Inquiry | RaftKind::InquiryResponse | RaftKind::PositionRequest | RaftKind::PositionResponse
+    );
+
     RaftMessage {
-        kind: KINDS.iter().find(|(_, theirs)| *theirs == message.msg_type).expect("followers forward nothing").0,
+        set,
+        kind,
         from: ReplicaId(message.from),
         to: ReplicaId(message.to),
-        is_leadership_transfer: message.context == CAMPAIGN_TRANSFER,
-        is_copying: false,
-        is_full: false,
-        wants_receipt: false,
-        has_crashed: false,
-        stamp_ms: 0,
-        everywhere: 0,
-        entries: message.entries.iter().map(from_entry).collect(),
-        set,
         term,
         log_term,
         index,
         commit,
         commit_term,
-        reject,
+        reject: reject && !is_own_kind,
         reject_hint,
+        is_leadership_transfer: message.context == CAMPAIGN_TRANSFER,
+        records_differ: false,
+        is_recovering: reject && is_own_kind,
+        is_busy: false,
+        is_full: false,
+        wants_receipt: false,
+        has_crashed: false,
+        sent_ms: 0,
+        echoed_ms: 0,
+        transfer_deadline_ms: 0,
+        min_matched: 0,
+        entries: message.entries.iter().map(from_entry).collect(),
         snapshot,
     }
 }

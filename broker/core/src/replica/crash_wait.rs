@@ -44,7 +44,8 @@ impl Replica {
         let own = self.last_position();
         let last = LogPosition { term: message.log_term, index: message.index };
         // A replica that is recovering, or has a new data directory, may have lost entries without a crash.
-        let is_survivor = !message.has_crashed && !message.reject && self.members().voters.contains(&message.from);
+        let is_survivor =
+            !message.has_crashed && !message.is_recovering && self.members().voters.contains(&message.from);
         if let Some(crash) = &mut self.crash {
             crash.note(message.from.node(), Report { last, is_survivor }, own);
         }

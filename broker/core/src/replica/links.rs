@@ -44,7 +44,7 @@ impl Replica {
     pub(super) fn has_overtaken(&self, message: &RaftMessage) -> bool {
         let leadership = self.leadership.as_ref().filter(|leadership| leadership.term == message.term);
         message.kind == RaftKind::HeartbeatResponse
-            && leadership.is_some_and(|leadership| leadership.is_overtaken(message.from, message.stamp_ms))
+            && leadership.is_some_and(|leadership| leadership.is_overtaken(message.from, message.echoed_ms))
     }
 
     /// Returns the number of voters that are in sync, or that lack entries only because their link is slow. Producers

@@ -174,7 +174,9 @@ impl Replica {
             return;
         }
         let last = LogPosition { term: message.log_term, index: message.index };
-        self.inquiries.responses.insert(node, Response { term: message.term, last, is_recovering: message.reject });
+        self.inquiries
+            .responses
+            .insert(node, Response { term: message.term, last, is_recovering: message.is_recovering });
         let has_new_entry = self.inquiries.note_commit(message);
         let responses = &self.inquiries.responses;
         let have_all_responded = self.other_voters().all(|voter| responses.contains_key(&voter.node()));
