@@ -15,12 +15,10 @@
 //! Every `advance` ends with a check of this order and of the other invariants. `tests/replica/` has the scripted
 //! tests.
 
-mod advance;
 mod catch_up;
-mod convert;
+mod conversion;
 mod crash;
 mod crash_wait;
-mod differing;
 mod elections;
 mod full_disks;
 mod leadership;
@@ -28,9 +26,11 @@ mod links;
 mod log;
 mod membership;
 mod promises;
+mod ready;
 mod receipts;
+mod record_mismatch;
 mod recovery;
-mod screening;
+mod validation;
 mod writes;
 
 use ouzel_protocol::mutation::Mutation;
@@ -52,7 +52,7 @@ pub use crash_wait::CRASH_WAIT_MS;
 pub use promises::EarlyAckLoss;
 pub use receipts::UNSYNCED_MS_MAX;
 pub use recovery::{Loss, state_after_loss, state_of_sole_voter_after_loss};
-pub use writes::Mark;
+pub use writes::WriteMark;
 
 /// Time between two calls of [`Replica::tick`] in milliseconds. Ticks may come late, but never early.
 pub const TICK_MS: u64 = 50;
@@ -167,7 +167,10 @@ impl Replica {
         let promises = Promises::new(if state.may_owe_entries { last } else { 0 });
         let crash = state.may_owe_entries.then(Crash::default);
         let mut log = Log::new(state);
-        entries.into_iter().zip(applied + 1..).for_each(|(entry, index)| log.append(convert::to_entry(index, &entry)));
+        entries
+            .into_iter()
+            .zip(applied + 1..)
+            .for_each(|(entry, index)| log.append(conversion::to_entry(index, &entry)));
         Some(Self {
             node: RawNode::new(&settings, log, &slog::Logger::root(slog::Discard, slog::o!())).ok()?,
             config,
@@ -397,13 +400,13 @@ impl Replica {
                 self.crash = None;
             }
             RaftKind::PreVote => {
-                return self.elections.pre_vote(&mut self.node, convert::to_raft(message), may_campaign);
+                return self.elections.pre_vote(&mut self.node, conversion::to_raft(message), may_campaign);
             }
             _ => {}
         }
         if !self.has_overtaken(&message) {
             // The only error is a response from a replica that is no member any more.
-            let _ = self.node.step(convert::to_raft(message));
+            let _ = self.node.step(conversion::to_raft(message));
         }
         if let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.term == term)
             && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
@@ -488,7 +491,7 @@ impl Replica {
     }
 
     fn append_unchecked(&mut self, entry: &LogEntry) -> Result<u64, NotLeader> {
-        let entries = vec![convert::to_entry(0, entry)].into();
+        let entries = vec![conversion::to_entry(0, entry)].into();
         let proposal = eraftpb::Message { msg_type: MessageType::MsgPropose, entries, ..Default::default() };
         self.node.raft.step(proposal).map_err(|_| NotLeader)?;
         Ok(self.last())
@@ -534,7 +537,7 @@ impl Replica {
     /// partly applied.
     pub fn end_offer(&mut self, is_copied: bool) {
         if let Some(offer) = self.offer.take().filter(|_| is_copied) {
-            self.node.step(convert::to_raft(offer)).expect("a snapshot is neither a local message nor a response");
+            self.node.step(conversion::to_raft(offer)).expect("a snapshot is neither a local message nor a response");
         }
     }
 
@@ -544,19 +547,19 @@ impl Replica {
     }
 
     /// Takes the next write. With a mark, the caller must flush it soon and then call [`Self::flushed`].
-    pub fn take_write(&mut self) -> Option<(Write, Option<Mark>)> {
+    pub fn take_write(&mut self) -> Option<(Write, Option<WriteMark>)> {
         self.writes.take(self.node.store())
     }
 
     /// Notes that all writes up to `mark` are durable.
-    pub fn flushed(&mut self, mark: Mark) {
+    pub fn flushed(&mut self, mark: WriteMark) {
         self.writes.flushed(mark);
     }
 
     /// Returns the index and the body of the next entry to apply. The caller then calls [`Self::note_applied`].
     pub fn next_committed(&self) -> Option<(u64, Payload)> {
         let entry = self.next_entry().filter(|entry| !entry.data.is_empty())?;
-        Some((entry.index, convert::from_entry(entry).body))
+        Some((entry.index, conversion::from_entry(entry).body))
     }
 
     fn next_entry(&self) -> Option<&eraftpb::Entry> {

@@ -7,7 +7,7 @@ use ouzel_protocol::peer::ReplicaState;
 use raft::eraftpb::{Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
-use super::convert;
+use super::conversion;
 
 pub(super) struct Log {
     /// The state as it will be once all writes are durable.
@@ -73,7 +73,7 @@ impl Log {
     /// Replaces the log by a snapshot.
     pub(super) fn install(&mut self, at: &SnapshotMetadata) {
         assert!(at.index >= self.state.applied, "a snapshot never takes entries back");
-        let members = convert::from_members(at.get_conf_state());
+        let members = conversion::from_members(at.get_conf_state());
         let old = std::mem::take(&mut self.state);
         *self = Self::new(ReplicaState { commit: at.index, applied: at.index, applied_term: at.term, members, ..old });
     }
@@ -99,7 +99,7 @@ impl raft::Storage for Log {
     fn initial_state(&self) -> raft::Result<RaftState> {
         let ReplicaState { term, vote, commit, .. } = self.state;
         let hard = HardState { term, vote: vote.map_or(raft::INVALID_ID, |id| id.0), commit, ..HardState::default() };
-        Ok(RaftState::new(hard, convert::to_members(&self.state.members)))
+        Ok(RaftState::new(hard, conversion::to_members(&self.state.members)))
     }
 
     fn entries(
@@ -137,6 +137,6 @@ impl raft::Storage for Log {
     }
 
     fn snapshot(&self, _: u64, _: u64) -> raft::Result<Snapshot> {
-        Ok(convert::to_snapshot(self.state.applied, self.state.applied_term, &self.state.members))
+        Ok(conversion::to_snapshot(self.state.applied, self.state.applied_term, &self.state.members))
     }
 }

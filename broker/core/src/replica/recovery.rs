@@ -20,7 +20,7 @@ use ouzel_protocol::{NodeId, ReplicaId};
 use raft::Progress;
 use raft::eraftpb::Message;
 
-use super::{Replica, Role, convert};
+use super::{Replica, Role, conversion};
 
 /// Ticks between two inquiries.
 const INQUIRY_TICKS: usize = 4;
@@ -248,7 +248,7 @@ impl Replica {
     pub(super) fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
         let LogPosition { term: log_term, index } = self.known();
         let message = Message {
-            msg_type: convert::to_type(kind),
+            msg_type: conversion::to_type(kind),
             from: self.config.id.0,
             to: to.0,
             term: self.term(),

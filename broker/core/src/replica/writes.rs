@@ -9,23 +9,23 @@ use super::log::Log;
 
 /// The number of a write whose flush the replica waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark(u64);
+pub struct WriteMark(u64);
 
 #[derive(Default)]
 pub(super) struct Writes {
-    queue: VecDeque<(Write, Option<Mark>)>,
+    queue: VecDeque<(Write, Option<WriteMark>)>,
     /// Entries in the queue that no state follows.
     trailing_entry_count: usize,
     /// The flush that each `Ready` of the crate waits for, its number, and its messages.
-    deferred: VecDeque<(Mark, u64, Vec<RaftMessage>)>,
-    last: Mark,
-    last_vote: Mark,
-    last_snapshot: Mark,
+    deferred: VecDeque<(WriteMark, u64, Vec<RaftMessage>)>,
+    last: WriteMark,
+    last_vote: WriteMark,
+    last_snapshot: WriteMark,
     /// The last write that has changed [`ReplicaState::may_owe_entries`].
-    last_may_owe: Mark,
+    last_may_owe: WriteMark,
     /// An early acknowledgement may rely on the writes up to this one.
-    promised: Mark,
-    flushed: Mark,
+    promised: WriteMark,
+    flushed: WriteMark,
     /// The caller has taken the writes of all entries up to this index.
     pub(super) begun: u64,
     /// When the oldest unfinished write on this node's disk began, whichever set or shard it belongs to.
@@ -78,7 +78,7 @@ impl Writes {
         }
     }
 
-    fn push(&mut self, write: Write) -> Mark {
+    fn push(&mut self, write: Write) -> WriteMark {
         match write {
             Write::Entry { .. } => self.trailing_entry_count += 1,
             Write::State { .. } => self.trailing_entry_count = 0,
@@ -92,7 +92,7 @@ impl Writes {
         self.queue.front().map(|(write, _)| write)
     }
 
-    pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<Mark>)> {
+    pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<WriteMark>)> {
         let taken = self.queue.pop_front()?;
         self.trailing_entry_count = self.trailing_entry_count.min(self.queue.len());
 
@@ -119,7 +119,7 @@ impl Writes {
         }
     }
 
-    pub(super) fn flushed(&mut self, mark: Mark) {
+    pub(super) fn flushed(&mut self, mark: WriteMark) {
         assert!(self.flushed <= mark && mark <= self.last, "flushes end in order");
         self.flushed = mark;
     }

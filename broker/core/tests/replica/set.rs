@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Index;
 
 use ouzel_broker_core::replica::{
-    EarlyAckLoss, Loss, Mark, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, first_state, state_after_loss,
+    EarlyAckLoss, Loss, NotLeader, Replica, ReplicaConfig, Role, TICK_MS, WriteMark, first_state, state_after_loss,
 };
 use ouzel_protocol::peer::{LogEntry, LogPosition, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
@@ -38,7 +38,7 @@ struct Node {
     replica: Replica,
     disk: Disk,
     disk_state: DiskState,
-    unflushed: Vec<(Write, Option<Mark>)>,
+    unflushed: Vec<(Write, Option<WriteMark>)>,
     is_running: bool,
     /// Unset if only [`Set::end_copy`] ends the copy of a snapshot.
     copies_at_once: bool,

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ouzel_broker_core::replica::{Mark, Replica, ReplicaConfig};
+use ouzel_broker_core::replica::{Replica, ReplicaConfig, WriteMark};
 use ouzel_protocol::peer::{RaftMessage, Write};
 use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Shard, TaskHandle, timeout_at};
@@ -24,7 +24,7 @@ const BACKLOG_SLICE_BYTES: usize = 1024 * 1024;
 /// The writes that the replica waits for, in the order of the journal.
 #[derive(Default)]
 struct Flushes {
-    queue: RefCell<VecDeque<(Ack, Mark)>>,
+    queue: RefCell<VecDeque<(Ack, WriteMark)>>,
     filled: Notify,
 }
 

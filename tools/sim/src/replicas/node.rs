@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use ouzel_broker_core::replica::{Loss, Mark, Replica, ReplicaConfig, first_state, state_after_loss};
+use ouzel_broker_core::replica::{Loss, Replica, ReplicaConfig, WriteMark, first_state, state_after_loss};
 use ouzel_protocol::ReplicaId;
 use ouzel_protocol::peer::{Members, Payload, Write};
 use ouzel_storage::StoredSet;
@@ -29,7 +29,7 @@ pub(super) struct Disk {
 /// An entry of the journal.
 #[derive(Clone)]
 pub(super) enum Change {
-    Set(Write, Option<Mark>),
+    Set(Write, Option<WriteMark>),
     Content(u64),
 }
 
@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// Makes the oldest `count` changes durable. Returns their marks.
-    pub(super) fn flush(&mut self, count: usize) -> Vec<Mark> {
+    pub(super) fn flush(&mut self, count: usize) -> Vec<WriteMark> {
         let mut marks = Vec::new();
         for change in self.process.iter_mut().flat_map(|process| process.unflushed.drain(..count)) {
             if let Change::Set(_, Some(mark)) = change {

@@ -8,7 +8,7 @@ use raft::StateRole;
 use raft::eraftpb::{self, EntryType};
 
 use super::leadership::Leadership;
-use super::{Replica, convert, membership};
+use super::{Replica, conversion, membership};
 
 impl Replica {
     /// Draws the consequences of all events so far. Adds the messages to send to `out`. The caller fills in the content
@@ -90,7 +90,7 @@ impl Replica {
                 membership::decode(&entry.context).and_then(|change| self.node.apply_conf_change(&change).ok());
             // Every replica skips the same impossible changes.
             if let Some(members) = changed {
-                self.node.mut_store().state.members = convert::from_members(&members);
+                self.node.mut_store().state.members = conversion::from_members(&members);
                 // A new member has no entries.
                 self.everywhere = 0;
             }
@@ -131,7 +131,7 @@ impl Replica {
                 log.state.commit = committed.min(entry.index - 1);
                 self.writes.push_progress(&log.state);
             }
-            self.writes.push_entry(entry.index, convert::from_entry(&entry));
+            self.writes.push_entry(entry.index, conversion::from_entry(&entry));
             log.append(entry);
         }
         self.settled = ready.committed_entries().last().map_or(self.settled, |entry| entry.index);
@@ -155,7 +155,7 @@ impl Replica {
     }
 
     fn stamped(&mut self, message: eraftpb::Message) -> RaftMessage {
-        let mut message = convert::from_raft(self.config.set, &message);
+        let mut message = conversion::from_raft(self.config.set, &message);
         message.min_matched = self.everywhere;
         message.is_full = self.is_full();
         message.wants_receipt = self.wants_receipt(&message);
