@@ -1,19 +1,22 @@
-//! One replica of a replica set: the crate `raft`, and the rules that make it safe with asynchronous flushes (rules G
-//! in `docs/rules.md`). Knows entries as bytes. No type of that crate leaves this module.
+//! One replica of a replica set. It wraps raft-rs, and adds what that crate leaves to its user: asynchronous flushes,
+//! leases, and recovery from lost writes. It does no I/O, treats entries as bytes, and exposes none of raft-rs's types.
 //!
-//! Events go in: ticks, messages, proposals, finished flushes. After any of them, the caller calls
-//! [`Replica::advance`] and sends the messages. It stores the [`Write`]s in their order, and applies the committed
-//! entries. At all times
+//! The caller feeds in events (ticks, messages, proposals and finished flushes), and calls [`Replica::advance`] after
+//! each one. It then sends the resulting messages, stores the [`Write`]s in order, and applies the committed entries.
+//! At all times,
 //!
 //! ```text
 //! first entry in memory - 1 <= applied <= committed <= last
 //! ```
 //!
-//! An entry is applied once it is committed and its write has begun. So a leader does not wait for its own disk. The
-//! caller must store the effects of an entry behind that write, and before later writes.
+//! An entry can be applied once it is committed and its write has started, so a leader doesn't wait for its own disk.
+//! In return, the caller must store the entry's effects after that write, and before any later one.
 //!
-//! Every `advance` ends with a check of this order and of the other invariants. `tests/replica/` has the scripted
-//! tests.
+//! Two terms come up everywhere. The *window* is the applied entries that stay in memory for lagging followers, and the
+//! *plan* is the membership that the cluster's metadata wants this set to have.
+//!
+//! Start reading in `replica/messages.rs` for what comes in, and in `replica/ready.rs` for what goes out. The rule
+//! numbers refer to `docs/rules/`, and the scripted tests are in `tests/replica/`.
 
 mod catch_up;
 mod conversion;
@@ -25,6 +28,7 @@ mod leadership;
 mod links;
 mod log;
 mod membership;
+mod messages;
 mod promises;
 mod ready;
 mod receipts;
@@ -34,7 +38,7 @@ mod validation;
 mod writes;
 
 use ouzel_protocol::mutation::Mutation;
-use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, ReplicaState, Write};
+use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftMessage, ReplicaState, Write};
 use ouzel_protocol::{NodeId, ReplicaId, SetId};
 use raft::eraftpb::{self, MessageType};
 use raft::{RawNode, StateRole};
@@ -45,7 +49,7 @@ use full_disks::FullDisks;
 use leadership::Leadership;
 use log::Log;
 use promises::Promises;
-use recovery::RecoveryQueries;
+use recovery::Recovery;
 use writes::Writes;
 
 pub use crash_wait::CRASH_WAIT_MS;
@@ -61,7 +65,8 @@ pub const ENTRY_BYTES_TARGET: usize = 1024 * 1024;
 /// The term of the first leader of a new set.
 pub const FIRST_TERM: u64 = 2;
 
-/// Ticks without progress after which a replica is not fit to lead, because its disk hangs or its metadata is old.
+/// Ticks for which a committed entry may wait to be applied before the replica counts as unfit to lead. Such a wait
+/// means that its disk is hanging or its metadata is out of date.
 const STALLED_TICKS_MAX: u64 = 2_000 / TICK_MS;
 /// Messages with entries that a leader sends to a follower before it waits for a response.
 const IN_FLIGHT_COUNT_MAX: usize = 256;
@@ -72,75 +77,90 @@ const IN_FLIGHT_COUNT_MAX: usize = 256;
 pub struct ReplicaConfig {
     pub set: SetId,
     pub id: ReplicaId,
-    /// Bytes of entries that are not applied, at which a leader takes no more (rule G12).
+    /// Size of the unapplied entries at which a leader stops accepting more (rule G12).
     pub pending_bytes_max: usize,
-    /// Bytes of applied entries that are kept for replicas that are behind (rule G11).
+    /// Size of the applied entries that stay in memory for lagging followers (rule G11).
     pub window_bytes_max: usize,
 }
 
-/// The part that a replica plays.
+/// A replica's role in its set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It follows a leader, or looks for one.
+    /// A follower or a candidate.
     Following,
-    /// It is the leader, but takes no requests: it has entries to apply first (rule G3), or it hands over.
+    /// A leader that isn't serving requests, because it still has to apply its predecessors' entries (rule G3), or
+    /// because it is handing over to another replica.
     Elected,
-    /// It takes requests.
+    /// A leader that is serving requests.
     Leading,
-    /// It cannot store or apply its leader's entries. It neither votes nor responds until the next start.
+    /// A replica that cannot store or apply its leader's entries. It neither votes nor responds until it restarts.
     Damaged,
 }
 
-/// Error: the replica does not lead, and nothing was proposed (rule G14).
+/// The error for a proposal to a replica that isn't a serving leader. Nothing was appended (rule G14).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotLeader;
 
-/// See the module.
+/// The state machine of one replica. The module's documentation explains how to drive it.
 pub struct Replica {
     config: ReplicaConfig,
-    node: RawNode<Log>,
+    raw_node: RawNode<Log>,
+    /// The time of the latest event.
     now_ms: u64,
     writes: Writes,
     elections: Elections,
     full_disks: FullDisks,
-    inquiries: RecoveryQueries,
+    recovery: Recovery,
     promises: Promises,
+    /// Set while a crash may have taken entries from this replica that were acknowledged early.
     crash: Option<Crash>,
+    /// Set while this replica is the leader.
     leadership: Option<Leadership>,
     /// The members that the metadata wants. The first voter is the preferred leader.
     plan: Members,
     /// The number of voters at the end of the plan whose nodes are in maintenance.
     maintenance_count: usize,
-    /// The crate may be told of applied entries up to this index: they are committed and flushed.
-    settled: u64,
-    /// Every replica has the entries up to this index.
-    everywhere: u64,
-    /// The term of the last leader that was heard, and its clock.
-    stamp: (u64, u64),
-    /// The end of the last leadership transfer to this replica, by the clock of its leader.
-    transfer_until_ms: u64,
-    /// The snapshot whose content is being copied.
-    offer: Option<RaftMessage>,
-    /// Set from an append that wants a receipt until the response to that append is made.
+    /// The index up to which entries are both committed and flushed here. raft-rs must not be told that any later entry
+    /// is applied.
+    durable_commit: u64,
+    /// The index up to which every replica has the log, so that the window can drop those entries.
+    min_matched: u64,
+    /// The newest clock reading that a leader has sent us.
+    leader_clock: LeaderClock,
+    /// The deadline of the latest leadership transfer to this replica, on the old leader's clock.
+    transfer_deadline_ms: u64,
+    /// The leader's snapshot message, which is held back from raft-rs until the caller has copied its content.
+    snapshot_offer: Option<RaftMessage>,
+    /// Set from the arrival of an append that wants a receipt until we respond to it.
     is_receipt_due: bool,
-    /// Ticks in which a committed entry has waited to be applied.
+    /// Ticks for which the next committed entry has been waiting to be applied.
     stalled_ticks: u64,
     is_damaged: bool,
     has_diverged: bool,
 }
 
-/// Returns the state of a replica that has never stored anything. A bootstrap node starts behind an imaginary first
-/// entry. Any other replica lacks that entry, so it gets the members from a snapshot.
+/// A reading of a leader's clock. Different leaders' clocks are unrelated, so readings are ordered by term first.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct LeaderClock {
+    /// The leader's term, or 0 if no leader has been heard since this replica started.
+    term: u64,
+    ms: u64,
+}
+
+/// Returns the state of a replica that has never stored anything. The bootstrap nodes start as if they had applied an
+/// imaginary first entry that made them the voters. Any other replica is missing that entry, which forces the leader to
+/// send it a snapshot with the members.
 pub fn first_state(id: ReplicaId, bootstrap_nodes: &[ReplicaId]) -> ReplicaState {
-    let voters = if bootstrap_nodes.contains(&id) { bootstrap_nodes.to_vec() } else { Vec::new() };
-    let applied = u64::from(!voters.is_empty());
-    let members = Members { voters, learners: Vec::new() };
-    let term = FIRST_TERM - 1;
-    ReplicaState { term, commit: applied, applied, applied_term: applied, members, ..ReplicaState::default() }
+    let empty = ReplicaState { term: FIRST_TERM - 1, ..ReplicaState::default() };
+    if !bootstrap_nodes.contains(&id) {
+        return empty;
+    }
+    let members = Members { voters: bootstrap_nodes.to_vec(), learners: Vec::new() };
+    ReplicaState { commit: 1, applied: 1, applied_term: 1, members, ..empty }
 }
 
 impl Replica {
-    /// Creates a replica from its durable state and the entries behind `state.applied`. Returns `None` if they
+    /// Creates a replica from its durable state and the entries that follow `state.applied`. Returns `None` if they
     /// contradict each other.
     pub fn new(config: ReplicaConfig, state: ReplicaState, entries: Vec<LogEntry>, plan: Members) -> Option<Self> {
         let applied = state.applied;
@@ -148,6 +168,7 @@ impl Replica {
         if !(applied..=last).contains(&state.commit) {
             return None;
         }
+
         let settings = raft::Config {
             id: config.id.0,
             applied,
@@ -162,33 +183,35 @@ impl Replica {
             skip_bcast_commit: config.set != SetId::METADATA,
             ..raft::Config::default()
         };
+
+        // If the set is new or we are its only voter, we cannot have given a lease to anyone before this start.
         let is_vacant = state.term < FIRST_TERM || state.members.voters == [config.id];
         let elections = Elections::new(is_vacant && state.recovery.is_none());
         let promises = Promises::new(if state.may_owe_entries { last } else { 0 });
-        let crash = state.may_owe_entries.then(Crash::default);
+        // A clean shutdown clears this flag, so finding it set means that we crashed.
+        let crash = if state.may_owe_entries { Some(Crash::default()) } else { None };
         let mut log = Log::new(state);
-        entries
-            .into_iter()
-            .zip(applied + 1..)
-            .for_each(|(entry, index)| log.append(conversion::to_entry(index, &entry)));
+        for (entry, index) in entries.into_iter().zip(applied + 1..) {
+            log.append(conversion::to_entry(index, &entry));
+        }
         Some(Self {
-            node: RawNode::new(&settings, log, &slog::Logger::root(slog::Discard, slog::o!())).ok()?,
+            raw_node: RawNode::new(&settings, log, &slog::Logger::root(slog::Discard, slog::o!())).ok()?,
             config,
             now_ms: 0,
             writes: Writes::new(last),
             elections,
             full_disks: FullDisks::default(),
-            inquiries: RecoveryQueries::default(),
+            recovery: Recovery::default(),
             promises,
             crash,
             leadership: None,
             plan,
             maintenance_count: 0,
-            settled: applied,
-            everywhere: 0,
-            stamp: (0, 0),
-            transfer_until_ms: 0,
-            offer: None,
+            durable_commit: applied,
+            min_matched: 0,
+            leader_clock: LeaderClock::default(),
+            transfer_deadline_ms: 0,
+            snapshot_offer: None,
             is_receipt_due: false,
             stalled_ticks: 0,
             is_damaged: false,
@@ -208,35 +231,39 @@ impl Replica {
 
     /// Returns the newest term that this replica knows.
     pub fn term(&self) -> u64 {
-        self.node.raft.term
+        self.raw_node.raft.term
     }
 
     /// Returns the index of the last entry that is applied.
     pub fn applied(&self) -> u64 {
-        self.node.store().state.applied
+        self.raw_node.store().state.applied
     }
 
     /// Returns the index up to which entries are known to be on the disks of a majority.
     pub fn committed(&self) -> u64 {
-        self.node.raft.raft_log.committed
+        self.raw_node.raft.raft_log.committed
     }
 
     /// Returns the index of the last entry.
     pub fn last(&self) -> u64 {
-        self.node.raft.raft_log.last_index()
+        self.raw_node.raft.raft_log.last_index()
     }
 
     /// Returns the members as of the last applied entry.
     pub fn members(&self) -> &Members {
-        &self.node.store().state.members
+        &self.raw_node.store().state.members
     }
 
-    /// Returns whether a leader that has gathered `open_bytes` for its next entry may take more (rules G12 and G24).
+    /// Returns whether a leader may accept more operations, given that it has already collected `open_bytes` for its
+    /// next entry. It may not if too many bytes are unapplied (rule G12), or if it is holding producers back so that a
+    /// follower can catch up (rule G24).
     pub fn has_capacity(&self, open_bytes: usize) -> bool {
-        let log = self.node.store();
-        let is_held = |leadership: &Leadership| leadership.holds(log, self.config.window_bytes_max, open_bytes);
-        (log.pending_bytes + open_bytes < self.config.pending_bytes_max || Mutation::NoPendingLimit.is_active())
-            && !self.leadership.as_ref().is_some_and(is_held)
+        let log = self.raw_node.store();
+        if log.pending_bytes + open_bytes >= self.config.pending_bytes_max && !Mutation::NoPendingLimit.is_active() {
+            return false;
+        }
+        let Some(leadership) = &self.leadership else { return true };
+        !leadership.blocks_producers(log, self.config.window_bytes_max, open_bytes)
     }
 
     /// Returns whether this leader may make producers wait for a follower that catches up (rule G24).
@@ -244,10 +271,11 @@ impl Replica {
         self.leadership.as_ref().is_some_and(Leadership::is_throttling)
     }
 
-    /// Notes that a node which catches up has got `bytes` of records. Only a leader uses that (rule G24).
+    /// Notes that `bytes` of records were sent to a node that is catching up. A leader uses this to measure how fast
+    /// the copy is, and other replicas ignore it.
     pub fn note_copy_sent(&mut self, to: NodeId, bytes: u64) {
         if let Some(leadership) = &mut self.leadership {
-            leadership.sent_copy(to, bytes, self.node.store(), self.now_ms);
+            leadership.note_copy_sent(to, bytes, self.raw_node.store(), self.now_ms);
         }
     }
 
@@ -256,46 +284,46 @@ impl Replica {
         self.full_disks.is_own_full = is_full;
     }
 
-    /// Returns whether this replica takes no new records: its disk is full, or it leads and lacks a majority with free
-    /// space.
+    /// Returns whether this replica rejects new records, either because its own disk is full, or because it is the
+    /// leader and has no majority with free space.
     pub fn is_full(&self) -> bool {
         self.full_disks.is_own_full
             || (self.leadership.is_some() && self.full_disks.block_majority(&self.members().voters, self.in_sync()))
     }
 
-    /// Returns the memory of the entries that are not applied, and of the applied ones.
+    /// Returns the memory used by the unapplied entries, and that used by the window.
     pub fn memory_bytes(&self) -> (usize, usize) {
-        (self.node.store().pending_bytes, self.node.store().window_bytes)
+        (self.raw_node.store().pending_bytes, self.raw_node.store().window_bytes)
     }
 
-    /// Replaces the limits of [`ReplicaConfig`]. They apply from the next event on.
+    /// Replaces the limits of [`ReplicaConfig`], starting with the next event.
     pub fn set_limits(&mut self, pending_bytes_max: usize, window_bytes_max: usize) {
-        (self.config.pending_bytes_max, self.config.window_bytes_max) = (pending_bytes_max, window_bytes_max);
+        self.config.pending_bytes_max = pending_bytes_max;
+        self.config.window_bytes_max = window_bytes_max;
     }
 
-    /// Returns whether no other replica can lead at this time. A leader serves reads only then.
+    /// Returns whether a majority has heard from this leader so recently that it won't vote for anyone else yet. A
+    /// leader only serves reads while that is true.
     pub fn has_lease(&self, now_ms: u64) -> bool {
-        self.leadership.as_ref().is_some_and(|leadership| leadership.has_lease(&self.node, now_ms))
+        self.leadership.as_ref().is_some_and(|leadership| leadership.has_lease(&self.raw_node, now_ms))
     }
 
-    /// Returns the voters that keep up with this leader, itself included.
+    /// Returns the voters that are keeping up with this leader, including itself. Returns nothing on a follower.
     pub fn in_sync(&self) -> impl Iterator<Item = ReplicaId> {
-        let is_in_sync = |id| {
-            self.leadership
-                .as_ref()
-                .is_some_and(|leadership| id == self.config.id || leadership.is_in_sync(id, self.now_ms))
-        };
-        self.members().voters.iter().copied().filter(move |id| is_in_sync(*id))
+        self.members().voters.iter().copied().filter(move |id| match &self.leadership {
+            Some(leadership) => *id == self.config.id || leadership.is_in_sync(*id, self.now_ms),
+            None => false,
+        })
     }
 
     /// Returns how many replicas this leader knows to have an entry on disk.
     pub fn copies(&self, index: u64) -> usize {
-        self.node.raft.prs().iter().filter(|(_, progress)| progress.matched >= index).count()
+        self.raw_node.raft.prs().iter().filter(|(_, progress)| progress.matched >= index).count()
     }
 
-    /// Returns the committed entries that the slowest replica lacks.
+    /// Returns how many committed entries the slowest replica is missing.
     pub fn lag_entries(&self) -> u64 {
-        self.committed().saturating_sub(self.everywhere)
+        self.committed().saturating_sub(self.min_matched)
     }
 
     /// Returns the number of voters that the metadata wants.
@@ -303,142 +331,63 @@ impl Replica {
         self.plan.voters.len()
     }
 
-    /// Sets the members that the metadata wants. Voters in maintenance get the last ranks.
+    /// Sets the members that the metadata wants. Voters in maintenance move to the end, so they are the last to lead.
     pub fn set_plan(&mut self, mut plan: Members, is_in_maintenance: impl Fn(NodeId) -> bool) {
         plan.voters.sort_by_key(|id| is_in_maintenance(id.node()));
         self.maintenance_count = plan.voters.iter().filter(|id| is_in_maintenance(id.node())).count();
         self.plan = plan;
     }
 
-    /// Sets whether a leader tells its followers of each commit at once, because clients read there.
+    /// Sets whether clients are reading from followers. If so, the leader broadcasts each commit immediately instead of
+    /// leaving it to the next message.
     pub fn set_followers_read(&mut self, are_read: bool) {
-        self.node.skip_bcast_commit(!are_read && self.config.set != SetId::METADATA);
+        self.raw_node.skip_bcast_commit(!are_read && self.config.set != SetId::METADATA);
     }
 
-    /// Hands the leadership over if possible, and never takes it again: the node stops.
+    /// Prepares for a shutdown: hands the leadership over if possible, and never campaigns again.
     pub fn retire(&mut self) {
         self.elections.is_retired = true;
-        self.lead();
+        self.run_leader_duties();
     }
 
-    /// Ends the part of this replica in its set.
+    /// Takes this replica out of its set until it restarts.
     pub fn damage(&mut self) {
-        (self.is_damaged, self.leadership, self.offer) = (true, None, None);
+        self.is_damaged = true;
+        self.leadership = None;
+        self.snapshot_offer = None;
     }
 
-    /// Returns whether this replica has ended because a leader had other entries in place of its committed ones. The
-    /// voters of that leader have lost writes without a trace, so this replica may have their last copy.
+    /// Returns whether this replica stopped because a leader's log contradicted its committed entries. That only
+    /// happens if the leader's voters lost writes without noticing, so this replica may have the last copy of those
+    /// entries.
     pub fn has_diverged(&self) -> bool {
         self.has_diverged
     }
 
-    /// Lets [`TICK_MS`] pass. A replica that is not `fit` to take records leaves the leadership to others if it can.
+    /// Advances the timers by [`TICK_MS`]. `is_fit` says whether the node is able to take records. If it isn't, the
+    /// replica leaves the leadership to others where it can.
     pub fn tick(&mut self, now_ms: u64, is_fit: bool) {
+        self.now_ms = now_ms;
         self.stalled_ticks = if self.applied() < self.committed() { self.stalled_ticks + 1 } else { 0 };
-        (self.now_ms, self.elections.is_fit) = (now_ms, is_fit && self.stalled_ticks < STALLED_TICKS_MAX);
+        self.elections.is_fit = is_fit && self.stalled_ticks < STALLED_TICKS_MAX;
         if self.is_damaged {
             return;
         }
+
         if self.is_recovering() {
-            self.inquire();
+            self.tick_recovery();
         }
         self.tick_crash_wait();
+
         if let Some(leadership) = &mut self.leadership {
-            leadership.tick_throttles(self.node.store(), self.config.window_bytes_max, now_ms);
-            leadership.tick(&mut self.node, now_ms);
-            self.lead();
-            self.node.tick();
+            leadership.tick_throttles(self.raw_node.store(), self.config.window_bytes_max, now_ms);
+            leadership.tick(&mut self.raw_node, now_ms);
+            self.run_leader_duties();
+            self.raw_node.tick();
         } else {
             let may_campaign = self.may_campaign();
-            self.elections.tick(&mut self.node, &self.plan, may_campaign);
+            self.elections.tick(&mut self.raw_node, &self.plan, may_campaign);
         }
-    }
-
-    /// Handles a message of another replica.
-    pub fn step(&mut self, now_ms: u64, message: RaftMessage) {
-        self.now_ms = now_ms;
-        // A replica that has just started may know this node by an old id.
-        let is_addressed =
-            message.to == self.config.id || matches!(message.kind, RaftKind::Inquiry | RaftKind::PositionRequest);
-        if self.is_damaged || !is_addressed || !self.screen(&message) || !self.accepts(&message) {
-            return;
-        }
-        let message = match message.kind {
-            RaftKind::Inquiry => return self.handle_inquiry(&message),
-            RaftKind::InquiryResponse => return self.handle_inquiry_response(&message),
-            RaftKind::Receipt => return self.handle_receipt(&message),
-            RaftKind::PositionRequest | RaftKind::PositionResponse => return self.handle_position(&message),
-            _ => self.allowed_by_recovery(message),
-        };
-        let Some(message) = message else { return };
-        let RaftMessage { kind, term, from, echoed_ms, is_busy, records_differ, .. } = message;
-        let may_campaign = self.may_campaign();
-        self.full_disks.hear(&message);
-        match kind {
-            RaftKind::Heartbeat
-                if term >= self.term() && message.commit > self.last() && !Mutation::LostWritesIgnored.is_active() =>
-            {
-                return self.begin_recovery();
-            }
-            RaftKind::Append if term >= self.term() && self.is_contradicted_by(&message) => {
-                self.has_diverged = true;
-                return self.damage();
-            }
-            RaftKind::Snapshot => {
-                self.offer.get_or_insert(message);
-                return;
-            }
-            RaftKind::Append | RaftKind::Heartbeat if term >= self.term() => {
-                self.stamp = self.stamp.max((term, message.sent_ms));
-                self.everywhere = message.min_matched;
-                self.is_receipt_due |= message.wants_receipt;
-                self.elections.heard_leader(from, ELECTION_TICKS);
-            }
-            RaftKind::TimeoutNow => {
-                self.transfer_until_ms = message.transfer_deadline_ms;
-                // A leader only hands over to a follower that has all of its entries.
-                self.crash = None;
-            }
-            RaftKind::PreVote => {
-                return self.elections.pre_vote(&mut self.node, conversion::to_raft(message), may_campaign);
-            }
-            _ => {}
-        }
-        if !self.has_overtaken(&message) {
-            // The only error is a response from a replica that is no member any more.
-            let _ = self.node.step(conversion::to_raft(message));
-        }
-        if let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.term == term)
-            && matches!(kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse)
-        {
-            leadership.heard(&mut self.node, from, (echoed_ms, now_ms), is_busy);
-            leadership.note_differs(from, records_differ);
-        }
-    }
-
-    /// Returns whether a message is handled. Raft tolerates the loss of any message.
-    fn accepts(&self, message: &RaftMessage) -> bool {
-        let is_busy = self.applied() < self.committed() || !self.writes.is_flushed();
-        let bytes_max = self.config.window_bytes_max + self.config.pending_bytes_max;
-        let is_full = is_busy && self.node.store().pending_bytes + self.window_unflushed() > bytes_max;
-        // A leader that has given a leadership transfer up relies on its lease again. A restarted replica cannot tell.
-        let is_in_time = |term| self.stamp.0 > 0 && self.stamp <= (term, message.transfer_deadline_ms);
-        match message.kind {
-            RaftKind::Append => !is_full,
-            RaftKind::AppendResponse => message.index <= self.last() || message.term != self.term(),
-            RaftKind::Snapshot => message.term >= self.term(),
-            RaftKind::TimeoutNow => self.is_electable() && self.elections.wants_to_lead() && is_in_time(message.term),
-            RaftKind::PreVote | RaftKind::Vote if message.has_crashed && self.is_waiting_after_crash() => false,
-            RaftKind::Vote => {
-                self.elections.may_vote() || (message.is_leadership_transfer && is_in_time(message.term - 1))
-            }
-            _ => true,
-        }
-    }
-
-    /// Returns the bytes by which the window exceeds its limit, because its entries are not flushed.
-    fn window_unflushed(&self) -> usize {
-        self.node.store().window_bytes.saturating_sub(self.config.window_bytes_max)
     }
 
     /// Returns whether this replica may start an election without being asked to.
@@ -446,29 +395,36 @@ impl Replica {
         self.is_electable() && !self.is_waiting_after_crash()
     }
 
-    /// Applies rule G6: the crate panics in an election during these flushes.
+    /// Returns whether this replica may stand in an election at all. Besides the obvious cases, it must not while it is
+    /// flushing a snapshot, or flushing anything as the sole voter, because raft-rs would panic (rule G6).
     fn is_electable(&self) -> bool {
         let is_alone = self.members().voters.len() == 1;
         let is_flushing = self.writes.is_installing() || (is_alone && !self.writes.is_flushed());
-        self.node.raft.promotable()
+        self.raw_node.raft.promotable()
             && (!is_flushing || Mutation::CampaignDuringFlush.is_active())
             && !self.elections.is_retired
             && !self.is_recovering()
     }
 
-    /// Notes that messages to a node were lost.
+    /// Notes that messages to a node were lost, so that raft-rs goes back to probing the replicas on it.
     pub fn unreachable(&mut self, node: NodeId) {
-        let ids = self.node.raft.prs().iter().map(|(id, _)| *id).filter(|id| ReplicaId(*id).node() == node);
-        ids.collect::<Vec<_>>().into_iter().for_each(|id| self.node.report_unreachable(id));
+        let members = self.raw_node.raft.prs().iter().map(|(id, _)| *id);
+        let on_node: Vec<u64> = members.filter(|id| ReplicaId(*id).node() == node).collect();
+        for id in on_node {
+            self.raw_node.report_unreachable(id);
+        }
     }
 
-    /// Notes that the process of a node has ended: its link broke, and then its port refused a connection.
+    /// Notes that a node's process has exited, which we know because its link broke and its port then refused a
+    /// connection. If it was the leader, an election can start without waiting for the timeout.
     pub fn node_ended(&mut self, node: NodeId) {
+        if self.is_damaged {
+            return;
+        }
         let may_campaign = self.may_campaign();
         match &mut self.leadership {
-            _ if self.is_damaged => {}
             Some(leadership) => leadership.forget(node),
-            None => self.elections.node_ended(&mut self.node, &self.plan, node, may_campaign),
+            None => self.elections.node_ended(&mut self.raw_node, &self.plan, node, may_campaign),
         }
     }
 
@@ -481,28 +437,37 @@ impl Replica {
         self.append(&LogEntry { term: 0, is_membership: false, body })
     }
 
+    /// Proposes an entry if this replica is a serving leader, and returns its index. raft-rs fills in the term.
     fn append(&mut self, entry: &LogEntry) -> Result<u64, NotLeader> {
         if (self.role() != Role::Leading && !Mutation::ProposeWithoutServing.is_active())
-            || self.node.raft.state != StateRole::Leader
+            || self.raw_node.raft.state != StateRole::Leader
         {
             return Err(NotLeader);
         }
         self.append_unchecked(entry)
     }
 
+    /// Proposes an entry even if this leader isn't serving. raft-rs still rejects it during a leadership transfer.
     fn append_unchecked(&mut self, entry: &LogEntry) -> Result<u64, NotLeader> {
         let entries = vec![conversion::to_entry(0, entry)].into();
         let proposal = eraftpb::Message { msg_type: MessageType::MsgPropose, entries, ..Default::default() };
-        self.node.raft.step(proposal).map_err(|_| NotLeader)?;
+        self.raw_node.raft.step(proposal).map_err(|_| NotLeader)?;
         Ok(self.last())
     }
 
-    /// Does the periodic work of a leader: changes one member, or begins to hand over.
-    fn lead(&mut self) {
+    /// Starts a leadership transfer or a membership change, if this replica is the leader and one is needed.
+    fn run_leader_duties(&mut self) {
+        self.consider_leadership_transfer();
+        self.propose_membership_change();
+    }
+
+    /// Looks for a successor. A leader that must step down takes any voter, and one in maintenance takes any voter that
+    /// isn't. Otherwise it only hands over to the preferred leader.
+    fn consider_leadership_transfer(&mut self) {
         let Some(leadership) = &mut self.leadership else { return };
-        let is_metadata = self.config.set == SetId::METADATA;
-        let is_dismissed = is_metadata && self.plan.learners.contains(&self.config.id);
-        let must_leave = self.elections.is_retired || !self.elections.wants_to_lead() || is_dismissed;
+        let is_demoted = self.config.set == SetId::METADATA && self.plan.learners.contains(&self.config.id);
+        let must_leave = self.elections.is_retired || !self.elections.wants_to_lead() || is_demoted;
+
         let voters = &self.plan.voters[..];
         let (in_service, in_maintenance) = voters.split_at(voters.len() - self.maintenance_count);
         let successors = if must_leave {
@@ -512,32 +477,40 @@ impl Replica {
         } else {
             voters.get(..1).unwrap_or_default()
         };
-        leadership.consider_leadership_transfer(&mut self.node, successors, must_leave, self.now_ms);
+        leadership.consider_leadership_transfer(&mut self.raw_node, successors, must_leave, self.now_ms);
+    }
 
-        let is_in_sync = |id| leadership.is_in_sync(id, self.now_ms);
-        if !self.node.raft.has_pending_conf()
-            && let Some(change) = membership::next(
-                self.config.id,
-                &self.node.store().state.members,
-                (&self.plan, is_metadata),
-                is_in_sync,
-            )
-        {
-            // A leader that does not serve tries again at its next tick.
+    /// Proposes the next step from the current members towards the plan, unless a change is already in progress.
+    fn propose_membership_change(&mut self) {
+        let Some(leadership) = &self.leadership else { return };
+        if self.raw_node.raft.has_pending_conf() {
+            return;
+        }
+
+        let may_shrink = self.config.set == SetId::METADATA;
+        let change = membership::next_change(self.config.id, self.members(), &self.plan, may_shrink, |id| {
+            leadership.is_in_sync(id, self.now_ms)
+        });
+        if let Some(change) = change {
+            // This fails if the leader isn't serving, in which case the next tick tries again.
             let _ = self.append(&LogEntry { term: 0, is_membership: true, body: Payload::new(change) });
         }
     }
 
-    /// Returns the snapshot whose content the caller must copy. The caller then calls [`Self::end_offer`].
+    /// Returns the snapshot message that the leader has sent, if there is one. The caller must copy the state that the
+    /// snapshot stands for, and then call [`Self::end_offer`].
     pub fn offer(&self) -> Option<&RaftMessage> {
-        self.offer.as_ref()
+        self.snapshot_offer.as_ref()
     }
 
-    /// Installs the snapshot if its content was copied. Otherwise the leader will offer another one. No entry may be
-    /// partly applied.
+    /// Installs the offered snapshot if its content was copied. Otherwise drops it, and the leader will offer another
+    /// one. The caller must not be in the middle of applying an entry.
     pub fn end_offer(&mut self, is_copied: bool) {
-        if let Some(offer) = self.offer.take().filter(|_| is_copied) {
-            self.node.step(conversion::to_raft(offer)).expect("a snapshot is neither a local message nor a response");
+        let Some(offer) = self.snapshot_offer.take() else { return };
+        if is_copied {
+            self.raw_node
+                .step(conversion::to_raft(offer))
+                .expect("a snapshot is neither a local message nor a response");
         }
     }
 
@@ -546,9 +519,10 @@ impl Replica {
         self.writes.next()
     }
 
-    /// Takes the next write. With a mark, the caller must flush it soon and then call [`Self::flushed`].
+    /// Takes the next write. If it comes with a mark, the replica is waiting for it, so the caller must flush it soon
+    /// and then call [`Self::flushed`].
     pub fn take_write(&mut self) -> Option<(Write, Option<WriteMark>)> {
-        self.writes.take(self.node.store())
+        self.writes.take(self.raw_node.store())
     }
 
     /// Notes that all writes up to `mark` are durable.
@@ -558,25 +532,33 @@ impl Replica {
 
     /// Returns the index and the body of the next entry to apply. The caller then calls [`Self::note_applied`].
     pub fn next_committed(&self) -> Option<(u64, Payload)> {
-        let entry = self.next_entry().filter(|entry| !entry.data.is_empty())?;
+        let entry = self.next_entry_to_apply()?;
+        if entry.data.is_empty() {
+            // This is a no-op or a membership change, which `advance` applies itself.
+            return None;
+        }
         Some((entry.index, conversion::from_entry(entry).body))
     }
 
-    fn next_entry(&self) -> Option<&eraftpb::Entry> {
+    /// Returns the first unapplied entry, provided that it is committed and its write has started (rule G4).
+    fn next_entry_to_apply(&self) -> Option<&eraftpb::Entry> {
         let index = self.applied() + 1;
-        let is_due = !self.is_damaged
-            && index <= self.committed()
-            && (index <= self.writes.begun || Mutation::ApplyBeforeWrite.is_active());
-        self.node.store().entry(index).filter(|_| is_due)
+        if self.is_damaged || index > self.committed() {
+            return None;
+        }
+        if index > self.writes.started_index && !Mutation::ApplyBeforeWrite.is_active() {
+            return None;
+        }
+        self.raw_node.store().entry(index)
     }
 
     /// Notes that the next entry is applied.
     pub fn note_applied(&mut self, index: u64) {
         assert!(index == self.applied() + 1 && index <= self.committed(), "entries are applied in order");
         self.stalled_ticks = 0;
-        self.node.mut_store().apply_next();
+        self.raw_node.mut_store().apply_next();
         if !self.is_damaged {
-            self.writes.push_applied(&self.node.store().state);
+            self.writes.push_applied(&self.raw_node.store().state);
         }
     }
 }

@@ -1,12 +1,14 @@
-//! Converts between our messages and those of the crate `raft`. No protobuf from a socket or a file is ever parsed.
+//! Converts between our types and those of raft-rs. We have our own encoding, so no protobuf from a socket or a file is
+//! ever parsed.
 
 use ouzel_protocol::peer::{LogEntry, Members, Payload, RaftKind, RaftMessage, Snapshot};
 use ouzel_protocol::{ReplicaId, SetId};
 use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{self, ConfState, Entry, EntryType, Message, MessageType};
 
-/// The crate never handles inquiries, position requests or their responses. They borrow types that it sends only for
-/// reads by index, or only to itself. Receipts bypass the crate altogether.
+/// The raft-rs type for each kind of message. raft-rs never handles inquiries, position requests or their responses,
+/// but they pass through its outgoing queue, so they borrow types that it would never send here. Receipts bypass it
+/// altogether.
 const KINDS: [(RaftKind, MessageType); 14] = [
     (RaftKind::Append, MessageType::MsgAppend),
     (RaftKind::AppendResponse, MessageType::MsgAppendResponse),
@@ -25,7 +27,7 @@ const KINDS: [(RaftKind, MessageType); 14] = [
 ];
 
 pub(super) fn to_type(kind: RaftKind) -> MessageType {
-    KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind that the crate sees is listed").1
+    KINDS.iter().find(|(ours, _)| *ours == kind).expect("every kind that raft-rs sees is listed").1
 }
 
 pub(super) fn to_raft(message: RaftMessage) -> Message {
@@ -94,8 +96,9 @@ pub(super) fn from_raft(set: SetId, message: &Message) -> RaftMessage {
     }
 }
 
-/// Puts the checksum of a body into the entry's context. A change of members is itself the context, because the crate
-/// would parse it as data.
+/// Converts an entry for raft-rs, using `context` to carry the body's checksum. A membership change goes into `context`
+/// itself, because raft-rs would try to parse `data` as protobuf. So `data` is only non-empty in entries that the
+/// caller has proposed.
 pub(super) fn to_entry(index: u64, entry: &LogEntry) -> Entry {
     let body = entry.body.bytes().clone();
     let blank = Entry { index, term: entry.term, ..Entry::default() };
@@ -105,21 +108,26 @@ pub(super) fn to_entry(index: u64, entry: &LogEntry) -> Entry {
     Entry { data: body, context: entry.body.checksum().to_le_bytes().to_vec().into(), ..blank }
 }
 
+/// Reverses [`to_entry`].
 pub(super) fn from_entry(entry: &Entry) -> LogEntry {
     let is_membership = entry.entry_type == EntryType::EntryConfChange;
-    let body = match entry.context.first_chunk() {
-        _ if is_membership => Payload::new(entry.context.clone()),
-        Some(checksum) => Payload::from_parts(entry.data.clone(), u32::from_le_bytes(*checksum)),
-        None => Payload::default(),
+    let body = if is_membership {
+        Payload::new(entry.context.clone())
+    } else if let Some(checksum) = entry.context.first_chunk() {
+        Payload::from_parts(entry.data.clone(), u32::from_le_bytes(*checksum))
+    } else {
+        // This is the no-op that raft-rs appends after an election.
+        Payload::default()
     };
     LogEntry { term: entry.term, is_membership, body }
 }
 
 pub(super) fn to_snapshot(index: u64, term: u64, members: &Members) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
-    let at = snapshot.mut_metadata();
-    (at.index, at.term) = (index, term);
-    at.set_conf_state(to_members(members));
+    let metadata = snapshot.mut_metadata();
+    metadata.index = index;
+    metadata.term = term;
+    metadata.set_conf_state(to_members(members));
     snapshot
 }
 

@@ -22,6 +22,7 @@ pub(super) struct Crash {
 /// The end of another voter's log.
 pub(super) struct Report {
     pub(super) last: LogPosition,
+    /// Whether the voter has neither crashed nor lost writes, and so has every entry that was acknowledged early.
     pub(super) is_survivor: bool,
 }
 
@@ -50,10 +51,13 @@ impl Crash {
     pub(super) fn has_caught_up(&self, own: LogPosition, others: impl Iterator<Item = NodeId>) -> bool {
         let mut has_reached_all = true;
         for voter in others {
-            match self.reports.get(&voter).filter(|report| report.last <= own) {
-                Some(report) if report.is_survivor => return true,
-                Some(_) => {}
-                None => has_reached_all = false,
+            match self.reports.get(&voter) {
+                Some(report) if report.last <= own => {
+                    if report.is_survivor {
+                        return true;
+                    }
+                }
+                _ => has_reached_all = false,
             }
         }
         has_reached_all

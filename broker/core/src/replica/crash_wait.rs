@@ -26,10 +26,12 @@ impl Replica {
         self.crash.as_ref().is_some_and(Crash::is_waiting) && !Mutation::NoWaitAfterCrash.is_active()
     }
 
-    /// Counts a tick of the wait, and asks the other voters for their positions from time to time.
+    /// Counts a tick of the wait, and periodically asks the other voters where their logs end.
     pub(super) fn tick_crash_wait(&mut self) {
-        if self.crash.as_mut().is_some_and(Crash::tick) {
-            for voter in self.fellow_voters().collect::<Vec<_>>() {
+        let Some(crash) = &mut self.crash else { return };
+        let is_request_due = crash.tick();
+        if is_request_due {
+            for voter in self.other_current_voters().collect::<Vec<_>>() {
                 self.send_position(RaftKind::PositionRequest, voter, 0);
             }
         }
@@ -54,7 +56,7 @@ impl Replica {
     /// Stops counting this replica as crashed once no voter can have more early acknowledged entries, or once it leads.
     pub(super) fn end_crash_if_caught_up(&mut self) {
         let Some(crash) = &self.crash else { return };
-        if crash.has_caught_up(self.last_position(), self.fellow_voters().map(ReplicaId::node)) {
+        if crash.has_caught_up(self.last_position(), self.other_current_voters().map(ReplicaId::node)) {
             self.crash = None;
         } else if self.leadership.is_some() {
             self.crash = None;
@@ -63,7 +65,7 @@ impl Replica {
     }
 
     /// Returns the other voters according to this replica's own log, because the metadata may be out of date.
-    fn fellow_voters(&self) -> impl Iterator<Item = ReplicaId> {
+    fn other_current_voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.members().voters.iter().copied().filter(|voter| voter.node() != self.config.id.node())
     }
 }

@@ -1,5 +1,8 @@
-//! Decides when a follower campaigns. Time-outs follow from ranks and are never random (rule G16). If the leader's
-//! process is known to have ended, nobody waits for a time-out.
+//! Decides when a follower campaigns, and when it may vote.
+//!
+//! Raft normally avoids split votes with random timeouts. We give each voter a *rank* instead, which is its position in
+//! the plan, and a later rank waits longer (rule G16). If we know that the leadership is *vacant*, because the set is
+//! new or the leader's process has exited, the ranks take turns without waiting for a timeout.
 
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::Members;
@@ -13,118 +16,152 @@ use super::log::Log;
 pub(super) const ELECTION_TICKS: usize = 10;
 /// Ticks between the campaigns of two ranks.
 const RANK_TICKS: usize = 3;
-/// Highest multiple of the time-out for a candidate whose elections do not end in time, because disks are slow.
-const PATIENCE_MAX: u64 = 8;
+/// Largest factor by which failed elections stretch the timeout. Slow disks may need that long to store the votes.
+const BACKOFF_FACTOR_MAX: u64 = 8;
 
+/// A replica's election timers, and its willingness to lead.
 pub(super) struct Elections {
+    /// Set once the node is shutting down.
     pub(super) is_retired: bool,
+    /// Whether the node could take records and apply entries at the last tick.
     pub(super) is_fit: bool,
-    /// Set while records of this replica differ from those of the others (rule G32).
-    pub(super) differs: bool,
-    /// The last leader that was heard.
+    /// Set while a comparison says that this replica's records differ from the others' (rule G32).
+    pub(super) records_differ: bool,
+    /// The last leader that we heard from.
     leader: Option<ReplicaId>,
-    /// The term at the first tick without a leader.
-    leaderless_since: Option<u64>,
-    /// Ticks since it became known that there is no leader.
+    /// Our term at the first tick after we last heard from a leader. Each term since then is a failed election.
+    leaderless_term: Option<u64>,
+    /// Ticks since we learned that the leadership is vacant. `None` if we have to rely on the normal timeouts.
     vacant_ticks: Option<usize>,
-    /// Ticks until this replica may vote. It has extended a lease, or may have just before its restart. The crate
-    /// forgets a lease when it learns of a higher term.
-    silent_ticks: usize,
-    /// A request for a pre-vote that arrived after the leader's last message.
-    early_request: Option<Message>,
+    /// Ticks for which we must not vote, because a leader's lease relies on us, or may have just before we restarted.
+    /// We count these ourselves because raft-rs forgets the lease as soon as it sees a higher term.
+    lease_ticks: usize,
+    /// The latest pre-vote request since the leader's last message. The candidate may have noticed the leader's exit
+    /// before we did, so we handle the request again when we notice it too.
+    last_pre_vote: Option<Message>,
 }
 
 impl Elections {
-    /// Creates the state of a replica that has just started. `is_vacant` says that no other replica can have a lease
-    /// from this one.
+    /// Creates the state of a replica that has just started. `is_vacant` says that no leader's lease can rely on it.
     pub(super) fn new(is_vacant: bool) -> Self {
         Self {
             is_retired: false,
             is_fit: true,
-            differs: false,
+            records_differ: false,
             leader: None,
-            leaderless_since: None,
-            vacant_ticks: is_vacant.then_some(0),
-            silent_ticks: if is_vacant { 0 } else { ELECTION_TICKS },
-            early_request: None,
+            leaderless_term: None,
+            vacant_ticks: if is_vacant { Some(0) } else { None },
+            lease_ticks: if is_vacant { 0 } else { ELECTION_TICKS },
+            last_pre_vote: None,
         }
     }
 
     pub(super) fn wants_to_lead(&self) -> bool {
-        self.is_fit && !self.differs
+        self.is_fit && !self.records_differ
     }
 
     pub(super) fn may_vote(&self) -> bool {
-        self.silent_ticks == 0
+        self.lease_ticks == 0
     }
 
-    pub(super) fn heard_leader(&mut self, leader: ReplicaId, silent_ticks: usize) {
-        (self.leader, self.silent_ticks) = (Some(leader), silent_ticks);
-        (self.leaderless_since, self.vacant_ticks, self.early_request) = (None, None, None);
+    /// Notes that `leader` is alive, and promises not to vote for `lease_ticks`.
+    pub(super) fn note_leader(&mut self, leader: ReplicaId, lease_ticks: usize) {
+        self.leader = Some(leader);
+        self.lease_ticks = lease_ticks;
+        self.leaderless_term = None;
+        self.vacant_ticks = None;
+        self.last_pre_vote = None;
     }
 
-    pub(super) fn tick(&mut self, node: &mut RawNode<Log>, plan: &Members, may_campaign: bool) {
-        self.silent_ticks = self.silent_ticks.saturating_sub(1);
+    /// Advances the timers of a follower or a candidate, and campaigns if its turn has come.
+    pub(super) fn tick(&mut self, raw_node: &mut RawNode<Log>, plan: &Members, may_campaign: bool) {
+        self.lease_ticks = self.lease_ticks.saturating_sub(1);
         if !may_campaign {
-            // The lease of the last leader still expires.
-            node.raft.election_elapsed += 1;
+            // Ticking raft-rs could start an election, but its view of the leader's lease still has to expire.
+            raw_node.raft.election_elapsed += 1;
             return;
         }
-        let rank = self.rank(node, plan);
-        let failed = node.raft.term - *self.leaderless_since.get_or_insert(node.raft.term);
-        let patience = failed.clamp(1, PATIENCE_MAX) as usize;
+
+        // Replace raft-rs's random timeout with one that follows from our rank.
+        let rank = self.rank(raw_node, plan);
+        let failed_elections = raw_node.raft.term - *self.leaderless_term.get_or_insert(raw_node.raft.term);
+        let backoff = failed_elections.clamp(1, BACKOFF_FACTOR_MAX) as usize;
         if !Mutation::RandomElectionTimeout.is_active() {
-            node.raft.set_randomized_election_timeout(patience * (ELECTION_TICKS + 1 + rank * RANK_TICKS));
+            raw_node.raft.set_randomized_election_timeout(backoff * (ELECTION_TICKS + 1 + rank * RANK_TICKS));
         }
-        node.tick();
-        self.vacant_ticks =
-            self.vacant_ticks.map(|ticks| ticks + 1).filter(|ticks| *ticks < ELECTION_TICKS && failed == 0);
-        // Each rank has some ticks for itself. In a new set, they all belong to the preferred leader.
-        let turn = self.vacant_ticks.map(|ticks| if self.leader.is_some() { ticks / RANK_TICKS } else { 0 });
-        if turn == Some(rank) {
-            campaign(node);
-        }
-    }
+        raw_node.tick();
 
-    pub(super) fn node_ended(&mut self, node: &mut RawNode<Log>, plan: &Members, ended: NodeId, may_campaign: bool) {
-        if self.leader.is_none_or(|leader| leader.node() != ended || leader.0 != node.raft.leader_id) {
+        // The shortcut for a vacancy ends with the first election, or when the normal timeouts take over.
+        let Some(ticks) = self.vacant_ticks else { return };
+        let ticks = ticks + 1;
+        if ticks >= ELECTION_TICKS || failed_elections > 0 {
+            self.vacant_ticks = None;
             return;
         }
-        // This ends the lease here. An election still needs a majority that has seen the same.
-        (node.raft.leader_id, self.silent_ticks) = (raft::INVALID_ID, 0);
-        (self.vacant_ticks, self.leaderless_since) = (Some(0), Some(node.raft.term));
-        match self.early_request.take() {
-            Some(request) => self.pre_vote(node, request, may_campaign),
-            None if may_campaign && self.rank(node, plan) == 0 => campaign(node),
-            None => {}
+        self.vacant_ticks = Some(ticks);
+
+        // Each rank gets a few ticks to itself, except in a new set, where they all belong to the preferred leader.
+        let rank_in_turn = if self.leader.is_some() { ticks / RANK_TICKS } else { 0 };
+        if rank == rank_in_turn {
+            campaign(raw_node);
         }
     }
 
-    /// Handles a request for a pre-vote. Campaigns at once if there is no leader and the candidate lacks entries.
-    /// Among more than three voters, that would split the votes, so each rank waits for its turn.
-    pub(super) fn pre_vote(&mut self, node: &mut RawNode<Log>, request: Message, may_campaign: bool) {
-        let is_behind = !node.raft.raft_log.is_up_to_date(request.index, request.log_term);
-        self.early_request = Some(request.clone());
+    /// Treats the leadership as vacant if the node whose process has exited was our current leader.
+    pub(super) fn node_ended(
+        &mut self,
+        raw_node: &mut RawNode<Log>,
+        plan: &Members,
+        ended: NodeId,
+        may_campaign: bool,
+    ) {
+        let Some(leader) = self.leader else { return };
+        if leader.node() != ended || leader.0 != raw_node.raft.leader_id {
+            return;
+        }
+
+        // This only ends our part of the lease. An election still needs a majority that has seen the same exit.
+        raw_node.raft.leader_id = raft::INVALID_ID;
+        self.lease_ticks = 0;
+        self.vacant_ticks = Some(0);
+        self.leaderless_term = Some(raw_node.raft.term);
+
+        if let Some(request) = self.last_pre_vote.take() {
+            self.handle_pre_vote(raw_node, request, may_campaign);
+        } else if may_campaign && self.rank(raw_node, plan) == 0 {
+            campaign(raw_node);
+        }
+    }
+
+    /// Responds to a pre-vote request, unless a lease forbids it.
+    pub(super) fn handle_pre_vote(&mut self, raw_node: &mut RawNode<Log>, request: Message, may_campaign: bool) {
+        let is_candidate_behind = !raw_node.raft.raft_log.is_up_to_date(request.index, request.log_term);
+        self.last_pre_vote = Some(request.clone());
         if !self.may_vote() {
             return;
         }
-        node.step(request).expect("a request is neither a local message nor a response");
-        let is_vacant = self.vacant_ticks.is_some() && self.leaderless_since == Some(node.raft.term);
-        if is_behind && may_campaign && is_vacant && node.store().state.members.voters.len() <= 3 {
-            campaign(node);
+        raw_node.step(request).expect("a request is neither a local message nor a response");
+
+        // A candidate with a shorter log won't get our vote, so we campaign instead of waiting for our turn. With more
+        // than three voters, several of them could do that concurrently and split the vote.
+        let is_vacant = self.vacant_ticks.is_some() && self.leaderless_term == Some(raw_node.raft.term);
+        if is_candidate_behind && may_campaign && is_vacant && raw_node.store().state.members.voters.len() <= 3 {
+            campaign(raw_node);
         }
     }
 
-    /// Returns the position of this replica among the successors of the last leader, from 0.
-    fn rank(&self, node: &RawNode<Log>, plan: &Members) -> usize {
+    /// Returns this replica's position in the line of succession, starting at 0. The line is the plan's voters without
+    /// the last leader, and a replica that would rather not lead goes after all of them.
+    fn rank(&self, raw_node: &RawNode<Log>, plan: &Members) -> usize {
         let mut successors = plan.voters.iter().filter(|id| Some(**id) != self.leader);
-        let rank = successors.position(|id| id.0 == node.raft.id).unwrap_or(plan.voters.len());
+        let rank = successors.position(|id| id.0 == raw_node.raft.id).unwrap_or(plan.voters.len());
         if self.wants_to_lead() { rank } else { rank + plan.voters.len() }
     }
 }
 
-fn campaign(node: &mut RawNode<Log>) {
-    if matches!(node.raft.state, StateRole::Follower | StateRole::PreCandidate) {
-        node.campaign().expect("a campaign is never refused");
+/// Starts a pre-vote, unless this replica has already got past that stage.
+fn campaign(raw_node: &mut RawNode<Log>) {
+    if matches!(raw_node.raft.state, StateRole::Follower | StateRole::PreCandidate) {
+        raw_node.campaign().expect("a campaign is never refused");
     }
 }

@@ -1,8 +1,9 @@
 //! Keeps a set serving while its disks are full (`docs/design/replication.md`).
 //!
-//! A follower with a full disk takes no records, and the others go on without it. If no majority is left, the leader
-//! has entries that it cannot commit. They would block log starts, and the first entry of the next leader. So the
-//! leader then takes no more records, and full followers store those that it has. The limit of rule G12 bounds them.
+//! A follower with a full disk stops taking records, and the others go on without it. If that leaves no majority, the
+//! leader is stuck with entries that it cannot commit, and those would block both the deletions that free space and the
+//! next leader's first entry. So the leader then rejects new records, and full followers make an exception for the
+//! entries that it already has. The limit on unapplied bytes keeps those small (rule G12).
 
 use std::collections::BTreeSet;
 
@@ -18,12 +19,16 @@ pub(super) struct FullDisks {
 }
 
 impl FullDisks {
-    pub(super) fn hear(&mut self, message: &RaftMessage) {
+    /// Notes what a message says about its sender's disk. Hearing from a leader means that we no longer have followers.
+    pub(super) fn note_message(&mut self, message: &RaftMessage) {
         match message.kind {
-            RaftKind::AppendResponse | RaftKind::HeartbeatResponse if message.is_full => {
-                self.followers.insert(message.from);
+            RaftKind::AppendResponse | RaftKind::HeartbeatResponse => {
+                if message.is_full {
+                    self.followers.insert(message.from);
+                } else {
+                    self.followers.remove(&message.from);
+                }
             }
-            RaftKind::AppendResponse | RaftKind::HeartbeatResponse => _ = self.followers.remove(&message.from),
             RaftKind::Append | RaftKind::Heartbeat => self.followers.clear(),
             _ => {}
         }

@@ -1,4 +1,5 @@
-//! The knowledge of a leader in one term: its lease, the followers that keep up, and its leadership transfer.
+//! The state that a leader keeps for one term, on top of raft-rs's: its lease, how far behind each follower is, and any
+//! leadership transfer in progress.
 
 use std::collections::BTreeMap;
 
@@ -6,109 +7,140 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{NodeId, ReplicaId};
 use raft::{ProgressState, RawNode, SnapshotStatus};
 
-use super::catch_up::{CatchUp, Moment};
+use super::catch_up::{CatchUp, Sample};
 use super::elections::ELECTION_TICKS;
 use super::log::Log;
 
-/// Time after a message in which its receiver votes for nobody else. The receiver waits for at least 450 ms.
+/// How long after sending a message the leader can rely on its receiver not to vote for anyone else. The receiver
+/// actually waits for at least 450 ms, which leaves a margin.
 const LEASE_MS: u64 = 400;
 /// A follower is in sync if it has every entry that is this old.
 const LAG_MS_MAX: u64 = 2_000;
 /// The same limit for committed entries, while a follower's link is slow.
 const SLOW_LAG_MS_MAX: u64 = 4_000;
-/// Age of a committed entry at which producers wait until such a follower has it.
+/// How far such a follower may fall behind the commit before producers have to wait for it.
 const TRAIL_MS_MAX: u64 = 500;
-/// Time for which a follower counts as receiving, after entries were seen to wait for its link.
+/// How long a follower counts as receiving over a slow link after we last saw entries queued for it.
 const RECEIVING_MS: u64 = 1_000;
-/// Time in which entries or a snapshot at the end of their wait for a link arrive, and are flushed.
+/// Time that we allow for entries or a snapshot to arrive and be flushed, once they have left the link's queue.
 const ARRIVAL_MS: u64 = 400;
-/// Ticks for which a response counts towards the leader's majority. The crate checks that majority every 500 ms. The
-/// lease ends much earlier, so this delay risks nothing, and a short pause of the followers causes no election.
+/// Ticks for which a response counts towards raft-rs's quorum check, which runs every 500 ms. Stretching it keeps a
+/// short pause of the followers from causing an election, and is safe because the lease ends much earlier.
 const ACTIVE_TICKS: usize = 2 * ELECTION_TICKS;
 /// Time that the preferred leader must be in sync before it gets the leadership back.
-const RETURN_MS: u64 = 5_000;
+const FAILBACK_MS: u64 = 5_000;
 /// Time after which a leadership transfer is given up.
 const LEADERSHIP_TRANSFER_MS: u64 = 500;
-/// Ticks in which a new leader whose records differ only looks for a successor (rule G32).
+/// Ticks for which a new leader whose records differ looks for a successor before it serves (rule G32).
 const SEARCH_TICKS: usize = 4 * ELECTION_TICKS;
 
+/// A leader's state, which is dropped when its term ends.
 pub(super) struct Leadership {
     pub(super) term: u64,
     /// The leader serves once this entry is applied (rule G3).
     serves_from: u64,
-    /// The rest of [`SEARCH_TICKS`].
+    /// What is left of [`SEARCH_TICKS`].
     search_ticks: usize,
     followers: BTreeMap<ReplicaId, Follower>,
-    /// The successor, and the time at which the leadership transfer is given up.
-    leadership_transfer: Option<(ReplicaId, u64)>,
-    /// The time at which the last leadership transfer failed, and the pause before the next one to the preferred
-    /// leader.
-    retry: (u64, u64),
+    transfer: Option<Transfer>,
+    /// The time at which the last leadership transfer failed.
+    transfer_failed_ms: u64,
+    /// The pause before the next transfer to the preferred leader, which doubles with each failure.
+    transfer_backoff_ms: u64,
     /// Only messages that were sent after this time extend the lease.
     lease_from_ms: u64,
-    /// The time of the last heartbeats that a request has asked for.
-    pub(super) asked_ms: u64,
+    /// The last time that we sent extra heartbeats to confirm the leadership.
+    pub(super) confirmation_requested_ms: u64,
     /// How far the leader's own disk is behind its log, as of the last tick.
     own_lag: Lag,
     pub(super) receipts: Receipts,
+}
+
+/// A leadership transfer in progress.
+#[derive(Clone, Copy)]
+struct Transfer {
+    successor: ReplicaId,
+    /// The time at which the leader gives up and resumes serving.
+    deadline_ms: u64,
+}
+
+/// The fields of an append or heartbeat response that raft-rs doesn't track.
+#[derive(Clone, Copy)]
+pub(super) struct FollowerResponse {
+    pub(super) from: ReplicaId,
+    pub(super) echoed_ms: u64,
+    /// Whether its last response said that it wants neither a snapshot nor the leadership.
+    pub(super) is_busy: bool,
 }
 
 /// What a leader knows about the entries in its followers' memory, in one term.
 #[derive(Default)]
 pub(super) struct Receipts {
     /// The last entry for which the leader wants receipts.
-    pub(super) wanted: u64,
+    pub(super) wanted_up_to: u64,
     pub(super) by_follower: BTreeMap<ReplicaId, u64>,
     /// The entries up to this index may be acknowledged.
-    pub(super) received: u64,
+    pub(super) received_by_all: u64,
 }
 
+/// A leader's view of one follower. All times are on the leader's clock.
 #[derive(Default)]
 struct Follower {
-    /// The time of the last message that the follower is known to have received.
-    stamp_ms: u64,
+    /// When we sent the newest message that the follower is known to have received.
+    echoed_ms: u64,
     /// Ticks for which the last response still counts towards the majority.
     active_ticks: usize,
-    of_last: Lag,
-    of_committed: Lag,
-    /// The last time at which entries or a snapshot waited for the follower's link.
-    waiting_ms: Option<u64>,
-    /// The last such time at which the follower took entries as they came.
+    /// How far the follower is behind our last entry.
+    log_lag: Lag,
+    /// How far the follower is behind the commit index.
+    commit_lag: Lag,
+    /// The last time that entries or a snapshot were queued on the follower's link.
+    queued_ms: Option<u64>,
+    /// The last such time at which the follower was also accepting entries, so that only the link held it back.
     receiving_ms: Option<u64>,
     probe: Probe,
     in_sync_since_ms: u64,
-    /// Time of the last snapshot.
-    offered_ms: u64,
+    /// When we last sent it a snapshot.
+    snapshot_sent_ms: u64,
     is_busy: bool,
-    differs: bool,
+    records_differ: bool,
     catch_up: CatchUp,
 }
 
-/// The first append after messages were lost. Only that one counts as progress, because a follower that drops entries
-/// gets probes for ever.
+/// The state of the first append after messages were lost. Only that probe counts as a sign of a slow link, because a
+/// follower that drops entries would get probes forever.
 #[derive(Default, PartialEq, Eq)]
 enum Probe {
     #[default]
-    Unseen,
-    Waiting,
-    Left,
+    NotSeen,
+    Queued,
+    Sent,
 }
 
-/// The time by which a follower is behind an index that rises.
+/// How far a replica is behind a rising index, measured in time. Instead of storing a time for every entry, we remember
+/// one value of the index, and pick a new one whenever the replica reaches it.
 #[derive(Default)]
 struct Lag {
-    /// A value of the index that the follower has to reach, and its time.
-    target: Option<(u64, u64)>,
-    /// The follower has reached the value of this time.
+    target: Option<LagTarget>,
+    /// The replica has everything up to the value that the index had at this time.
     caught_up_ms: Option<u64>,
 }
 
+/// The value that a rising index had at some time.
+#[derive(Clone, Copy)]
+struct LagTarget {
+    index: u64,
+    at_ms: u64,
+}
+
 impl Lag {
+    /// Notes that the replica has reached `matched`, while the index that it is chasing stands at `index`.
     fn note(&mut self, matched: u64, index: u64, now_ms: u64) {
-        let (target, at_ms) = *self.target.get_or_insert((index, now_ms));
-        if matched >= target {
-            self.caught_up_ms = Some(if matched >= index { now_ms } else { at_ms });
-            self.target = Some((index, now_ms));
+        let current = LagTarget { index, at_ms: now_ms };
+        let target = *self.target.get_or_insert(current);
+        if matched >= target.index {
+            self.caught_up_ms = Some(if matched >= index { now_ms } else { target.at_ms });
+            self.target = Some(current);
         }
     }
 
@@ -118,27 +150,38 @@ impl Lag {
 }
 
 impl Follower {
-    /// Returns whether the follower keeps up. Entries that are not committed do not count while its link is slow.
+    /// Returns whether the follower is keeping up. While its link is slow, it only has to keep up with the commit.
     fn is_in_sync(&self, now_ms: u64) -> bool {
-        self.of_last.is_below(LAG_MS_MAX, now_ms)
-            || (self.is_receiving(now_ms) && self.of_committed.is_below(SLOW_LAG_MS_MAX, now_ms))
+        self.log_lag.is_below(LAG_MS_MAX, now_ms)
+            || (self.is_receiving(now_ms) && self.commit_lag.is_below(SLOW_LAG_MS_MAX, now_ms))
     }
 
+    /// Returns whether the follower is healthy enough for producers to wait for it.
     fn is_awaited(&self, now_ms: u64) -> bool {
         self.is_in_sync(now_ms) && self.is_heard(now_ms)
     }
 
-    /// Returns whether the heartbeat of this time may have overtaken entries or a snapshot.
-    fn is_overtaken(&self, stamp_ms: u64) -> bool {
-        self.waiting_ms.is_some_and(|at| stamp_ms < at + ARRIVAL_MS)
+    /// Returns whether a heartbeat that was sent at `sent_ms` may have overtaken entries or a snapshot.
+    fn may_have_overtaken(&self, sent_ms: u64) -> bool {
+        self.queued_ms.is_some_and(|queued_ms| sent_ms < queued_ms + ARRIVAL_MS)
     }
 
     fn is_receiving(&self, now_ms: u64) -> bool {
         self.receiving_ms.is_some_and(|at| now_ms < at + RECEIVING_MS)
     }
 
+    /// Returns whether the follower has confirmed a message that is recent enough to support the lease.
     fn is_heard(&self, now_ms: u64) -> bool {
-        now_ms < self.stamp_ms + LEASE_MS
+        now_ms < self.echoed_ms + LEASE_MS
+    }
+
+    /// Returns whether the follower could take over now, and has been in sync for at least `in_sync_ms`.
+    fn can_take_over(&self, in_sync_ms: u64, now_ms: u64) -> bool {
+        !self.is_busy
+            && !self.records_differ
+            && self.log_lag.is_below(LAG_MS_MAX, now_ms)
+            && self.is_heard(now_ms)
+            && now_ms >= self.in_sync_since_ms + in_sync_ms
     }
 
     /// Returns whether the window exceeds its limit because of this follower's pin.
@@ -148,68 +191,77 @@ impl Follower {
 }
 
 impl Leadership {
-    pub(super) fn new(term: u64, first_index: u64, differs: bool) -> Self {
-        let search_ticks = if differs { SEARCH_TICKS } else { 0 };
+    pub(super) fn new(term: u64, first_index: u64, records_differ: bool) -> Self {
+        let search_ticks = if records_differ { SEARCH_TICKS } else { 0 };
         let followers = BTreeMap::new();
         Self {
             term,
             serves_from: first_index,
             search_ticks,
             followers,
-            leadership_transfer: None,
-            retry: (0, 0),
+            transfer: None,
+            transfer_failed_ms: 0,
+            transfer_backoff_ms: 0,
             lease_from_ms: 0,
-            asked_ms: 0,
+            confirmation_requested_ms: 0,
             own_lag: Lag::default(),
             receipts: Receipts::default(),
         }
     }
 
-    /// Tells the crate which followers count towards the majority. Call it before each tick of the crate.
-    pub(super) fn tick(&mut self, node: &mut RawNode<Log>, now_ms: u64) {
-        self.own_lag.note(node.raft.raft_log.persisted, node.raft.raft_log.last_index(), now_ms);
+    /// Advances the timers, and marks the followers that have responded recently as active for raft-rs's quorum check.
+    /// Call it before ticking raft-rs.
+    pub(super) fn tick(&mut self, raw_node: &mut RawNode<Log>, now_ms: u64) {
+        self.own_lag.note(raw_node.raft.raft_log.persisted, raw_node.raft.raft_log.last_index(), now_ms);
         self.search_ticks = self.search_ticks.saturating_sub(1);
+
         for (id, follower) in self.followers.iter_mut().filter(|(_, follower)| follower.active_ticks > 0) {
             follower.active_ticks -= 1;
-            if let Some(progress) = node.raft.mut_prs().get_mut(id.0) {
+            if let Some(progress) = raw_node.raft.mut_prs().get_mut(id.0) {
                 progress.recent_active = true;
             }
         }
     }
 
+    /// Returns whether the leader takes requests: it has applied its first entry, and isn't trying to hand over.
     pub(super) fn is_serving(&self, applied: u64) -> bool {
         (applied >= self.serves_from || Mutation::ServeBeforeFirstEntry.is_active())
-            && self.leadership_transfer.is_none()
+            && self.transfer.is_none()
             && self.search_ticks == 0
     }
 
-    pub(super) fn transfer_until_ms(&self) -> Option<u64> {
-        self.leadership_transfer.map(|(_, until_ms)| until_ms)
+    pub(super) fn transfer_deadline_ms(&self) -> Option<u64> {
+        self.transfer.map(|transfer| transfer.deadline_ms)
     }
 
-    pub(super) fn has_lease(&self, node: &RawNode<Log>, now_ms: u64) -> bool {
-        let is_bound = |follower: &Follower| follower.stamp_ms > self.lease_from_ms && follower.is_heard(now_ms);
-        self.leadership_transfer.is_none() && self.has_majority(node, is_bound)
+    /// Returns whether a majority is still bound not to vote. A transfer releases the followers from that promise, so
+    /// there is no lease while one is in progress.
+    pub(super) fn has_lease(&self, raw_node: &RawNode<Log>, now_ms: u64) -> bool {
+        self.transfer.is_none()
+            && self
+                .has_majority(raw_node, |follower| follower.echoed_ms > self.lease_from_ms && follower.is_heard(now_ms))
     }
 
-    pub(super) fn is_confirmed(&self, node: &RawNode<Log>, since_ms: u64) -> bool {
-        self.has_majority(node, |follower| follower.stamp_ms >= since_ms)
+    pub(super) fn is_confirmed(&self, raw_node: &RawNode<Log>, since_ms: u64) -> bool {
+        self.has_majority(raw_node, |follower| follower.echoed_ms >= since_ms)
     }
 
     /// Returns whether this leader and the followers that `agree` are a majority.
-    fn has_majority(&self, node: &RawNode<Log>, agrees: impl Fn(&Follower) -> bool) -> bool {
-        let voters = &node.store().state.members.voters;
+    fn has_majority(&self, raw_node: &RawNode<Log>, agrees: impl Fn(&Follower) -> bool) -> bool {
+        let voters = &raw_node.store().state.members.voters;
         voters.iter().filter(|id| self.followers.get(id).is_some_and(&agrees)).count() >= voters.len() / 2
     }
 
-    pub(super) fn note_waiting(&mut self, node: &RawNode<Log>, id: ReplicaId, now_ms: u64) {
-        let Some(progress) = node.raft.prs().get(id.0) else { return };
+    /// Notes that entries or a snapshot are still queued on a follower's link.
+    pub(super) fn note_waiting(&mut self, raw_node: &RawNode<Log>, id: ReplicaId, now_ms: u64) {
+        let Some(progress) = raw_node.raft.prs().get(id.0) else { return };
         let follower = self.followers.entry(id).or_default();
-        follower.waiting_ms = Some(now_ms);
+        follower.queued_ms = Some(now_ms);
         match progress.state {
             ProgressState::Replicate => follower.receiving_ms = Some(now_ms),
-            ProgressState::Probe if follower.probe != Probe::Left => {
-                (follower.probe, follower.receiving_ms) = (Probe::Waiting, Some(now_ms));
+            ProgressState::Probe if follower.probe != Probe::Sent => {
+                follower.probe = Probe::Queued;
+                follower.receiving_ms = Some(now_ms);
             }
             ProgressState::Probe | ProgressState::Snapshot => {}
         }
@@ -219,7 +271,7 @@ impl Leadership {
         self.followers.values().any(|follower| {
             follower.is_receiving(now_ms)
                 && follower.is_awaited(now_ms)
-                && !follower.of_committed.is_below(TRAIL_MS_MAX, now_ms)
+                && !follower.commit_lag.is_below(TRAIL_MS_MAX, now_ms)
         })
     }
 
@@ -227,8 +279,8 @@ impl Leadership {
         self.followers.iter().any(|(id, follower)| id.node() == node && follower.is_awaited(now_ms))
     }
 
-    pub(super) fn is_overtaken(&self, id: ReplicaId, stamp_ms: u64) -> bool {
-        self.followers.get(&id).is_some_and(|follower| follower.is_overtaken(stamp_ms))
+    pub(super) fn may_have_overtaken(&self, id: ReplicaId, sent_ms: u64) -> bool {
+        self.followers.get(&id).is_some_and(|follower| follower.may_have_overtaken(sent_ms))
     }
 
     pub(super) fn is_receiving(&self, id: ReplicaId, now_ms: u64) -> bool {
@@ -241,7 +293,7 @@ impl Leadership {
 
     /// Returns whether a follower has synced every entry that is `age_ms` old.
     pub(super) fn has_synced(&self, id: ReplicaId, age_ms: u64, now_ms: u64) -> bool {
-        self.followers.get(&id).is_some_and(|follower| follower.of_last.is_below(age_ms, now_ms))
+        self.followers.get(&id).is_some_and(|follower| follower.log_lag.is_below(age_ms, now_ms))
     }
 
     /// Returns whether this leader has synced every entry that is `age_ms` old.
@@ -249,44 +301,50 @@ impl Leadership {
         self.own_lag.is_below(age_ms, now_ms)
     }
 
-    pub(super) fn note_differs(&mut self, id: ReplicaId, differs: bool) {
-        self.followers.entry(id).and_modify(|follower| follower.differs = differs);
+    pub(super) fn note_records_differ(&mut self, id: ReplicaId, records_differ: bool) {
+        if let Some(follower) = self.followers.get_mut(&id) {
+            follower.records_differ = records_differ;
+        }
     }
 
-    pub(super) fn differs(&self, node: NodeId) -> bool {
-        self.followers.iter().any(|(id, follower)| id.node() == node && follower.differs)
+    pub(super) fn records_differ(&self, node: NodeId) -> bool {
+        self.followers.iter().any(|(id, follower)| id.node() == node && follower.records_differ)
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
         self.followers.retain(|id, _| id.node() != node);
     }
 
-    /// Notes that a snapshot at `index` is sent.
-    pub(super) fn offered(&mut self, to: ReplicaId, index: u64, log: &Log, now_ms: u64) {
+    /// Notes that a snapshot at `index` is being sent, which starts a round of the follower's catch-up.
+    pub(super) fn note_snapshot_sent(&mut self, to: ReplicaId, index: u64, log: &Log, now_ms: u64) {
         let follower = self.followers.entry(to).or_default();
-        follower.offered_ms = now_ms;
-        follower.catch_up.offered(index, Moment { ms: now_ms, appended_bytes: log.appended_bytes });
+        follower.snapshot_sent_ms = now_ms;
+        follower.catch_up.start_round(index, Sample { ms: now_ms, appended_bytes: log.appended_bytes });
     }
 
-    /// Notes that a node has got records for a snapshot.
-    pub(super) fn sent_copy(&mut self, to: NodeId, bytes: u64, log: &Log, now_ms: u64) {
-        let now = Moment { ms: now_ms, appended_bytes: log.appended_bytes };
-        let followers = self.followers.iter_mut().filter(|(id, _)| id.node() == to);
-        followers.for_each(|(_, follower)| follower.catch_up.sent(bytes, now));
+    /// Notes that a node was sent `bytes` of the records that its snapshot stands for.
+    pub(super) fn note_copy_sent(&mut self, to: NodeId, bytes: u64, log: &Log, now_ms: u64) {
+        let now = Sample { ms: now_ms, appended_bytes: log.appended_bytes };
+        for (id, follower) in &mut self.followers {
+            if id.node() == to {
+                follower.catch_up.note_sent(bytes, now);
+            }
+        }
     }
 
     pub(super) fn is_throttling(&self) -> bool {
         self.followers.values().any(|follower| follower.catch_up.is_throttling())
     }
 
-    /// Returns the index behind which the window must keep all entries. Ignores a pin that the window has passed.
+    /// Returns the index after which the window must keep all entries for followers that are catching up. A pin is
+    /// ignored if its entries are already gone.
     pub(super) fn pinned(&self, log: &Log) -> Option<u64> {
         let pins = self.followers.values().filter_map(|follower| follower.catch_up.pinned());
         pins.filter(|index| *index >= log.last_dropped()).min()
     }
 
     /// Returns whether producers must wait for a follower that catches up (rule G24).
-    pub(super) fn holds(&self, log: &Log, window_bytes_max: usize, open_bytes: usize) -> bool {
+    pub(super) fn blocks_producers(&self, log: &Log, window_bytes_max: usize, open_bytes: usize) -> bool {
         self.followers.values().any(|follower| {
             follower.fills_window(log, window_bytes_max)
                 || !follower.catch_up.allows(log.appended_bytes + open_bytes as u64)
@@ -294,86 +352,103 @@ impl Leadership {
     }
 
     pub(super) fn tick_throttles(&mut self, log: &Log, window_bytes_max: usize, now_ms: u64) {
-        let now = Moment { ms: now_ms, appended_bytes: log.appended_bytes };
+        let now = Sample { ms: now_ms, appended_bytes: log.appended_bytes };
         for follower in self.followers.values_mut() {
             follower.catch_up.tick(now, follower.is_heard(now_ms), follower.fills_window(log, window_bytes_max));
         }
     }
 
-    /// Notes the response of a follower, after the crate has handled it.
-    pub(super) fn heard(
-        &mut self,
-        node: &mut RawNode<Log>,
-        from: ReplicaId,
-        (stamp_ms, now_ms): (u64, u64),
-        is_copying: bool,
-    ) {
-        let Some(progress) = node.raft.prs().get(from.0) else { return };
+    /// Updates our view of a follower from its response, which raft-rs must already have handled.
+    pub(super) fn note_response(&mut self, raw_node: &mut RawNode<Log>, response: FollowerResponse, now_ms: u64) {
+        let FollowerResponse { from, echoed_ms, is_busy } = response;
+        let Some(progress) = raw_node.raft.prs().get(from.0) else { return };
         let follower = self.followers.entry(from).or_default();
         follower.active_ticks = ACTIVE_TICKS;
+        follower.is_busy = is_busy;
+        follower.echoed_ms = follower.echoed_ms.max(echoed_ms.min(now_ms));
+
         if progress.state == ProgressState::Replicate {
-            follower.probe = Probe::Unseen;
-        } else if follower.probe == Probe::Waiting && !follower.is_overtaken(stamp_ms) {
-            follower.probe = Probe::Left;
+            follower.probe = Probe::NotSeen;
+        } else if follower.probe == Probe::Queued && !follower.may_have_overtaken(echoed_ms) {
+            follower.probe = Probe::Sent;
         }
-        follower.is_busy = is_copying;
-        follower.catch_up.heard(progress.matched, now_ms);
-        follower.stamp_ms = follower.stamp_ms.max(stamp_ms.min(now_ms));
-        if !follower.of_last.is_below(LAG_MS_MAX, now_ms) {
+
+        follower.catch_up.note_matched(progress.matched, now_ms);
+        if !follower.log_lag.is_below(LAG_MS_MAX, now_ms) {
             follower.in_sync_since_ms = now_ms;
         }
-        follower.of_last.note(progress.matched, node.raft.raft_log.last_index(), now_ms);
-        follower.of_committed.note(progress.matched, node.raft.raft_log.committed, now_ms);
-        // The response says nothing about a snapshot that it has just caused.
-        if node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
+        follower.log_lag.note(progress.matched, raw_node.raft.raft_log.last_index(), now_ms);
+        follower.commit_lag.note(progress.matched, raw_node.raft.raft_log.committed, now_ms);
+
+        // If this very response made raft-rs queue a snapshot, it cannot tell us anything about that snapshot.
+        if raw_node.raft.msgs.iter().any(|message| message.to == from.0 && message.has_snapshot()) {
             return;
         }
-        // The snapshot has left long before this heartbeat, and the follower does not copy. So it was lost, or failed.
-        let is_later = stamp_ms >= follower.offered_ms + ARRIVAL_MS && !follower.is_overtaken(stamp_ms);
-        if progress.state == ProgressState::Snapshot && !is_copying && is_later {
-            node.report_snapshot(from.0, SnapshotStatus::Failure);
+
+        // If the snapshot should have arrived by now and the follower isn't working on it, it was lost or has failed.
+        // raft-rs would wait forever unless we tell it.
+        let should_have_arrived =
+            echoed_ms >= follower.snapshot_sent_ms + ARRIVAL_MS && !follower.may_have_overtaken(echoed_ms);
+        if progress.state == ProgressState::Snapshot && !is_busy && should_have_arrived {
+            raw_node.report_snapshot(from.0, SnapshotStatus::Failure);
         }
     }
 
-    /// Begins a leadership transfer to the first of `successors` that is ready. Unless this leader `must_leave`, the
-    /// successor must have been in sync for a while. Gives up a late transfer.
+    /// Gives up on an overdue leadership transfer, and starts one to the first of `successors` that can take over.
+    /// Unless this leader `must_leave`, it is in no hurry, so it backs off after a failure and wants a successor that
+    /// has been in sync for a while.
     pub(super) fn consider_leadership_transfer(
         &mut self,
-        node: &mut RawNode<Log>,
+        raw_node: &mut RawNode<Log>,
         successors: &[ReplicaId],
         must_leave: bool,
         now_ms: u64,
     ) {
-        if self.leadership_transfer.take_if(|(_, until_ms)| now_ms >= *until_ms).is_some() {
-            node.raft.abort_leader_transfer();
-            (self.serves_from, self.lease_from_ms) = (node.raft.raft_log.last_index(), now_ms);
-            self.retry = (now_ms, (2 * self.retry.1).clamp(RETURN_MS, 64 * RETURN_MS));
+        if let Some(transfer) = self.transfer {
+            if now_ms < transfer.deadline_ms {
+                return;
+            }
+            self.abort_transfer(raw_node, now_ms);
         }
-        let pause_ms = if must_leave { self.retry.1.min(LEADERSHIP_TRANSFER_MS) } else { self.retry.1 };
-        if self.leadership_transfer.is_some() || now_ms < self.retry.0 + pause_ms {
+
+        let pause_ms =
+            if must_leave { self.transfer_backoff_ms.min(LEADERSHIP_TRANSFER_MS) } else { self.transfer_backoff_ms };
+        if now_ms < self.transfer_failed_ms + pause_ms {
             return;
         }
-        let steady_ms = if must_leave { 0 } else { RETURN_MS };
-        let is_ready = |follower: &Follower| {
-            !follower.is_busy
-                && !follower.differs
-                && follower.of_last.is_below(LAG_MS_MAX, now_ms)
-                && follower.is_heard(now_ms)
-                && now_ms >= follower.in_sync_since_ms + steady_ms
-        };
-        let mut candidates = successors.iter().filter(|id| node.store().state.members.voters.contains(id));
-        let successor = candidates.find(|id| self.followers.get(id).is_some_and(is_ready));
-        self.leadership_transfer = successor.map(|id| (*id, now_ms + LEADERSHIP_TRANSFER_MS));
+
+        let in_sync_ms = if must_leave { 0 } else { FAILBACK_MS };
+        let voters = &raw_node.store().state.members.voters;
+        for id in successors {
+            if voters.contains(id)
+                && self.followers.get(id).is_some_and(|follower| follower.can_take_over(in_sync_ms, now_ms))
+            {
+                self.transfer = Some(Transfer { successor: *id, deadline_ms: now_ms + LEADERSHIP_TRANSFER_MS });
+                return;
+            }
+        }
     }
 
-    /// Tells the successor to take over, once all entries are applied here and their producers have responses. A
-    /// leader that is not fit may never apply them.
-    pub(super) fn hand_over(&self, node: &mut RawNode<Log>, is_fit: bool) {
-        if let Some((successor, _)) = self.leadership_transfer
-            && node.raft.lead_transferee.is_none()
-            && (!is_fit || node.store().state.applied == node.raft.raft_log.last_index())
+    /// Ends a transfer that has missed its deadline. The followers were free to vote in the meantime, so the leader has
+    /// to earn its lease again.
+    fn abort_transfer(&mut self, raw_node: &mut RawNode<Log>, now_ms: u64) {
+        self.transfer = None;
+        raw_node.raft.abort_leader_transfer();
+        self.serves_from = raw_node.raft.raft_log.last_index();
+        self.lease_from_ms = now_ms;
+
+        self.transfer_failed_ms = now_ms;
+        self.transfer_backoff_ms = (2 * self.transfer_backoff_ms).clamp(FAILBACK_MS, 64 * FAILBACK_MS);
+    }
+
+    /// Tells the successor to take over once all entries are applied here, so that their producers get a response
+    /// first. An unfit leader doesn't wait, because it may never apply them.
+    pub(super) fn hand_over_if_drained(&self, raw_node: &mut RawNode<Log>, is_fit: bool) {
+        if let Some(Transfer { successor, .. }) = self.transfer
+            && raw_node.raft.lead_transferee.is_none()
+            && (!is_fit || raw_node.store().state.applied == raw_node.raft.raft_log.last_index())
         {
-            node.transfer_leader(successor.0);
+            raw_node.transfer_leader(successor.0);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The log of a replica in memory, as the crate `raft` reads it: the entries that are not applied, and before them a
-//! window of applied ones.
+//! A replica's log in memory, which is raft-rs's `Storage`. It holds the unapplied entries, and before them a *window*
+//! of applied ones for lagging followers. A follower that needs anything older gets a snapshot.
 
 use std::collections::VecDeque;
 
-use ouzel_protocol::peer::ReplicaState;
+use ouzel_protocol::peer::{LogPosition, ReplicaState};
 use raft::eraftpb::{Entry, HardState, Snapshot, SnapshotMetadata};
 use raft::{GetEntriesContext, RaftState, StorageError};
 
@@ -13,39 +13,39 @@ pub(super) struct Log {
     /// The state as it will be once all writes are durable.
     pub(super) state: ReplicaState,
     entries: VecDeque<Entry>,
-    /// Index and term of the entry before the first one.
-    before: (u64, u64),
+    /// The position of the entry just before the first one in memory.
+    last_dropped: LogPosition,
     /// Memory of the applied entries.
     pub(super) window_bytes: usize,
-    /// Memory of the other entries.
+    /// Memory of the unapplied entries.
     pub(super) pending_bytes: usize,
     /// Memory of all entries that were added since the last snapshot.
     pub(super) appended_bytes: u64,
 }
 
-/// Returns the memory of an entry, with its share of the frame in which it came.
+/// Estimates an entry's memory, including its share of the network frame that it keeps alive.
 fn bytes_of(entry: &Entry) -> usize {
     entry.data.len() + 3 * size_of::<Entry>()
 }
 
 impl Log {
     pub(super) fn new(state: ReplicaState) -> Self {
-        let before = (state.applied, state.applied_term);
-        Self { state, entries: VecDeque::new(), before, window_bytes: 0, pending_bytes: 0, appended_bytes: 0 }
+        let last_dropped = LogPosition { term: state.applied_term, index: state.applied };
+        Self { state, entries: VecDeque::new(), last_dropped, window_bytes: 0, pending_bytes: 0, appended_bytes: 0 }
     }
 
     pub(super) fn entry(&self, index: u64) -> Option<&Entry> {
-        self.entries.get(index.checked_sub(self.before.0 + 1)? as usize)
+        self.entries.get(index.checked_sub(self.last_dropped.index + 1)? as usize)
     }
 
     /// Returns the index of the entry before the first one in memory.
     pub(super) fn last_dropped(&self) -> u64 {
-        self.before.0
+        self.last_dropped.index
     }
 
     /// Returns the index of the last entry.
     pub(super) fn last(&self) -> u64 {
-        self.before.0 + self.entries.len() as u64
+        self.last_dropped.index + self.entries.len() as u64
     }
 
     /// Adds an entry. It replaces all entries from its index on.
@@ -54,18 +54,22 @@ impl Log {
         while let Some(replaced) = self.entries.pop_back_if(|last| last.index >= entry.index) {
             self.pending_bytes -= bytes_of(&replaced);
         }
+
         assert_eq!(entry.index, self.last() + 1, "the log has no gaps");
         self.pending_bytes += bytes_of(&entry);
         self.appended_bytes += bytes_of(&entry) as u64;
         self.entries.push_back(entry);
     }
 
-    /// Moves the next entry into the window.
+    /// Marks the next entry as applied, which moves it into the window.
     pub(super) fn apply_next(&mut self) {
         let entry = self.entry(self.state.applied + 1).expect("committed entries are in memory");
         let bytes = bytes_of(entry);
-        (self.state.applied, self.state.applied_term) = (entry.index, entry.term);
-        self.state.commit = self.state.commit.max(self.state.applied);
+        let Entry { index, term, .. } = *entry;
+
+        self.state.applied = index;
+        self.state.applied_term = term;
+        self.state.commit = self.state.commit.max(index);
         self.pending_bytes -= bytes;
         self.window_bytes += bytes;
     }
@@ -78,11 +82,14 @@ impl Log {
         *self = Self::new(ReplicaState { commit: at.index, applied: at.index, applied_term: at.term, members, ..old });
     }
 
-    /// Drops entries up to `settled` that every replica has, or that exceed the window (rule G11).
-    pub(super) fn trim(&mut self, settled: u64, everywhere: u64, window_bytes_max: usize) {
-        while self.before.0 < settled && (self.before.0 < everywhere || self.window_bytes > window_bytes_max) {
+    /// Drops the oldest entries for as long as every replica has them or the window is too large, but never goes beyond
+    /// `droppable` (rule G11).
+    pub(super) fn trim(&mut self, droppable: u64, min_matched: u64, window_bytes_max: usize) {
+        while self.last_dropped.index < droppable
+            && (self.last_dropped.index < min_matched || self.window_bytes > window_bytes_max)
+        {
             let entry = self.entries.pop_front().expect("applied entries exist");
-            self.before = (entry.index, entry.term);
+            self.last_dropped = LogPosition { term: entry.term, index: entry.index };
             self.window_bytes -= bytes_of(&entry);
         }
     }
@@ -109,8 +116,10 @@ impl raft::Storage for Log {
         bytes_max: impl Into<Option<u64>>,
         _: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let from = low.checked_sub(self.before.0 + 1).ok_or(StorageError::Compacted)? as usize;
+        let from = low.checked_sub(self.last_dropped.index + 1).ok_or(StorageError::Compacted)? as usize;
         let bytes_max = bytes_max.into().unwrap_or(u64::MAX);
+
+        // The first entry is returned even if it exceeds the limit.
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
             bytes += bytes_of(entry) as u64;
@@ -122,14 +131,14 @@ impl raft::Storage for Log {
     fn term(&self, index: u64) -> raft::Result<u64> {
         match self.entry(index) {
             Some(entry) => Ok(entry.term),
-            None if index == self.before.0 => Ok(self.before.1),
-            None if index < self.before.0 => Err(StorageError::Compacted.into()),
+            None if index == self.last_dropped.index => Ok(self.last_dropped.term),
+            None if index < self.last_dropped.index => Err(StorageError::Compacted.into()),
             None => Err(StorageError::Unavailable.into()),
         }
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.before.0 + 1)
+        Ok(self.last_dropped.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {

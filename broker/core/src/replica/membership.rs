@@ -1,54 +1,92 @@
-//! Brings the members of a set to those that the metadata wants, one change at a time. In a set of partitions no
-//! change undoes another, so a leader with old metadata does no harm. The set of the metadata has its plan in its own
-//! log, so only there do members leave.
+//! Moves a set's members towards the plan, one change at a time.
 //!
-//! The body of a change is one byte (0 add a learner or demote a voter, 1 promote, 2 remove) and the replica's
-//! id as a `u64`.
+//! In a set of partitions, no change undoes another, so a leader with outdated metadata can do no harm. The metadata
+//! set reads its plan from its own log, so it is never out of date, and it is the only set that may shrink.
+//!
+//! A change is encoded as one byte (0 adds a learner or demotes a voter, 1 promotes, 2 removes), followed by the
+//! replica's id as a `u64`.
 
 use ouzel_protocol::ReplicaId;
 use ouzel_protocol::peer::Members;
 use raft::eraftpb::{ConfChange, ConfChangeType};
 
-const KINDS: [ConfChangeType; 3] =
-    [ConfChangeType::AddLearnerNode, ConfChangeType::AddNode, ConfChangeType::RemoveNode];
-/// Fewest voters that stay if one goes without a successor.
+const MAKE_LEARNER: u8 = 0;
+const MAKE_VOTER: u8 = 1;
+const REMOVE: u8 = 2;
+/// The fewest voters that must remain when one is demoted before its replacement is ready.
 const VOTER_COUNT_MIN: usize = 3;
 
-/// Returns the body of the next change that `leader` proposes.
-pub(super) fn next(
+/// Returns the encoded change that `leader` should propose next, if there is one.
+pub(super) fn next_change(
     leader: ReplicaId,
     members: &Members,
-    (plan, may_shrink): (&Members, bool),
+    plan: &Members,
+    may_shrink: bool,
     is_in_sync: impl Fn(ReplicaId) -> bool,
 ) -> Option<Vec<u8>> {
-    let present = || members.voters.iter().chain(&members.learners).copied();
-    let newest = |id: ReplicaId| present().filter(|other| other.node() == id.node()).max();
-    let missing = plan.voters.iter().chain(&plan.learners).copied().find(|id| newest(*id) < Some(*id));
-    let replaced = present().find(|id| *id != leader && newest(*id) > Some(*id));
-    let ready = members.learners.iter().copied().find(|id| plan.voters.contains(id) && is_in_sync(*id));
-    let may_leave = |id: &ReplicaId| may_shrink && *id != leader && !plan.voters.contains(id);
+    // Every new replica starts as a learner.
+    if let Some(id) = ids(plan).find(|id| newest_on_same_node(members, *id) < Some(*id)) {
+        return Some(encode(MAKE_LEARNER, id));
+    }
+
+    // A node with a new data directory gets a higher id, and its old replica will never come back.
+    if let Some(id) = ids(members).find(|id| *id != leader && newest_on_same_node(members, *id) > Some(*id)) {
+        return Some(encode(REMOVE, id));
+    }
+
+    // A planned voter is promoted once it has caught up.
+    if let Some(id) = members.learners.iter().copied().find(|id| plan.voters.contains(id) && is_in_sync(*id)) {
+        return Some(encode(MAKE_VOTER, id));
+    }
+    if !may_shrink {
+        return None;
+    }
+
+    // An unwanted voter is demoted first, and then removed if its node isn't in the plan at all.
     let keeps_up = |id: &ReplicaId| *id == leader || is_in_sync(*id);
-    let demoted = members.voters.iter().copied().filter(may_leave).find(|id| is_spare(*id, members, plan, keeps_up));
-    let is_planned = |id: &ReplicaId| plan.voters.iter().chain(&plan.learners).any(|other| other.node() == id.node());
-    let removed = members.learners.iter().copied().find(|id| may_shrink && !is_planned(id));
-    let (kind, id) = [(0, missing), (2, replaced), (1, ready), (0, demoted), (2, removed)]
-        .into_iter()
-        .find_map(|(kind, id)| Some((kind, id?)))?;
-    Some([&[kind][..], &id.0.to_le_bytes()].concat())
+    for voter in &members.voters {
+        if *voter != leader && !plan.voters.contains(voter) && may_demote(*voter, members, plan, keeps_up) {
+            return Some(encode(MAKE_LEARNER, *voter));
+        }
+    }
+    let unplanned = members.learners.iter().find(|id| ids(plan).all(|planned| planned.node() != id.node()))?;
+    Some(encode(REMOVE, *unplanned))
 }
 
-/// Returns whether a voter that the plan lacks can go. It waits for its successors, unless it is of no use anyway: a
-/// node that is down must not keep another such node from being removed.
-fn is_spare(voter: ReplicaId, members: &Members, plan: &Members, keeps_up: impl Fn(&ReplicaId) -> bool) -> bool {
-    let is_succeeded = plan.voters.iter().all(|id| members.voters.contains(id) && keeps_up(id));
-    let others = members.voters.len() - 1;
-    let others_serve = members.voters.iter().filter(|id| keeps_up(id)).count() > others / 2;
-    is_succeeded || (!keeps_up(&voter) && others >= VOTER_COUNT_MIN && others_serve)
+fn ids(members: &Members) -> impl Iterator<Item = ReplicaId> {
+    members.voters.iter().chain(&members.learners).copied()
+}
+
+/// Returns the member with the highest id on the node that `id` belongs to.
+fn newest_on_same_node(members: &Members, id: ReplicaId) -> Option<ReplicaId> {
+    ids(members).filter(|member| member.node() == id.node()).max()
+}
+
+/// Returns whether a voter that isn't in the plan can be demoted. It normally stays until all planned voters are in
+/// place and in sync. One that is down may go earlier, since it is of no use anyway, and two dead nodes would otherwise
+/// block each other's removal.
+fn may_demote(voter: ReplicaId, members: &Members, plan: &Members, keeps_up: impl Fn(&ReplicaId) -> bool) -> bool {
+    if plan.voters.iter().all(|id| members.voters.contains(id) && keeps_up(id)) {
+        return true;
+    }
+
+    let remaining = members.voters.len() - 1;
+    let has_majority = members.voters.iter().filter(|id| keeps_up(id)).count() > remaining / 2;
+    !keeps_up(&voter) && remaining >= VOTER_COUNT_MIN && has_majority
+}
+
+fn encode(kind: u8, id: ReplicaId) -> Vec<u8> {
+    [&[kind][..], &id.0.to_le_bytes()].concat()
 }
 
 pub(super) fn decode(body: &[u8]) -> Option<ConfChange> {
     let (kind, id) = body.split_first()?;
-    let change_type = *KINDS.get(usize::from(*kind))?;
+    let change_type = match *kind {
+        MAKE_LEARNER => ConfChangeType::AddLearnerNode,
+        MAKE_VOTER => ConfChangeType::AddNode,
+        REMOVE => ConfChangeType::RemoveNode,
+        _ => return None,
+    };
     let node_id = u64::from_le_bytes(id.try_into().ok()?);
     Some(ConfChange { change_type, node_id, ..ConfChange::default() })
 }
@@ -66,7 +104,7 @@ mod tests {
             learners: (1..=7).filter(|node| !voters.contains(node)).map(id).collect(),
         };
         let is_in_sync = |one| !down.iter().any(|node| id(*node) == one);
-        let change = decode(&next(id(1), &members(voters), (&members(planned), true), is_in_sync)?)?;
+        let change = decode(&next_change(id(1), &members(voters), &members(planned), true, is_in_sync)?)?;
         assert_eq!(change.change_type, ConfChangeType::AddLearnerNode);
         (1..=7).find(|node| id(*node).0 == change.node_id)
     }

@@ -11,27 +11,29 @@ pub enum EarlyAckLoss {
     Discarded(usize),
 }
 
-/// A replica's own part in early acknowledgements.
+/// The entries that this replica has promised to keep, by sending a receipt or by acknowledging them early.
 pub(super) struct Promises {
     /// Set while the set has topics at the level `replicated`.
-    pub(super) are_wanted: bool,
+    pub(super) is_enabled: bool,
     /// The entries up to this index may have been acknowledged early.
-    pub(super) last: u64,
+    pub(super) last_index: u64,
+    /// The latest sign of a broken promise, until the caller takes it.
     pub(super) loss: Option<EarlyAckLoss>,
 }
 
 impl Promises {
-    pub(super) fn new(last: u64) -> Self {
-        Self { are_wanted: false, last, loss: None }
+    pub(super) fn new(last_index: u64) -> Self {
+        Self { is_enabled: false, last_index, loss: None }
     }
 
-    /// Notes that a leader is about to replace the entries from `index` on, if there are any.
-    pub(super) fn discard(&mut self, log: &Log, index: u64) {
-        let promised = (index..=self.last).filter_map(|index| log.entry(index));
+    /// Notes that a leader is about to overwrite the log from `index` on, and records a loss if that drops promised
+    /// entries with data.
+    pub(super) fn note_truncation(&mut self, log: &Log, index: u64) {
+        let promised = (index..=self.last_index).filter_map(|index| log.entry(index));
         let count = promised.filter(|entry| !entry.data.is_empty()).count();
         if count > 0 {
             self.loss = Some(EarlyAckLoss::Discarded(count));
         }
-        self.last = self.last.min(index - 1);
+        self.last_index = self.last_index.min(index - 1);
     }
 }

@@ -1,69 +1,94 @@
-//! The part of a replica that follows every event: turns the output of the crate into writes and messages, applies the
-//! entries that are the set's own, and checks the invariants.
+//! Turns raft-rs's output into writes and messages after every event, applies the entries that Raft itself creates, and
+//! checks the invariants.
 
 use ouzel_protocol::ReplicaId;
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::peer::{LogEntry, Payload, RaftKind, RaftMessage};
-use raft::StateRole;
 use raft::eraftpb::{self, EntryType};
+use raft::{Ready, StateRole};
 
 use super::leadership::Leadership;
 use super::{Replica, conversion, membership};
 
 impl Replica {
-    /// Draws the consequences of all events so far. Adds the messages to send to `out`. The caller fills in the content
-    /// of snapshots.
+    /// Processes raft-rs's `Ready` until nothing is left to do: queues journal writes, and adds the outgoing messages
+    /// to `out`. The caller fills in the content of snapshots.
     pub fn advance(&mut self, out: &mut Vec<RaftMessage>) {
+        // Each of these steps can produce more work for the others.
         while !self.is_damaged {
-            let is_leader = self.node.raft.state == StateRole::Leader;
-            let old = self.leadership.take().filter(|leadership| is_leader && leadership.term == self.term());
-            self.leadership =
-                old.or_else(|| is_leader.then(|| Leadership::new(self.term(), self.last(), self.elections.differs)));
-            if let Some(leadership) = &mut self.leadership {
-                self.elections.heard_leader(self.config.id, 0);
-                leadership.hand_over(&mut self.node, self.elections.is_fit);
-                // A replica that has not responded in this term still has the entries that the last leader saw there.
-                let matched = self.node.raft.prs().iter().map(|(_, progress)| progress.matched);
-                self.everywhere =
-                    matched.map(|index| if index == 0 { self.everywhere } else { index }).min().unwrap_or(0);
-            }
-            if self.node.has_ready() {
-                self.take_ready(out);
-            } else if let Some(number) = self.writes.release(out) {
-                self.node.on_persist_ready(number);
-            } else if !self.apply_own_entry() {
+            self.update_leadership();
+            if self.raw_node.has_ready() {
+                self.process_ready(out);
+            } else if let Some(ready_number) = self.writes.release(out) {
+                self.raw_node.on_persist_ready(ready_number);
+            } else if !self.apply_internal_entry() {
                 break;
             }
         }
+
         if !self.writes.is_installing() && !self.is_damaged {
             self.end_recovery_if_caught_up();
             self.end_crash_if_caught_up();
             self.store_may_owe_entries();
-            let settled = self.applied().min(self.settled);
-            self.node.advance_apply_to(settled);
-            let settled = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { settled };
-            let pinned = self.leadership.as_ref().and_then(|leadership| leadership.pinned(self.node.store()));
-            let droppable = pinned.map_or(settled, |pinned| pinned.min(settled));
-            self.node.mut_store().trim(droppable, self.everywhere, self.config.window_bytes_max);
+            self.release_applied_entries();
         }
         self.assert_invariants();
     }
 
+    /// Creates or drops the leader's state to match raft-rs's role, and brings it up to date.
+    fn update_leadership(&mut self) {
+        if self.raw_node.raft.state != StateRole::Leader {
+            self.leadership = None;
+            return;
+        }
+        let term = self.term();
+        if self.leadership.as_ref().is_none_or(|leadership| leadership.term != term) {
+            self.leadership = Some(Leadership::new(term, self.last(), self.elections.records_differ));
+        }
+
+        self.elections.note_leader(self.config.id, 0);
+        if let Some(leadership) = &self.leadership {
+            leadership.hand_over_if_drained(&mut self.raw_node, self.elections.is_fit);
+        }
+
+        // raft-rs reports 0 for a replica that hasn't responded in this term, but that replica still has the entries
+        // that the previous leader saw there.
+        let matched = self.raw_node.raft.prs().iter().map(|(_, progress)| progress.matched);
+        self.min_matched = matched.map(|index| if index == 0 { self.min_matched } else { index }).min().unwrap_or(0);
+    }
+
+    /// Tells raft-rs which entries are both applied and flushed, and drops those that the window no longer needs.
+    fn release_applied_entries(&mut self) {
+        let applied_and_flushed = self.applied().min(self.durable_commit);
+        self.raw_node.advance_apply_to(applied_and_flushed);
+
+        let mut droppable = if Mutation::TrimBeforeFlush.is_active() { self.applied() } else { applied_and_flushed };
+        if let Some(leadership) = &self.leadership
+            && let Some(pinned) = leadership.pinned(self.raw_node.store())
+        {
+            droppable = droppable.min(pinned);
+        }
+        self.raw_node.mut_store().trim(droppable, self.min_matched, self.config.window_bytes_max);
+    }
+
     /// Checks the state that [`Self::advance`] leaves, in constant time. No check depends on the honesty of a peer.
     fn assert_invariants(&self) {
-        let raft = &self.node.raft;
-        let log = self.node.store();
+        let raft = &self.raw_node.raft;
+        let log = self.raw_node.store();
         assert!(log.last_dropped() <= self.applied(), "entries stay in memory until they are applied");
         assert!(self.applied() <= self.committed(), "only committed entries are applied (rule G4)");
         assert!(self.committed() <= self.last(), "the commit lies within the log (rule G7)");
 
-        assert!(log.last_dropped() <= self.settled, "entries stay in memory until they are flushed (rule G11)");
-        assert!(self.settled <= self.committed(), "only committed entries are settled");
-        assert!(raft.raft_log.applied <= self.applied(), "the crate learns of applied entries afterwards");
+        assert!(log.last_dropped() <= self.durable_commit, "entries stay in memory until they are flushed (rule G11)");
+        assert!(self.durable_commit <= self.committed(), "the durable commit is never ahead");
+        assert!(raft.raft_log.applied <= self.applied(), "raft-rs learns of applied entries afterwards");
         assert!(log.state.commit <= self.committed(), "the stored commit is never ahead");
         log.assert_invariants();
         if self.is_damaged {
-            assert!(self.leadership.is_none() && self.offer.is_none(), "a damaged replica neither leads nor copies");
+            assert!(
+                self.leadership.is_none() && self.snapshot_offer.is_none(),
+                "a damaged replica neither leads nor copies"
+            );
             return;
         }
 
@@ -71,112 +96,177 @@ impl Replica {
         assert_eq!(log.state.term, raft.term, "the term has its write");
         assert_eq!(log.state.vote.map_or(raft::INVALID_ID, |id| id.0), raft.vote, "the vote has its write");
         self.writes.assert_invariants();
-        assert_eq!(self.leadership.is_some(), raft.state == StateRole::Leader, "the role follows that of the crate");
+        assert_eq!(self.leadership.is_some(), raft.state == StateRole::Leader, "the role follows that of raft-rs");
         if let Some(leadership) = &self.leadership {
             assert_eq!(leadership.term, raft.term, "the knowledge of a leader ends with its term");
             assert_eq!(raft.raft_log.last_term(), raft.term, "a leader has an entry of its own term (rule G3)");
         }
     }
 
-    /// Applies the next entry if it is empty or changes the members. Returns whether it was.
-    fn apply_own_entry(&mut self) -> bool {
-        let Some(entry) = self.next_entry().filter(|entry| entry.data.is_empty()) else { return false };
+    /// Applies the next entry if it is a no-op or a membership change, neither of which the caller ever sees. Returns
+    /// whether it applied one.
+    fn apply_internal_entry(&mut self) -> bool {
+        let Some(entry) = self.next_entry_to_apply() else { return false };
+        if !entry.data.is_empty() {
+            return false;
+        }
         let index = entry.index;
+
         if entry.entry_type == EntryType::EntryConfChange {
-            if index > self.settled {
+            // Unlike other entries, a membership change has to be on our own disk before it takes effect.
+            if index > self.durable_commit {
                 return false;
             }
-            let changed =
-                membership::decode(&entry.context).and_then(|change| self.node.apply_conf_change(&change).ok());
-            // Every replica skips the same impossible changes.
-            if let Some(members) = changed {
-                self.node.mut_store().state.members = conversion::from_members(&members);
+
+            // A malformed or impossible change is skipped, which is safe because every replica skips the same ones.
+            if let Some(change) = membership::decode(&entry.context)
+                && let Ok(members) = self.raw_node.apply_conf_change(&change)
+            {
+                self.raw_node.mut_store().state.members = conversion::from_members(&members);
                 // A new member has no entries.
-                self.everywhere = 0;
+                self.min_matched = 0;
             }
-            // Followers store the commit with an empty entry. Until then, a restart brings the old members back, who
-            // may have no majority. If a leadership transfer refuses the entry, the successor's first entry does the
-            // same.
-            if self.node.raft.state == StateRole::Leader {
+
+            // Follow up with a no-op, because that makes the followers store their commit index. Until they do, a
+            // restart brings back the old members, who may have no majority. If a leadership transfer blocks the no-op,
+            // the successor's first entry has the same effect.
+            if self.raw_node.raft.state == StateRole::Leader {
                 let _ = self.append_unchecked(&LogEntry { term: 0, is_membership: false, body: Payload::default() });
             }
         }
+
         self.note_applied(index);
         true
     }
 
-    fn take_ready(&mut self, out: &mut Vec<RaftMessage>) {
-        let mut ready = self.node.ready();
+    /// Takes one `Ready` from raft-rs and queues its writes. Messages that depend on those writes are held back until
+    /// the flush, and the others go to `out`.
+    fn process_ready(&mut self, out: &mut Vec<RaftMessage>) {
+        let mut ready = self.raw_node.ready();
+        self.queue_term_and_vote();
+        self.queue_snapshot(&ready);
+        self.queue_entries(&mut ready);
+
+        // raft-rs only hands out committed entries once they are flushed. We apply from our own log, so all we need
+        // from them is the index.
+        if let Some(entry) = ready.committed_entries().last() {
+            self.durable_commit = entry.index;
+        }
+
+        let deferred = self.route_messages(&mut ready, out);
+        self.writes.defer(ready.number(), deferred);
+        self.raw_node.advance_append_async(ready);
+    }
+
+    /// Queues a write if the term or the vote has changed.
+    fn queue_term_and_vote(&mut self) {
         let term = self.term();
-        let vote = self.node.raft.vote;
+        let vote = match self.raw_node.raft.vote {
+            raft::INVALID_ID => None,
+            id => Some(ReplicaId(id)),
+        };
+
+        let state = &mut self.raw_node.mut_store().state;
+        if state.term != term || state.vote != vote {
+            state.term = term;
+            state.vote = vote;
+            self.writes.push_vote(state);
+        }
+    }
+
+    /// Replaces the log with the snapshot in `ready`, if it has one, and queues the write.
+    fn queue_snapshot(&mut self, ready: &Ready) {
+        if ready.snapshot().is_empty() {
+            return;
+        }
+        let metadata = ready.snapshot().get_metadata();
+        let log = self.raw_node.mut_store();
+
+        // Our entry at the snapshot's index must differ, or raft-rs would have kept the log. We cannot tell whether the
+        // snapshot includes our earlier entries, so those don't count as lost.
+        self.promises.note_truncation(log, metadata.index);
+        log.install(metadata);
+        self.durable_commit = log.state.applied;
+        self.writes.push_snapshot(&log.state);
+    }
+
+    /// Appends the new entries to the log in memory, and queues their writes.
+    fn queue_entries(&mut self, ready: &mut Ready) {
         let committed = self.committed();
-        let log = self.node.mut_store();
-        let vote = (vote != raft::INVALID_ID).then_some(ReplicaId(vote));
-        if (term, vote) != (log.state.term, log.state.vote) {
-            (log.state.term, log.state.vote) = (term, vote);
-            self.writes.push_vote(&log.state);
-        }
-        if !ready.snapshot().is_empty() {
-            // The entry at the snapshot's index differs, or the crate would have kept the log. Whether the snapshot has
-            // the earlier ones is unknown.
-            self.promises.discard(log, ready.snapshot().get_metadata().index);
-            log.install(ready.snapshot().get_metadata());
-            self.settled = log.state.applied;
-            self.writes.push_snapshot(&log.state);
-        }
+        let log = self.raw_node.mut_store();
         for entry in ready.take_entries() {
-            self.promises.discard(log, entry.index);
+            self.promises.note_truncation(log, entry.index);
             if entry.data.is_empty() {
-                // After a restart, this replica must know every change of members that is committed by now.
+                // Store the commit index ahead of each no-op or membership change, so that after a restart we know of
+                // every membership change that is committed by now.
                 log.state.commit = committed.min(entry.index - 1);
                 self.writes.push_progress(&log.state);
             }
             self.writes.push_entry(entry.index, conversion::from_entry(&entry));
             log.append(entry);
         }
-        self.settled = ready.committed_entries().last().map_or(self.settled, |entry| entry.index);
-        let mut deferred = Vec::new();
+    }
+
+    /// Adds the messages that can be sent immediately to `out`, and returns those that must wait for the flush.
+    ///
+    /// A follower's response promises that its entries are durable, so it has to wait. A leader's messages and
+    /// heartbeat responses only promise the term and the vote, which is why a slow disk doesn't depose a leader (rule
+    /// G1).
+    fn route_messages(&mut self, ready: &mut Ready, out: &mut Vec<RaftMessage>) -> Vec<RaftMessage> {
         let is_receipt_due = std::mem::take(&mut self.is_receipt_due);
-        let of_leader = ready.take_messages().into_iter().map(|message| (message, true));
-        for (message, is_of_leader) in of_leader.chain(ready.take_persisted_messages().into_iter().map(|m| (m, false)))
-        {
-            let message = self.stamped(message);
+        let leader_messages = ready.take_messages();
+        let leader_message_count = leader_messages.len();
+        let messages = leader_messages.into_iter().chain(ready.take_persisted_messages());
+
+        let mut deferred = Vec::new();
+        for (position, message) in messages.enumerate() {
+            let message = self.prepare_message(message);
             if is_receipt_due {
                 out.extend(self.receipt_for(&message));
             }
-            // Rule G1. The response to a heartbeat promises only the term, so a slow disk deposes no leader.
-            let is_free = is_of_leader
+
+            let is_from_leader = position < leader_message_count;
+            let may_skip_flush = is_from_leader
                 || message.kind == RaftKind::HeartbeatResponse
                 || Mutation::ResponseBeforeFlush.is_active();
-            if is_free && self.writes.is_vote_flushed() { out.push(message) } else { deferred.push(message) }
+            if may_skip_flush && self.writes.is_vote_flushed() {
+                out.push(message);
+            } else {
+                deferred.push(message);
+            }
         }
-        self.writes.defer(ready.number(), deferred);
-        self.node.advance_append_async(ready);
+        deferred
     }
 
-    fn stamped(&mut self, message: eraftpb::Message) -> RaftMessage {
+    /// Converts an outgoing message, and fills in the fields that raft-rs doesn't know about. If it carries a snapshot,
+    /// this also starts a round of the follower's catch-up.
+    fn prepare_message(&mut self, message: eraftpb::Message) -> RaftMessage {
         let mut message = conversion::from_raft(self.config.set, &message);
-        message.min_matched = self.everywhere;
+        message.min_matched = self.min_matched;
         message.is_full = self.is_full();
         message.wants_receipt = self.wants_receipt(&message);
         message.has_crashed = self.crash.is_some();
-        message.is_busy =
-            self.offer.is_some() || self.writes.is_installing() || !self.elections.is_fit || self.elections.is_retired;
+        message.is_busy = self.snapshot_offer.is_some()
+            || self.writes.is_installing()
+            || !self.elections.is_fit
+            || self.elections.is_retired;
+        if matches!(message.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse) {
+            message.records_differ = self.elections.records_differ;
+        }
+
         if let Some(leadership) = &mut self.leadership {
             message.sent_ms = self.now_ms;
             if message.kind == RaftKind::TimeoutNow {
-                message.transfer_deadline_ms = leadership.transfer_until_ms().unwrap_or(self.now_ms);
+                message.transfer_deadline_ms = leadership.transfer_deadline_ms().unwrap_or(self.now_ms);
             }
             if let Some(snapshot) = &message.snapshot {
-                leadership.offered(message.to, snapshot.index, self.node.store(), self.now_ms);
+                leadership.note_snapshot_sent(message.to, snapshot.index, self.raw_node.store(), self.now_ms);
             }
         } else if message.is_leadership_transfer {
-            message.transfer_deadline_ms = self.transfer_until_ms;
-        } else if self.stamp.0 == message.term {
-            message.echoed_ms = self.stamp.1;
-        }
-        if matches!(message.kind, RaftKind::AppendResponse | RaftKind::HeartbeatResponse) {
-            message.records_differ = self.elections.differs;
+            // We are the successor, and pass the old leader's deadline on to the voters.
+            message.transfer_deadline_ms = self.transfer_deadline_ms;
+        } else if self.leader_clock.term == message.term {
+            message.echoed_ms = self.leader_clock.ms;
         }
         message
     }

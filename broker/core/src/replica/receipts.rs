@@ -19,11 +19,11 @@ pub const UNSYNCED_MS_MAX: u64 = 250;
 impl Replica {
     /// Sets whether the set has topics at the level `replicated`. Without them, nothing is acknowledged early.
     pub fn set_acknowledges_early(&mut self, acknowledges_early: bool) {
-        if acknowledges_early && !self.promises.are_wanted {
+        if acknowledges_early && !self.promises.is_enabled {
             // After a clean restart, the replica no longer knows which of its entries it has sent receipts for.
-            self.promises.last = self.last();
+            self.promises.last_index = self.last();
         }
-        self.promises.are_wanted = acknowledges_early;
+        self.promises.is_enabled = acknowledges_early;
     }
 
     /// Takes the latest sign of a loss, which the caller should log.
@@ -38,20 +38,20 @@ impl Replica {
         if self.may_acknowledge_early()
             && let Some(leadership) = &mut self.leadership
         {
-            leadership.receipts.wanted = last;
+            leadership.receipts.wanted_up_to = last;
         }
     }
 
     /// Notes when the oldest unfinished write on this node's disk began. A quiet set has no write of its own that would
     /// reveal a stall. Call it with every tick.
     pub fn set_disk_busy_since(&mut self, since_ms: Option<u64>) {
-        self.writes.disk_busy_since_ms = since_ms.filter(|_| !Mutation::EarlyAckDuringStall.is_active());
+        self.writes.disk_busy_since_ms = if Mutation::EarlyAckDuringStall.is_active() { None } else { since_ms };
     }
 
     /// Returns the index up to which this leader may acknowledge the entries of its term early, because every voter has
     /// them in memory. Returns 0 on a follower.
     pub fn received(&self) -> u64 {
-        self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.received)
+        self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.received_by_all)
     }
 
     /// Returns whether an early acknowledgement may rely on an entry that this replica has not synced yet. A node that
@@ -62,7 +62,7 @@ impl Replica {
 
     /// Returns whether an append to a follower should ask for a receipt.
     pub(super) fn wants_receipt(&self, append: &RaftMessage) -> bool {
-        let wanted = self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.wanted);
+        let wanted = self.leadership.as_ref().map_or(0, |leadership| leadership.receipts.wanted_up_to);
         !append.entries.is_empty() && append.index < wanted
     }
 
@@ -75,17 +75,22 @@ impl Replica {
         }
 
         self.writes.promise_flush();
-        self.promises.last = self.promises.last.max(response.index);
+        self.promises.last_index = self.promises.last_index.max(response.index);
         Some(RaftMessage { kind: RaftKind::Receipt, ..response.clone() })
     }
 
+    /// Records a follower's receipt, and advances the index up to which every voter has the entries in memory.
     pub(super) fn handle_receipt(&mut self, receipt: &RaftMessage) {
         let is_current = receipt.term == self.term() || Mutation::ReceiptOfOldTerm.is_active();
         if !is_current || receipt.index > self.last() || !self.may_acknowledge_early() {
             return;
         }
-        let voters = &self.node.store().state.members.voters;
-        let Some(leadership) = self.leadership.as_mut().filter(|_| voters.contains(&receipt.from)) else { return };
+        let Some(leadership) = &mut self.leadership else { return };
+        let voters = &self.raw_node.store().state.members.voters;
+        if !voters.contains(&receipt.from) {
+            return;
+        }
+
         let receipts = &mut leadership.receipts;
         let known = receipts.by_follower.entry(receipt.from).or_default();
         *known = receipt.index.max(*known);
@@ -93,10 +98,13 @@ impl Replica {
         let followers = voters.iter().filter(|id| **id != self.config.id);
         let indexes = followers.map(|id| receipts.by_follower.get(id).copied().unwrap_or(0));
         let received = if Mutation::MajorityInMemory.is_active() { indexes.max() } else { indexes.min() };
-        if let Some(received) = received.filter(|received| *received > receipts.received) {
-            receipts.received = received;
+        if let Some(received) = received
+            && received > receipts.received_by_all
+        {
+            // The acknowledgement relies on the leader's own copy too, so the leader makes the same promise.
+            receipts.received_by_all = received;
             self.writes.promise_flush();
-            self.promises.last = received;
+            self.promises.last_index = received;
         }
     }
 
@@ -104,24 +112,26 @@ impl Replica {
     /// metadata nor the way the node stopped to decide whether to wait (rule G35). Writes become durable in order, so
     /// the flag is only cleared on disk after all promised entries are there. Every entry must have its write.
     pub(super) fn store_may_owe_entries(&mut self) {
-        let may_owe = self.crash.is_some() || (self.promises.are_wanted && !self.elections.is_retired);
-        if may_owe != self.node.store().state.may_owe_entries {
-            self.node.mut_store().state.may_owe_entries = may_owe;
-            self.writes.push_may_owe(&self.node.store().state);
+        let may_owe = self.crash.is_some() || (self.promises.is_enabled && !self.elections.is_retired);
+        if may_owe != self.raw_node.store().state.may_owe_entries {
+            self.raw_node.mut_store().state.may_owe_entries = may_owe;
+            self.writes.push_may_owe(&self.raw_node.store().state);
         }
     }
 
-    /// Returns whether this replica leads a set whose voters are settled, and whose disks all keep up.
+    /// Returns whether this replica is the leader, its voters are the planned ones, and all of their disks are keeping
+    /// up.
     fn may_acknowledge_early(&self) -> bool {
         let Some(leadership) = &self.leadership else { return false };
         let members = self.members();
-        let is_settled = !self.node.raft.has_pending_conf()
+        let is_membership_stable = !self.raw_node.raft.has_pending_conf()
             && members.voters.len() == self.plan.voters.len()
             && members.voters.iter().all(|id| self.plan.voters.contains(id));
+
         let mut followers = members.voters.iter().filter(|id| **id != self.config.id);
         let disks_keep_up = leadership.has_synced_itself(UNSYNCED_MS_MAX, self.now_ms)
             && followers.all(|id| leadership.has_synced(*id, UNSYNCED_MS_MAX, self.now_ms));
-        is_settled && self.can_promise() && (disks_keep_up || Mutation::EarlyAckDuringStall.is_active())
+        is_membership_stable && self.can_promise() && (disks_keep_up || Mutation::EarlyAckDuringStall.is_active())
     }
 
     /// Returns whether this replica will sync the entries in its memory soon, and will vote by them until then.
@@ -129,7 +139,7 @@ impl Replica {
     fn can_promise(&self) -> bool {
         self.writes.disk_busy_since_ms.is_none_or(|since_ms| self.now_ms < since_ms + UNSYNCED_MS_MAX)
             && self.writes.is_vote_flushed()
-            && self.node.store().state.may_owe_entries
+            && self.raw_node.store().state.may_owe_entries
             && self.writes.is_may_owe_flushed()
             && !self.writes.is_installing()
             && !self.is_recovering()

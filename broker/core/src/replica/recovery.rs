@@ -1,16 +1,25 @@
-//! A replica that may have lost writes is *recovering* (rule G17). It may have forgotten a vote, a term, and entries
-//! that it had acknowledged. The other voters together know an upper bound for all of these:
+//! Brings a replica back safely after it may have lost writes (rule G17).
 //!
-//! 1. The replica asks every other voter for its term and its last entry, and is silent until all have responded. A
-//!    majority is not enough, because the missing voter may be a candidate that counts on the forgotten vote. The
-//!    silence also ends when a leader has committed a new entry without the replica: such a candidate cannot win then.
-//! 2. It takes the highest term, as if it had voted in it. It then follows a leader, and votes as if its log ended with
-//!    the highest of the entries. It does not campaign.
-//! 3. The recovery ends when its own log reaches that entry. Until then that state is stored, so a restart repeats step
-//!    1.
+//! Raft assumes that a disk never forgets. A *recovering* replica may have forgotten a term, a vote, or entries that it
+//! acknowledged, so it could vote twice, or elect a leader that is missing committed entries. But together, the other
+//! voters know an upper bound for everything that it has forgotten:
 //!
-//! A leader that is asked forgets the entries that the replica has acknowledged. `docs/design/repair.md` has the
-//! reasons.
+//! 1. The replica sends an *inquiry* to every other voter for its term and its last entry, and stays silent until all
+//! of
+//!    them have responded. A majority is not enough, because the missing voter may be a candidate that is counting on
+//! the
+//!    forgotten vote. It can also stop waiting once a leader has committed a new entry without it, since such a
+//! candidate
+//!    can then no longer win.
+//! 2. It adopts the highest term, as if it had already voted in it. From then on it follows a leader, and votes as if
+//! its
+//!    log ended with the highest of the reported entries, but it doesn't campaign.
+//! 3. The recovery ends when its own log reaches that entry. Until then the stored state says that it is recovering, so
+//! a
+//!    restart goes back to step 1.
+//!
+//! A leader that gets an inquiry forgets what the replica has acknowledged. `docs/design/repair.md` explains the
+//! design.
 
 use std::collections::BTreeMap;
 
@@ -24,45 +33,49 @@ use super::{Replica, Role, conversion};
 
 /// Ticks between two inquiries.
 const INQUIRY_TICKS: usize = 4;
-/// The terms and the entries that a sole voter skips after a loss. Its learners cannot be that far ahead.
+/// How far a sole voter jumps ahead after a loss. Its learners may have entries that it has lost, but not this many.
 const SKIPPED: LogPosition = LogPosition { term: 1 << 10, index: 1 << 32 };
 
 /// The part of its stored state that a replica may have lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// The last writes. The rest is a state that the replica once had.
+    /// Only the newest writes, so what remains is a state that the replica once had.
     LastWrites,
-    /// Any writes, but no effect of an applied entry. The entries must be dropped.
+    /// Any writes, so the entries must be dropped. The effects of the applied entries are intact.
     Entries,
-    /// Effects of applied entries too. The entries must be dropped, and only a snapshot brings the effects back.
+    /// The effects of applied entries too, which only a snapshot can bring back.
     Effects,
 }
 
-/// The progress of the queries of a recovering replica.
+/// What a recovering replica has learned from its inquiries.
 #[derive(Default)]
-pub(super) struct RecoveryQueries {
+pub(super) struct Recovery {
     /// The last response of each node.
     responses: BTreeMap<NodeId, Response>,
-    /// The sender of the last heartbeat. Old metadata may not have it as a voter.
+    /// The sender of the last heartbeat. We ask it too, because our metadata may be too old to list it as a voter.
     leader: Option<ReplicaId>,
-    /// An entry that a leader lacked at its first response, and that is therefore younger than the loss.
+    /// The next entry of the leader as of its first response. It didn't exist yet, so it is newer than our loss.
     new_entry: Option<LogPosition>,
-    /// Set once all other voters have responded, or the new entry is committed.
-    is_complete: bool,
-    /// Set if a heartbeat has counted on entries that this replica may lack.
-    is_overrated: bool,
+    /// Set once all other voters have responded or `new_entry` is committed, which completes step 1.
+    has_upper_bound: bool,
+    /// Set if a heartbeat shows that the leader still counts on entries that we may have lost. Another inquiry makes it
+    /// forget them.
+    is_leader_mistaken: bool,
+    /// Ticks until the next round of inquiries.
     wait_ticks: usize,
-    has_found_majority: bool,
+    has_found_recovering_majority: bool,
 }
 
+/// Another voter's response to an inquiry.
 struct Response {
     term: u64,
     last: LogPosition,
     is_recovering: bool,
 }
 
-impl RecoveryQueries {
-    /// Notes the commit in a response, which only a leader sets. Returns whether the new entry is committed.
+impl Recovery {
+    /// Notes the commit index in a response, which only a serving leader sets. Returns whether that leader has
+    /// committed an entry that is newer than our loss.
     fn note_commit(&mut self, response: &RaftMessage) -> bool {
         if response.commit > 0 && self.new_entry.is_none_or(|entry| entry.term < response.term) {
             self.new_entry = Some(LogPosition { term: response.term, index: response.index + 1 });
@@ -71,7 +84,7 @@ impl RecoveryQueries {
     }
 }
 
-/// Returns the state with which a replica starts after a loss. `state` and `last_entry` are the remains of its log.
+/// Returns the state with which a replica starts after a loss, given the `state` and the `last_entry` that survived.
 pub fn state_after_loss(loss: Loss, state: ReplicaState, last_entry: LogPosition) -> ReplicaState {
     let applied = LogPosition { term: state.applied_term, index: state.applied };
     let known = last_entry.max(applied).max(state.recovery.unwrap_or_default());
@@ -83,8 +96,8 @@ pub fn state_after_loss(loss: Loss, state: ReplicaState, last_entry: LogPosition
     }
 }
 
-/// Returns the state with which the only voter of a set starts after a loss, without entries. No other replica can
-/// restore it, so it goes on from its state machine, and its learners get a snapshot of that.
+/// Returns the state with which a set's only voter starts after a loss, without any entries. Nobody can restore it, so
+/// it carries on from its state machine, and jumps far enough ahead that its learners need a snapshot.
 pub fn state_of_sole_voter_after_loss(id: ReplicaId, state: ReplicaState) -> ReplicaState {
     let term = state.term + SKIPPED.term;
     let applied = state.applied + SKIPPED.index;
@@ -95,72 +108,93 @@ pub fn state_of_sole_voter_after_loss(id: ReplicaId, state: ReplicaState) -> Rep
 impl Replica {
     /// Returns whether this replica may have lost writes, and has not caught up since.
     pub fn is_recovering(&self) -> bool {
-        self.node.store().state.recovery.is_some()
+        self.raw_node.store().state.recovery.is_some()
     }
 
-    /// Returns whether this replica has found a majority of the voters recovering. Entries that only they had are lost.
+    /// Returns whether the inquiries showed that a majority of the voters is recovering. If so, any entries that only
+    /// those voters had are lost.
     pub fn has_found_recovering_majority(&self) -> bool {
-        self.inquiries.has_found_majority
+        self.recovery.has_found_recovering_majority
     }
 
-    /// Drops the log, because the state machine lacks the effects of applied entries. A snapshot then restores them.
+    /// Drops the log and starts a recovery, because the state machine is missing the effects of applied entries. A
+    /// snapshot will restore them, unless this is the only voter, which then counts as damaged.
     pub fn start_over(&mut self) {
         if self.is_damaged || self.plan.voters == [self.config.id] {
             return self.damage();
         }
-        let state = state_after_loss(Loss::Effects, self.node.store().state.clone(), self.last_position());
+
+        let state = state_after_loss(Loss::Effects, self.raw_node.store().state.clone(), self.last_position());
         self.writes.start_over(&state);
-        let mut blank = Self::new(self.config, state, Vec::new(), self.plan.clone()).expect("a blank state is sound");
+
+        // Keep only the state that doesn't describe the old log.
+        let mut blank =
+            Self::new(self.config, state, Vec::new(), self.plan.clone()).expect("a blank state is consistent");
         blank.writes = std::mem::take(&mut self.writes);
         blank.elections.is_retired = self.elections.is_retired;
-        blank.promises.are_wanted = self.promises.are_wanted;
+        blank.promises.is_enabled = self.promises.is_enabled;
         blank.crash = self.crash.take();
         *self = blank;
     }
 
-    /// Begins a recovery, because a leader counts on entries that this replica lacks (rule G7).
+    /// Starts a recovery, because the leader is counting on entries that this replica doesn't have (rule G7).
     pub(super) fn begin_recovery(&mut self) {
-        self.node.raft.become_follower(self.term(), raft::INVALID_ID);
-        self.inquiries = RecoveryQueries::default();
-        self.node.mut_store().state.recovery = Some(self.last_position());
-        self.writes.push_vote(&self.node.store().state);
+        self.raw_node.raft.become_follower(self.term(), raft::INVALID_ID);
+        self.recovery = Recovery::default();
+        self.raw_node.mut_store().state.recovery = Some(self.last_position());
+        self.writes.push_vote(&self.raw_node.store().state);
     }
 
-    /// Ends the recovery if the log has caught up. Every entry must have its write.
+    /// Ends the recovery if the log has reached the upper bound. The writes of all entries must already be queued, so
+    /// that the new state reaches the disk after them.
     pub(super) fn end_recovery_if_caught_up(&mut self) {
-        if self.inquiries.is_complete && self.is_recovering() && self.last_position() >= self.promised() {
-            self.node.mut_store().state.recovery = None;
-            self.writes.push_progress(&self.node.store().state);
+        if self.recovery.has_upper_bound && self.is_recovering() && self.last_position() >= self.upper_bound() {
+            self.raw_node.mut_store().state.recovery = None;
+            self.writes.push_progress(&self.raw_node.store().state);
         }
     }
 
-    /// Asks the other voters from time to time. Without a leader, it goes on after they have responded, because a
-    /// crash may have taken the highest of their entries.
-    pub(super) fn inquire(&mut self) {
-        let RecoveryQueries { is_complete, is_overrated, wait_ticks, .. } = &mut self.inquiries;
-        *wait_ticks = wait_ticks.saturating_sub(1);
-        if *wait_ticks > 0 || (*is_complete && !*is_overrated && !self.elections.may_vote()) {
+    /// Sends a round of inquiries if one is due.
+    pub(super) fn tick_recovery(&mut self) {
+        let recovery = &mut self.recovery;
+        recovery.wait_ticks = recovery.wait_ticks.saturating_sub(1);
+
+        // Without a leader we keep asking even after everyone has responded, because the voter with the highest entry
+        // may since have lost it in a crash.
+        let has_leader = !self.elections.may_vote();
+        let has_nothing_to_ask = recovery.has_upper_bound && !recovery.is_leader_mistaken && has_leader;
+        if recovery.wait_ticks > 0 || has_nothing_to_ask {
             return;
         }
-        (*wait_ticks, *is_overrated) = (INQUIRY_TICKS, false);
-        let wanted = self.inquiries.new_entry.filter(|_| !self.inquiries.is_complete).map_or(0, |entry| entry.index);
-        for asked in self.asked().collect::<Vec<_>>() {
-            self.send_position(RaftKind::Inquiry, asked, wanted);
+        recovery.wait_ticks = INQUIRY_TICKS;
+        recovery.is_leader_mistaken = false;
+
+        let awaited_commit = match recovery.new_entry {
+            Some(entry) if !recovery.has_upper_bound => entry.index,
+            _ => 0,
+        };
+        for target in self.inquiry_targets().collect::<Vec<_>>() {
+            self.send_position(RaftKind::Inquiry, target, awaited_commit);
         }
     }
 
+    /// Tells a recovering replica our term and our last entry.
     pub(super) fn handle_inquiry(&mut self, message: &RaftMessage) {
         let from = message.from;
         let next = self.last() + 1;
+
+        // A leader can no longer rely on anything that the sender has acknowledged.
         if let Some(leadership) = &mut self.leadership
-            && let Some(progress) = self.node.raft.mut_prs().get_mut(from.0)
+            && let Some(progress) = self.raw_node.raft.mut_prs().get_mut(from.0)
         {
             *progress = Progress::new(next, super::IN_FLIGHT_COUNT_MAX);
             leadership.forget(from.node());
-            self.everywhere = 0;
+            self.min_matched = 0;
         }
+
+        // The sender is waiting for our next entry to be committed, and an idle set would never write one. The append
+        // fails unless we are a serving leader, which is fine because the sender will ask again.
         if message.commit == next {
-            // Only a serving leader appends. The inquiry is repeated.
             let _ = self.append(&LogEntry { term: 0, is_membership: false, body: Payload::default() });
         }
 
@@ -168,85 +202,100 @@ impl Replica {
         self.send_position(RaftKind::InquiryResponse, from, commit);
     }
 
+    /// Records a voter's response, and moves on to step 2 if it was the last one that we needed.
     pub(super) fn handle_inquiry_response(&mut self, message: &RaftMessage) {
         let node = message.from.node();
-        if !self.is_recovering() || self.asked().all(|asked| asked.node() != node) {
+        if !self.is_recovering() || self.inquiry_targets().all(|target| target.node() != node) {
             return;
         }
+
         let last = LogPosition { term: message.log_term, index: message.index };
-        self.inquiries
+        self.recovery
             .responses
             .insert(node, Response { term: message.term, last, is_recovering: message.is_recovering });
-        let has_new_entry = self.inquiries.note_commit(message);
-        let responses = &self.inquiries.responses;
-        let have_all_responded = self.other_voters().all(|voter| responses.contains_key(&voter.node()));
-        if self.inquiries.is_complete || !(have_all_responded || has_new_entry) {
+        let is_new_entry_committed = self.recovery.note_commit(message);
+
+        let responses = &self.recovery.responses;
+        let have_all_responded = self.other_planned_voters().all(|voter| responses.contains_key(&voter.node()));
+        if self.recovery.has_upper_bound || !(have_all_responded || is_new_entry_committed) {
             return;
         }
 
         let term = responses.values().map(|response| response.term).fold(self.term(), u64::max);
-        let sound = responses.values().filter(|response| !response.is_recovering).count();
-        self.inquiries.has_found_majority = !has_new_entry && sound <= self.plan.voters.len() / 2;
-        self.inquiries.is_complete = true;
-        let raft = &mut self.node.raft;
+        let intact_count = responses.values().filter(|response| !response.is_recovering).count();
+        self.recovery.has_found_recovering_majority =
+            !is_new_entry_committed && intact_count <= self.plan.voters.len() / 2;
+        self.recovery.has_upper_bound = true;
+
+        // We may already have voted in this term, so we use up the vote by giving it to ourselves.
+        let raft = &mut self.raw_node.raft;
         raft.become_follower(term, raft::INVALID_ID);
         if raft.vote == raft::INVALID_ID {
             raft.vote = raft.id;
         }
     }
 
-    /// Returns the message as far as a recovery allows this replica to handle it.
-    pub(super) fn allowed_by_recovery(&mut self, message: RaftMessage) -> Option<RaftMessage> {
+    /// Drops a message that a recovering replica must not act on, or lowers a commit index that it cannot trust.
+    /// Returns the message unchanged if this replica isn't recovering.
+    pub(super) fn filter_during_recovery(&mut self, message: RaftMessage) -> Option<RaftMessage> {
         if !self.is_recovering() {
             return Some(message);
         }
         if message.kind == RaftKind::Heartbeat {
-            self.inquiries.leader = Some(message.from);
+            self.recovery.leader = Some(message.from);
         }
+
+        // Stay silent until we have the upper bound, and then only vote for candidates whose log reaches it.
         let is_vote = matches!(message.kind, RaftKind::PreVote | RaftKind::Vote);
         if is_vote && Mutation::VoteInDoubt.is_active() {
             return Some(message);
         }
-        let position = LogPosition { term: message.log_term, index: message.index };
-        if !self.inquiries.is_complete || (is_vote && position < self.promised()) {
+        let candidate_last = LogPosition { term: message.log_term, index: message.index };
+        if !self.recovery.has_upper_bound || (is_vote && candidate_last < self.upper_bound()) {
             return None;
         }
-        // A late acknowledgement from before the loss may have reached the leader, and the own entries may differ.
-        let has_commit = self.last_position().term == message.term && message.commit <= self.last();
-        if message.kind == RaftKind::Heartbeat && message.commit > self.committed() && !has_commit {
-            self.inquiries.is_overrated = true;
+
+        // A delayed acknowledgement from before the loss can make the leader believe that our log matches its own. So
+        // we only trust a heartbeat's commit index if our log reaches it, and ends with an entry from that leader.
+        let is_commit_safe = self.last_position().term == message.term && message.commit <= self.last();
+        if message.kind == RaftKind::Heartbeat && message.commit > self.committed() && !is_commit_safe {
+            self.recovery.is_leader_mistaken = true;
             return Some(RaftMessage { commit: self.committed(), ..message });
         }
         Some(message)
     }
 
     /// Returns a position at or above every entry that this replica has acknowledged, and that may still count.
-    fn promised(&self) -> LogPosition {
-        self.inquiries.responses.values().map(|response| response.last).fold(self.known(), LogPosition::max)
+    fn upper_bound(&self) -> LogPosition {
+        self.recovery.responses.values().map(|response| response.last).fold(self.highest_known(), LogPosition::max)
     }
 
     /// Returns the highest entry that this replica has, or knows that it had.
-    fn known(&self) -> LogPosition {
-        self.last_position().max(self.node.store().state.recovery.unwrap_or_default())
+    fn highest_known(&self) -> LogPosition {
+        self.last_position().max(self.raw_node.store().state.recovery.unwrap_or_default())
     }
 
     pub(super) fn last_position(&self) -> LogPosition {
-        LogPosition { term: self.node.raft.raft_log.last_term(), index: self.last() }
+        LogPosition { term: self.raw_node.raft.raft_log.last_term(), index: self.last() }
     }
 
-    /// Returns the replicas that get inquiries.
-    fn asked(&self) -> impl Iterator<Item = ReplicaId> {
-        let is_unknown = |leader: &ReplicaId| self.other_voters().all(|voter| voter.node() != leader.node());
-        self.other_voters().chain(self.inquiries.leader.filter(is_unknown))
+    /// Returns the replicas to ask: the other voters, and the leader if it isn't one of them.
+    fn inquiry_targets(&self) -> impl Iterator<Item = ReplicaId> {
+        let unplanned_leader = match self.recovery.leader {
+            Some(leader) if self.other_planned_voters().all(|voter| voter.node() != leader.node()) => Some(leader),
+            _ => None,
+        };
+        self.other_planned_voters().chain(unplanned_leader)
     }
 
-    fn other_voters(&self) -> impl Iterator<Item = ReplicaId> {
+    fn other_planned_voters(&self) -> impl Iterator<Item = ReplicaId> {
         self.plan.voters.iter().copied().filter(|voter| voter.node() != self.config.id.node())
     }
 
-    /// Queues a message among those of the crate, so that it waits for the same flushes (rule G1).
+    /// Sends a message with our term and our highest known entry. It goes through raft-rs's outgoing queue, so that it
+    /// waits for the same flushes as any other response (rule G1).
     pub(super) fn send_position(&mut self, kind: RaftKind, to: ReplicaId, commit: u64) {
-        let LogPosition { term: log_term, index } = self.known();
+        let LogPosition { term: log_term, index } = self.highest_known();
         let message = Message {
             msg_type: conversion::to_type(kind),
             from: self.config.id.0,
@@ -255,9 +304,10 @@ impl Replica {
             log_term,
             index,
             commit,
+            // `conversion::from_raft` turns this into `is_recovering`.
             reject: self.is_recovering(),
             ..Message::default()
         };
-        self.node.raft.msgs.push(message);
+        self.raw_node.raft.msgs.push(message);
     }
 }

@@ -1,5 +1,5 @@
-//! Screens messages before the crate `raft` sees them (rule G26). The crate trusts its peers, and panics on numbers
-//! that no replica would send.
+//! Validates messages before raft-rs sees them, because it trusts its peers and panics on numbers that no real replica
+//! would send (rule G26).
 
 use std::collections::BTreeSet;
 
@@ -9,82 +9,86 @@ use ouzel_protocol::{ReplicaId, SetId};
 
 use super::Replica;
 
-/// Terms by which one message can raise the term of a replica. So no message can use up the terms or the leader epochs.
+/// The most by which one message can raise our term, so that a forged one cannot use up the terms or leader epochs.
 const TERM_STEP_MAX: u64 = 1 << 16;
 const _: () = assert!(crate::limits::RESTORE_TERM_COUNT < TERM_STEP_MAX);
-/// The end of the terms and of the indexes. Sums of two stay within a `u64`.
+/// Exclusive upper bound for terms and indexes, chosen so that the sum of two still fits in a `u64`.
 const NUMBER_END: u64 = u64::MAX / 2;
 
 impl Replica {
-    /// Returns whether this replica has heard no leader for an election time-out.
+    /// Returns whether this replica has gone an election timeout without hearing from a leader.
     pub fn is_leaderless(&self) -> bool {
         self.leadership.is_none() && self.elections.may_vote()
     }
 
-    /// Returns whether another replica of this set can have sent a message.
+    /// Returns whether a message could have come from another replica of this set.
     ///
-    /// A heartbeat that is too many terms ahead is refused too, but raises the term by one step. So a replica that has
-    /// really missed so many elections reaches its leader.
-    pub(super) fn screen(&mut self, message: &RaftMessage) -> bool {
+    /// A heartbeat that is too many terms ahead is rejected too, but still raises our term by the largest allowed step.
+    /// That way, a replica that really has missed so many elections eventually reaches its leader's term.
+    pub(super) fn validate(&mut self, message: &RaftMessage) -> bool {
         if Mutation::MessagesNotScreened.is_active() {
             return true;
         }
-        if !is_sound(message) || !self.is_partner(message.from) {
+        if !is_well_formed(message) || !self.is_known_peer(message.from) {
             return false;
         }
+
         let term_max = self.term().saturating_add(TERM_STEP_MAX);
         if message.term > term_max && message.kind == RaftKind::Heartbeat {
-            self.node.raft.become_follower(term_max, raft::INVALID_ID);
+            self.raw_node.raft.become_follower(term_max, raft::INVALID_ID);
         }
         message.term <= term_max
     }
 
-    /// Returns whether an append names another term for an entry that is committed here. The crate does not compare
-    /// those.
+    /// Returns whether an append has a different term for an entry that is already committed here. raft-rs assumes that
+    /// this cannot happen, and doesn't check.
     pub(super) fn is_contradicted_by(&self, append: &RaftMessage) -> bool {
-        let log = &self.node.raft.raft_log;
-        // The term of an entry that has left the memory is at most that of the last one.
-        let differs =
-            |(index, term)| term > log.last_term() || log.term(index).is_ok_and(|own| own != 0 && own != term);
-        (append.index..=self.committed()).zip(terms(append)).any(differs)
+        let log = &self.raw_node.raft.raft_log;
+        (append.index..=self.committed()).zip(terms(append)).any(|(index, term)| {
+            // raft-rs returns 0 for an entry that is no longer in memory. All we know then is that its term is no
+            // higher than our last entry's.
+            term > log.last_term() || log.term(index).is_ok_and(|own| own != 0 && own != term)
+        })
     }
 
-    /// Returns whether `id` is on another node of this set. The leader of the metadata may be on a node that this
-    /// replica has not heard of yet, so only the links decide there.
-    fn is_partner(&self, id: ReplicaId) -> bool {
-        let is_known = all(self.members()).chain(all(&self.plan)).any(|known| known.node() == id.node());
+    /// Returns whether `id` is on another node of this set. The metadata set accepts any node that has a link to us,
+    /// because its leader may be on a node that we haven't heard of yet.
+    fn is_known_peer(&self, id: ReplicaId) -> bool {
+        let is_known =
+            all_members(self.members()).chain(all_members(&self.plan)).any(|known| known.node() == id.node());
         id.0 != raft::INVALID_ID
             && id.node() != self.config.id.node()
             && (is_known || self.config.set == SetId::METADATA)
     }
 }
 
-/// Returns whether the numbers of a message fit together. The crate takes term 0 for a local message, and for the term
-/// of an entry that does not exist.
-fn is_sound(message: &RaftMessage) -> bool {
-    let is_bare = message.entries.is_empty() && message.snapshot.is_none();
-    let has_sound_content = match (message.kind, &message.snapshot) {
+/// Returns whether a message's numbers and content are consistent. Term 0 is never valid, because raft-rs uses it for
+/// local messages and for entries that don't exist.
+fn is_well_formed(message: &RaftMessage) -> bool {
+    let has_no_content = message.entries.is_empty() && message.snapshot.is_none();
+    let has_valid_content = match (message.kind, &message.snapshot) {
         (RaftKind::Append, None) => message.log_term > 0 && terms(message).chain([message.term]).is_sorted(),
-        (RaftKind::Snapshot, Some(snapshot)) => message.entries.is_empty() && is_sound_snapshot(snapshot, message.term),
+        (RaftKind::Snapshot, Some(snapshot)) => message.entries.is_empty() && is_valid_snapshot(snapshot, message.term),
         (RaftKind::Snapshot, None) => false,
-        _ => is_bare,
+        _ => has_no_content,
     };
-    (1..NUMBER_END).contains(&message.term) && message.index < NUMBER_END && has_sound_content
+    (1..NUMBER_END).contains(&message.term) && message.index < NUMBER_END && has_valid_content
 }
 
-/// Returns the terms of the entries of an append, from the one before its first.
+/// Returns the term of the entry that precedes an append, followed by the terms of its entries.
 fn terms(append: &RaftMessage) -> impl Iterator<Item = u64> {
     [append.log_term].into_iter().chain(append.entries.iter().map(|entry| entry.term))
 }
 
-fn is_sound_snapshot(snapshot: &Snapshot, term: u64) -> bool {
+/// Returns whether a leader of `term` could have sent this snapshot. Its members must have valid, distinct ids.
+fn is_valid_snapshot(snapshot: &Snapshot, term: u64) -> bool {
     let mut seen = BTreeSet::from([ReplicaId(raft::INVALID_ID)]);
     (1..=term).contains(&snapshot.term)
         && (1..NUMBER_END).contains(&snapshot.index)
         && !snapshot.members.voters.is_empty()
-        && all(&snapshot.members).all(|id| seen.insert(id))
+        && all_members(&snapshot.members).all(|id| seen.insert(id))
 }
 
-fn all(members: &Members) -> impl Iterator<Item = ReplicaId> {
+fn all_members(members: &Members) -> impl Iterator<Item = ReplicaId> {
     members.voters.iter().chain(&members.learners).copied()
 }

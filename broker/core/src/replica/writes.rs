@@ -1,5 +1,5 @@
-//! The writes of a replica on their way to the disk, and the messages that wait for them (rule G1). A crash may keep
-//! any prefix of the writes.
+//! Queues a replica's writes for the caller, and holds messages back until the writes that they depend on are durable
+//! (rule G1). Writes reach the disk in order, so a crash keeps some prefix of them.
 
 use std::collections::VecDeque;
 
@@ -7,38 +7,52 @@ use ouzel_protocol::peer::{LogEntry, RaftMessage, ReplicaState, Write};
 
 use super::log::Log;
 
-/// The number of a write whose flush the replica waits for.
+/// The sequence number of a write whose flush the replica waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteMark(u64);
 
+/// The writes that aren't durable yet, and the messages that are waiting for them.
 #[derive(Default)]
 pub(super) struct Writes {
+    /// The writes that the caller hasn't taken yet. Those without a mark need no flush.
     queue: VecDeque<(Write, Option<WriteMark>)>,
-    /// Entries in the queue that no state follows.
+    /// The number of entries at the back of the queue, after the last state.
     trailing_entry_count: usize,
-    /// The flush that each `Ready` of the crate waits for, its number, and its messages.
-    deferred: VecDeque<(WriteMark, u64, Vec<RaftMessage>)>,
+    deferred: VecDeque<DeferredReady>,
+    /// The newest mark that was handed out.
     last: WriteMark,
+    /// The last write of the term and the vote.
     last_vote: WriteMark,
+    /// The last write that replaced the whole log.
     last_snapshot: WriteMark,
     /// The last write that has changed [`ReplicaState::may_owe_entries`].
     last_may_owe: WriteMark,
     /// An early acknowledgement may rely on the writes up to this one.
     promised: WriteMark,
+    /// All writes up to this one are durable.
     flushed: WriteMark,
     /// The caller has taken the writes of all entries up to this index.
-    pub(super) begun: u64,
+    pub(super) started_index: u64,
     /// When the oldest unfinished write on this node's disk began, whichever set or shard it belongs to.
     pub(super) disk_busy_since_ms: Option<u64>,
 }
 
+/// One or more of raft-rs's `Ready`s that are waiting for the same flush.
+struct DeferredReady {
+    mark: WriteMark,
+    /// The number of the newest `Ready`, which is reported to raft-rs after the flush.
+    number: u64,
+    messages: Vec<RaftMessage>,
+}
+
 impl Writes {
     pub(super) fn new(last_index: u64) -> Self {
-        Self { begun: last_index, ..Self::default() }
+        Self { started_index: last_index, ..Self::default() }
     }
 
+    /// Queues an entry. It may overwrite earlier ones, whose writes then no longer count as started.
     pub(super) fn push_entry(&mut self, index: u64, entry: LogEntry) {
-        self.begun = self.begun.min(index - 1);
+        self.started_index = self.started_index.min(index - 1);
         self.push(Write::Entry { index, entry });
     }
 
@@ -57,22 +71,26 @@ impl Writes {
     /// Queues a state that replaces the whole log, and drops the messages of the old one.
     pub(super) fn start_over(&mut self, state: &ReplicaState) {
         self.deferred.clear();
-        self.begun = 0;
+        self.started_index = 0;
         self.push_snapshot(state);
     }
 
-    /// Queues a state that nobody waits for, behind all entries.
+    /// Queues a state after all queued entries, without asking for a flush.
     pub(super) fn push_progress(&mut self, state: &ReplicaState) {
         self.trailing_entry_count = 0;
         self.push_applied(state);
     }
 
-    /// Queues a state that differs from the last one only by applied entries. Their writes have begun, so it passes the
-    /// entries that still wait. Checkpoints hold the applied ones until it is durable (rule G12).
+    /// Queues a state in which only the applied index has moved, without asking for a flush.
+    ///
+    /// The writes of those applied entries have already started, so the state may overtake the entries at the back of
+    /// the queue. That keeps checkpoints small, because they have to hold applied entries until such a state is durable
+    /// (rule G12).
     pub(super) fn push_applied(&mut self, state: &ReplicaState) {
         let write = Write::State { state: state.clone(), is_snapshot: false };
         let position = self.queue.len() - self.trailing_entry_count;
         match self.queue.range_mut(..position).next_back() {
+            // Nobody is waiting for the previous state, so the new one can replace it.
             Some((older, None)) => *older = write,
             _ => self.queue.insert(position, (write, None)),
         }
@@ -92,30 +110,36 @@ impl Writes {
         self.queue.front().map(|(write, _)| write)
     }
 
+    /// Takes the next write. If it is an entry that is still part of the log, that entry may be applied from now on.
     pub(super) fn take(&mut self, log: &Log) -> Option<(Write, Option<WriteMark>)> {
         let taken = self.queue.pop_front()?;
         self.trailing_entry_count = self.trailing_entry_count.min(self.queue.len());
 
-        // An entry may have been replaced while it waited, and may even have come back.
-        let is_rewritten =
-            |index| self.queue.iter().any(|(later, _)| matches!(later, Write::Entry { index: at, .. } if *at <= index));
-        if let (Write::Entry { index, entry }, Some(mark)) = &taken
-            && log.entry(*index).is_some_and(|present| present.term == entry.term)
-            && (*mark > self.last_vote.max(self.last_snapshot) || !is_rewritten(*index))
-        {
-            self.begun = *index;
+        if let (Write::Entry { index, entry }, Some(mark)) = &taken {
+            // While the write was queued, a new leader may have replaced the entry, and another may even have brought
+            // it back. That takes a new term or a snapshot, so we only search the queue after one of those.
+            let is_in_log = log.entry(*index).is_some_and(|current| current.term == entry.term);
+            let is_of_current_leader = *mark > self.last_vote.max(self.last_snapshot);
+            if is_in_log && (is_of_current_leader || !self.will_overwrite(*index)) {
+                self.started_index = *index;
+            }
         }
         Some(taken)
     }
 
-    /// Defers messages until all writes so far are durable.
+    /// Returns whether a queued write will replace the entry at `index`.
+    fn will_overwrite(&self, index: u64) -> bool {
+        self.queue.iter().any(|(write, _)| matches!(write, Write::Entry { index: queued, .. } if *queued <= index))
+    }
+
+    /// Holds back the `Ready` with this number, and its messages, until all writes so far are durable.
     pub(super) fn defer(&mut self, number: u64, mut messages: Vec<RaftMessage>) {
         match self.deferred.back_mut() {
-            Some((mark, last, earlier)) if *mark == self.last => {
-                *last = number;
-                earlier.append(&mut messages);
+            Some(newest) if newest.mark == self.last => {
+                newest.number = number;
+                newest.messages.append(&mut messages);
             }
-            _ => self.deferred.push_back((self.last, number, messages)),
+            _ => self.deferred.push_back(DeferredReady { mark: self.last, number, messages }),
         }
     }
 
@@ -124,14 +148,15 @@ impl Writes {
         self.flushed = mark;
     }
 
-    /// Adds the messages whose writes are durable to `out`. Returns the number of the last such `Ready`.
+    /// Adds the messages whose writes are now durable to `out`. Returns the number of the last `Ready` that was
+    /// released.
     pub(super) fn release(&mut self, out: &mut Vec<RaftMessage>) -> Option<u64> {
-        let mut last = None;
-        while let Some((_, number, messages)) = self.deferred.pop_front_if(|(mark, ..)| *mark <= self.flushed) {
-            out.extend(messages);
-            last = Some(number);
+        let mut last_number = None;
+        while let Some(ready) = self.deferred.pop_front_if(|ready| ready.mark <= self.flushed) {
+            out.extend(ready.messages);
+            last_number = Some(ready.number);
         }
-        last
+        last_number
     }
 
     /// Notes that an early acknowledgement may rely on all writes so far.
@@ -155,6 +180,7 @@ impl Writes {
         self.flushed >= self.last_may_owe
     }
 
+    /// Returns whether a snapshot is still on its way to the disk.
     pub(super) fn is_installing(&self) -> bool {
         self.flushed < self.last_snapshot
     }
@@ -165,8 +191,8 @@ impl Writes {
         if let Some((_, Some(next))) = self.queue.front() {
             assert!(self.flushed < *next, "a write is taken before it is flushed");
         }
-        if let Some((oldest, ..)) = self.deferred.front() {
-            assert!(self.flushed < *oldest, "a message waits only for a flush that has not ended (rule G1)");
+        if let Some(oldest) = self.deferred.front() {
+            assert!(self.flushed < oldest.mark, "a message waits only for a flush that has not ended (rule G1)");
         }
     }
 }
