@@ -1,7 +1,6 @@
 //! The parts of a replica that depend on its links, such as asking the followers to confirm its leadership and noticing
 //! which links are slow.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use ouzel_broker_core::replica::Role;
@@ -9,16 +8,17 @@ use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{NodeId, PartitionId};
 use ouzel_runtime::{Instant, timeout_at};
 
-use crate::peers::link::Link;
 use crate::replication::local::LocalReplica;
 
 impl LocalReplica {
-    /// Waits until a majority has responded to a message from after `since`. Returns false if this replica does not
-    /// lead any more, or at the deadline. Callers of the same millisecond share their heartbeats. Cancel-safe.
+    /// Confirms that this replica was still the leader at `since`, by waiting until a majority has responded to a later
+    /// message. Returns false if it stops leading, or at the deadline. Callers in the same millisecond share one round
+    /// of heartbeats. Cancel-safe.
     pub(crate) async fn is_confirmed(&self, since: Instant, deadline: Instant) -> bool {
-        // A message with the stamp of the same millisecond may be older.
+        // Messages carry whole milliseconds, so only the next one is certain to be after `since`.
         let since_ms = since.as_nanos() / 1_000_000 + 1;
         let asks_at = Instant::from_nanos(0) + Duration::from_millis(since_ms);
+
         while self.role() == Role::Leading {
             if self.state().is_confirmed(since_ms) || (Mutation::LeaseAsConfirmation.is_active() && self.has_lease()) {
                 return true;
@@ -57,6 +57,7 @@ impl LocalReplica {
         self.leads_until(deadline, || self.state().applied() >= index).await
     }
 
+    /// Waits until `is_done` holds. Returns false if this replica stops leading or the deadline passes first.
     async fn leads_until(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
         while !is_done() {
             if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.moved.notified()).await.is_err() {
@@ -66,24 +67,26 @@ impl LocalReplica {
         true
     }
 
-    /// Returns the bytes of this replica that wait for the link to a node.
+    /// Returns how many bytes of this set are queued on the link to a node.
     pub(super) fn waiting_bytes(&self, node: NodeId) -> usize {
         self.links.borrow().get(&node).map_or(0, |link| link.waiting_bytes(self.config.set))
     }
 
-    /// Returns whether producers must wait for the link to a follower that is in sync. Otherwise the faster of two
-    /// nearly equal links would leave the other one behind for good.
+    /// Returns whether producers must wait for the link to a follower that is in sync. Without this backpressure, they
+    /// would run at the speed of the faster link, and a slightly slower follower would fall behind for good.
     pub(super) fn is_link_full(&self) -> bool {
         let state = self.state();
-        let is_full = |(node, link): (&NodeId, &Rc<Link>)| {
+        if state.has_trailing_follower() {
+            return true;
+        }
+        self.links.borrow().iter().any(|(node, link)| {
             link.waiting_bytes(self.config.set) >= self.config.pending_bytes_max && state.awaits(*node)
-        };
-        state.has_trailing_follower() || self.links.borrow().iter().any(is_full)
+        })
     }
 
-    /// Returns whether the leader's heartbeats are late only because its link is congested.
+    /// Returns whether the leader's heartbeats are only late because its link is congested.
     pub(super) fn is_leader_delayed(&self) -> bool {
-        let link_of = |leader| self.links.borrow().get(&leader).cloned();
-        self.state().silent_leader().and_then(link_of).is_some_and(|link| link.is_congested(self.shard.now()))
+        let Some(leader) = self.state().silent_leader() else { return false };
+        self.links.borrow().get(&leader).is_some_and(|link| link.is_congested(self.shard.now()))
     }
 }

@@ -20,11 +20,12 @@ use crate::replication::pool::PoolShare;
 use crate::replication::proposals::{ProposalOutcome, Proposals};
 use crate::replication::readers::Readers;
 
-/// Time between two announcements that differ only in the lag.
-const LAG_NEWS_MS: u64 = 1_000;
-/// Time without a further failure after which a replica that catches up has passed its obstacle.
-const OBSTACLE_MS: u64 = 5_000;
+/// Shortest time between two announcements that differ only in the lag.
+const LAG_ANNOUNCEMENT_MS: u64 = 1_000;
+/// How long a failed attempt to catch up is reported. If no other failure follows, we assume that it is resolved.
+const CATCH_UP_ERROR_MS: u64 = 5_000;
 
+/// A [`Replica`] together with its links, its store, and the requests that are waiting for it.
 pub(crate) struct LocalReplica {
     pub(super) config: ReplicaConfig,
     pub(super) shard: Shard,
@@ -40,27 +41,43 @@ pub(crate) struct LocalReplica {
     role: Cell<Role>,
     /// Set once the set is retired.
     is_ended: Cell<bool>,
-    /// As of the last tick.
+    /// Whether producers were throttled at the last tick, so that we only log when it starts.
     is_throttling: Cell<bool>,
-    /// Whether the replica was recovering at the last tick, and whether it had found a majority recovering.
-    recovery: Cell<(bool, bool)>,
-    /// The error of the last attempt to catch up, and its time in milliseconds.
-    pub(super) failure: RefCell<Option<(String, u64)>>,
+    /// Whether the replica was recovering at the last tick, so that we only log changes.
+    was_recovering: Cell<bool>,
+    /// Whether it had found a majority of the set recovering at the last tick.
+    had_recovering_majority: Cell<bool>,
+    /// Why the last attempt to catch up failed, if it did.
+    pub(super) catch_up_failure: RefCell<Option<CatchUpFailure>>,
     leading_since_ms: Cell<i64>,
     /// The last term in which this replica has led.
     leading_term: Cell<u64>,
-    /// The last announcement, and its time in milliseconds.
-    announced: RefCell<Option<(SetStatus, u64)>>,
-    /// Empty between two events.
+    announced: RefCell<Option<Announcement>>,
+    /// The buffer for outgoing messages. It is empty between events, and only kept to reuse its allocation.
     outbox: Cell<Vec<RaftMessage>>,
+    /// Wakes the task that writes to the journal.
     pub(super) has_writes: Notify,
+    /// Wakes the task that applies entries and snapshots.
     pub(super) has_committed: Notify,
+    /// Wakes the task that closes the open entry.
     pub(super) has_operations: Notify,
-    /// Signals every event.
+    /// Notified after every event, for anyone who is waiting for the replica's state to change.
     pub(crate) moved: Notify,
 }
 
-/// Operations that a leader has accepted.
+/// A failed attempt to copy a snapshot's content.
+pub(super) struct CatchUpFailure {
+    pub(super) error: String,
+    pub(super) at_ms: u64,
+}
+
+/// A status that this replica has published to the cluster.
+struct Announcement {
+    status: SetStatus,
+    at_ms: u64,
+}
+
+/// Operations that a leader has accepted, but that may not be committed yet.
 pub(crate) struct PendingProposal {
     pub(super) replica: Rc<LocalReplica>,
     pub(super) outcome: Rc<ProposalOutcome>,
@@ -91,8 +108,9 @@ impl LocalReplica {
             role: Cell::new(Role::Following),
             is_ended: Cell::new(false),
             is_throttling: Cell::new(false),
-            recovery: Cell::default(),
-            failure: RefCell::default(),
+            was_recovering: Cell::new(false),
+            had_recovering_majority: Cell::new(false),
+            catch_up_failure: RefCell::default(),
             leading_since_ms: Cell::new(0),
             leading_term: Cell::new(0),
             announced: RefCell::default(),
@@ -112,9 +130,12 @@ impl LocalReplica {
         self.role.get()
     }
 
-    /// Returns the error that keeps this replica from catching up.
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        self.failure.borrow().clone().filter(|(_, at_ms)| self.now_ms() < at_ms + OBSTACLE_MS).map(|(error, _)| error)
+    /// Returns the error that is keeping this replica from catching up, if there was one recently.
+    pub(crate) fn catch_up_error(&self) -> Option<String> {
+        match &*self.catch_up_failure.borrow() {
+            Some(failure) if self.now_ms() < failure.at_ms + CATCH_UP_ERROR_MS => Some(failure.error.clone()),
+            _ => None,
+        }
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -126,11 +147,14 @@ impl LocalReplica {
         self.role() == Role::Leading && self.state().has_lease(self.now_ms())
     }
 
+    /// Passes a message from a peer to the replica, unless there is no room for its records.
     pub(crate) fn step(&self, message: RaftMessage) {
         let is_full = self.store.refuses_appends() || !self.share.pools.lets_followers_append();
-        if self.role() == Role::Damaged || (is_full && !self.takes_on_full_disk(&message)) {
+        if self.role() == Role::Damaged || (is_full && !self.accepts_while_full(&message)) {
             return;
         }
+
+        // If entries are still queued for this follower, the heartbeat overtook them, and they must not count as lost.
         let is_waiting = message.kind == RaftKind::HeartbeatResponse && self.waiting_bytes(message.from.node()) > 0;
         self.event(|replica| {
             let now_ms = self.now_ms();
@@ -141,67 +165,77 @@ impl LocalReplica {
         });
     }
 
-    /// Returns whether a replica with a full disk handles a message. It takes records only from a leader that takes no
-    /// new ones, and only if it can apply them. Otherwise they would fill its checkpoints.
-    fn takes_on_full_disk(&self, message: &RaftMessage) -> bool {
-        let has_batch = |entry: &&LogEntry| {
-            let mut parsed = operations(entry.body.bytes()).map_while(Result::ok);
-            !entry.is_membership && parsed.any(|(_, operation)| matches!(operation, Operation::Batch { .. }))
-        };
+    /// Returns whether to handle a message although our disk or the shard's memory for entries is full.
+    ///
+    /// Messages without records always pass. We only take records from a leader that has stopped accepting new ones and
+    /// needs us to commit its backlog, and only if we can apply them, because they would otherwise pile up in our
+    /// checkpoints.
+    fn accepts_while_full(&self, message: &RaftMessage) -> bool {
         if message.set == SetId::METADATA {
             return true;
         }
-        let bytes: usize = message.entries.iter().filter(has_batch).map(|entry| entry.body.bytes().len()).sum();
+
+        let with_records = message.entries.iter().filter(|entry| has_batch(entry));
+        let bytes: usize = with_records.map(|entry| entry.body.bytes().len()).sum();
         let (pending_bytes, _) = self.state().memory_bytes();
         bytes == 0 || (message.is_full && self.store.can_drain(pending_bytes + bytes))
     }
 
-    /// Lets a tick pass. A replica of records is not fit to lead unless its node `has_metadata` from a present leader.
-    /// It `differs` if a comparison has marked one of its partitions.
-    pub(crate) fn tick(&self, has_metadata: bool, differs: bool) {
+    /// Advances the replica's timers, and does the periodic housekeeping.
+    ///
+    /// `has_metadata` says that the node is following a current metadata leader, without which it is unfit to lead
+    /// partitions. `records_differ` says that a comparison has flagged one of this replica's partitions.
+    pub(crate) fn tick(&self, has_metadata: bool, records_differ: bool) {
         if let Some(error) = self.store.poisoned() {
             return self.fail(&error);
         }
+
         self.log_recovery();
         self.log_early_ack_loss();
         self.forget_old_readers();
         self.early_acks.trim(self.state().applied());
         let busy_since_ms = self.store.disk_busy_since().map(|since| since.as_nanos() / 1_000_000);
         self.replica.borrow_mut().set_disk_busy_since(busy_since_ms);
+
+        // A slow link should neither start an election nor time out an entry, so it stops those timers.
         if self.is_leader_delayed() {
             return;
         }
-        // The time on a slow link does not count towards the deadline of an entry.
         if !self.state().waits_for_links() {
             self.proposals.borrow_mut().tick();
         }
+
         let is_full = self.store.refuses_appends();
         let is_fit = !is_full && (has_metadata || self.config.set == SetId::METADATA);
         self.event(|replica| {
             replica.set_disk_full(is_full);
-            replica.set_differs(differs);
+            replica.set_differs(records_differ);
             replica.tick(self.now_ms(), is_fit);
         });
+
         if self.role() == Role::Leading {
             self.announce();
         }
         let is_throttling = self.state().is_throttling();
-        if !self.is_throttling.replace(is_throttling) && is_throttling {
+        let was_throttling = self.is_throttling.replace(is_throttling);
+        if is_throttling && !was_throttling {
             tracing::info!(set = self.config.set.0, "throttling producers until a replica catches up");
         }
     }
 
     fn log_recovery(&self) {
         let set = self.config.set.0;
-        let is_recovering = self.state().is_recovering();
-        let is_of_majority = self.state().has_found_recovering_majority();
-        let (was_recovering, was_of_majority) = self.recovery.replace((is_recovering, is_of_majority));
-        if is_of_majority && !was_of_majority {
+        let has_recovering_majority = self.state().has_found_recovering_majority();
+        let had_recovering_majority = self.had_recovering_majority.replace(has_recovering_majority);
+        if has_recovering_majority && !had_recovering_majority {
             tracing::error!(
                 set,
                 "a majority of the replica set may have lost writes: any records that only those replicas had are lost"
             );
         }
+
+        let is_recovering = self.state().is_recovering();
+        let was_recovering = self.was_recovering.replace(is_recovering);
         match (was_recovering, is_recovering) {
             (false, true) => {
                 tracing::warn!(
@@ -242,36 +276,46 @@ impl LocalReplica {
         }
     }
 
-    /// Ends the replica of a retired set. Its tasks must have ended.
+    /// Shuts down the replica of a retired set, and removes the set from the store. Its tasks must have ended.
     pub(crate) async fn end(&self) {
         self.is_ended.set(true);
         self.event(Replica::damage);
-        // A log that is poisoned or closed is replayed by a start that knows of the retirement.
+        // This only fails if the log is poisoned or closed, and the next start will know that the set is retired.
         let _ = self.store.remove_set(self.config.set).await;
     }
 
-    /// Changes the state machine, and does everything that follows.
+    /// Runs `change` on the state machine and acts on the result: sends messages, wakes the background tasks, and
+    /// completes the proposals that are now decided.
     pub(crate) fn event<T>(&self, change: impl FnOnce(&mut Replica) -> T) -> T {
         let mut replica = self.replica.borrow_mut();
         let mut outbox = self.outbox.take();
-        self.share.limit(&mut replica);
+        self.share.apply_limits(&mut replica);
         let result = change(&mut replica);
         replica.advance(&mut outbox);
-        self.share.note(replica.memory_bytes());
-        outbox.drain(..).for_each(|message| self.send(&mut replica, message));
+        let (pending_bytes, window_bytes) = replica.memory_bytes();
+        self.share.note_usage(pending_bytes, window_bytes);
+
+        for message in outbox.drain(..) {
+            self.send(&mut replica, message);
+        }
         self.outbox.set(outbox);
+
         if replica.next_write().is_some() {
             self.has_writes.notify_all();
         }
         if replica.applied() < replica.committed() || replica.offer().is_some() {
             self.has_committed.notify_all();
         }
+
+        // The remaining steps borrow the replica again.
         let role = replica.role();
         let term = replica.term();
         let applied = replica.applied();
         let received = replica.received();
         drop(replica);
-        self.proposals.borrow_mut().decide(matches!(role, Role::Leading | Role::Elected).then_some(term), applied);
+
+        let leader_term = if matches!(role, Role::Leading | Role::Elected) { Some(term) } else { None };
+        self.proposals.borrow_mut().decide(leader_term, applied);
         if received > applied {
             self.proposals.borrow().note_received(received, || self.shard.now());
         }
@@ -279,6 +323,7 @@ impl LocalReplica {
             self.change_role(role, term);
         }
         self.proposals.borrow().assert_invariants(&self.state());
+
         if self.proposals.borrow().open_bytes() > 0 {
             self.has_operations.notify_all();
         }
@@ -286,15 +331,19 @@ impl LocalReplica {
         result
     }
 
+    /// Sends a message, filling in a snapshot's content on the way. If there is no usable link, or too many entries are
+    /// queued on it, drops the message and tells Raft so.
     fn send(&self, replica: &mut Replica, mut message: RaftMessage) {
         let node = message.to.node();
         let links = self.links.borrow();
-        let has_capacity = |link: &Link| {
-            message.entries.is_empty() || link.waiting_bytes(message.set) <= 2 * self.config.window_bytes_max
+        let link = match links.get(&node) {
+            Some(link) if link.carries(message.set) => link,
+            _ => return replica.unreachable(node),
         };
-        let Some(link) = links.get(&node).filter(|link| link.carries(message.set) && has_capacity(link)) else {
+        if !message.entries.is_empty() && link.waiting_bytes(message.set) > 2 * self.config.window_bytes_max {
             return replica.unreachable(node);
-        };
+        }
+
         if let Some(snapshot) = &mut message.snapshot {
             let Some(machine) = self.machine.upgrade() else { return };
             snapshot.content = Payload::new(machine.snapshot());
@@ -302,6 +351,8 @@ impl LocalReplica {
         link.send(Message::Raft(message));
     }
 
+    /// Logs and announces a new role. A leader that stops serving also drops the batches that it has staged, because
+    /// they may never be committed (rule G5).
     fn change_role(&self, role: Role, term: u64) {
         let set = self.config.set.0;
         let was_leading = self.role.replace(role) == Role::Leading;
@@ -320,6 +371,7 @@ impl LocalReplica {
             }
             self.announce();
         }
+
         match role {
             Role::Leading => {
                 self.leading_since_ms.set(self.shard.wall_ms());
@@ -338,31 +390,42 @@ impl LocalReplica {
         }
     }
 
-    /// Announces the status if it has changed.
+    /// Publishes the set's leader and in-sync replicas to the cluster, if they have changed.
     fn announce(&self) {
         let now_ms = self.now_ms();
         let mut announced = self.announced.borrow_mut();
-        let mut status = match &*announced {
-            Some((last, _)) if self.role() != Role::Leading => SetStatus { leader: None, ..last.clone() },
-            last => SetStatus {
-                set: self.config.set,
-                term: self.state().term(),
-                sequence: last.as_ref().map_or(0, |(last, _)| last.sequence),
-                leader: Some(self.config.id.node()),
-                in_sync: self.state().in_sync().map(ReplicaId::node).collect(),
-                lag_entries: match last {
-                    Some((last, at_ms)) if now_ms < at_ms + LAG_NEWS_MS => last.lag_entries,
-                    _ => self.state().lag_entries(),
-                },
-                changed: MetadataVersion(0),
-            },
-        };
-        if announced.as_ref().is_none_or(|(last, _)| *last != status)
-            && let Some(machine) = self.machine.upgrade()
+        let mut status = self.current_status(announced.as_ref(), now_ms);
+        if announced.as_ref().is_some_and(|last| last.status == status) {
+            return;
+        }
+
+        let Some(machine) = self.machine.upgrade() else { return };
+        status.sequence += 1;
+        *announced = Some(Announcement { status: status.clone(), at_ms: now_ms });
+        machine.announce(status);
+    }
+
+    /// Returns the status to announce. It keeps the sequence number of `last`, so that the two can be compared.
+    fn current_status(&self, last: Option<&Announcement>, now_ms: u64) -> SetStatus {
+        if let Some(last) = last
+            && self.role() != Role::Leading
         {
-            status.sequence += 1;
-            *announced = Some((status.clone(), now_ms));
-            machine.announce(status);
+            return SetStatus { leader: None, ..last.status.clone() };
+        }
+
+        // The lag changes all the time, so we only refresh it now and then.
+        let lag_entries = match last {
+            Some(last) if now_ms < last.at_ms + LAG_ANNOUNCEMENT_MS => last.status.lag_entries,
+            _ => self.state().lag_entries(),
+        };
+        SetStatus {
+            set: self.config.set,
+            term: self.state().term(),
+            sequence: last.map_or(0, |last| last.status.sequence),
+            leader: Some(self.config.id.node()),
+            in_sync: self.state().in_sync().map(ReplicaId::node).collect(),
+            lag_entries,
+            changed: MetadataVersion(0),
         }
     }
 
@@ -376,15 +439,16 @@ impl LocalReplica {
         if self.state().is_full() { Err(ErrorCode::DiskFull) } else { Ok(()) }
     }
 
-    /// Returns whether the leader takes more operations now (rule G12).
+    /// Returns whether the leader can accept more operations now, as far as its own backlog (rule G12), the shard's
+    /// memory and the links are concerned.
     pub(crate) fn has_capacity(&self) -> bool {
         self.state().has_capacity(self.proposals.borrow().open_bytes())
             && self.share.pools.lets_leaders_append()
             && !self.is_link_full()
     }
 
-    /// Waits until there is capacity, or this replica does not lead. Fails without a majority that keeps up, because
-    /// batches for other sets wait behind the caller. Cancel-safe.
+    /// Waits until there is capacity, or this replica no longer leads. Fails instead of waiting if no majority is
+    /// keeping up, because batches for other sets are queued behind the caller. Cancel-safe.
     pub(crate) async fn wait_for_capacity(&self) -> Result<(), ErrorCode> {
         while self.role() == Role::Leading && !self.has_capacity() {
             self.check_space()?;
@@ -407,8 +471,8 @@ impl LocalReplica {
         }
     }
 
-    /// Lets `write` add about `bytes` bytes to the open entry. If it adds none, the result stands for all earlier
-    /// operations.
+    /// Calls `write` to add operations of about `bytes` bytes to the open entry. If it adds nothing, as for a duplicate
+    /// batch, the returned proposal waits for all earlier operations instead.
     pub(crate) fn propose<T>(
         self: &Rc<Self>,
         bytes: usize,
@@ -425,7 +489,7 @@ impl LocalReplica {
         bytes: usize,
         write: impl FnOnce(&mut Vec<u8>) -> Result<T, ErrorCode>,
     ) -> Result<(T, PendingProposal), ErrorCode> {
-        // A large batch is alone in its entry.
+        // A large batch gets an entry of its own, so that it can be written directly to its segment.
         let is_large = self.store.may_write_directly(bytes);
         if is_large || self.proposals.borrow().open_bytes() + bytes > ENTRY_BYTES_TARGET {
             self.close_entry();
@@ -433,11 +497,13 @@ impl LocalReplica {
         if self.role() != Role::Leading {
             return Err(ErrorCode::NotLeader);
         }
+
         let written = write(self.proposals.borrow_mut().body())?;
         if durability == Durability::Replicated {
             self.proposals.borrow_mut().request_receipts();
         }
         let outcome = self.proposals.borrow().newest(self.state().applied());
+
         if is_large {
             self.close_entry();
         }
@@ -445,6 +511,7 @@ impl LocalReplica {
         Ok((written, PendingProposal { replica: Rc::clone(self), outcome, min_insync_replicas: 0 }))
     }
 
+    /// Proposes the open entry to Raft, unless it is empty.
     pub(super) fn close_entry(&self) {
         if self.proposals.borrow().open_bytes() == 0 {
             return;
@@ -453,19 +520,27 @@ impl LocalReplica {
     }
 }
 
+/// Returns whether an entry contains records, as opposed to only deletions, barriers or a membership change.
+fn has_batch(entry: &LogEntry) -> bool {
+    let mut parsed = operations(entry.body.bytes()).map_while(Result::ok);
+    !entry.is_membership && parsed.any(|(_, operation)| matches!(operation, Operation::Batch { .. }))
+}
+
 impl PendingProposal {
-    /// Waits until the operations are on the disks of a majority, and applied here. After an error, they may still be
-    /// committed: by the next leader, or after a timeout by this one. Cancel-safe.
+    /// Waits until the operations are on the disks of a majority, or of `min_insync_replicas` if that is more, and are
+    /// applied here. After an error they may still be committed, either by the next leader or, after a timeout, by this
+    /// one. Cancel-safe.
     pub(crate) async fn committed(self) -> Result<(), ErrorCode> {
         self.outcome.decided.wait().await;
         let replica = self.replica;
         let index = replica.proposals.borrow().outcome(&self.outcome)?;
+
         let majority = replica.state().members().voters.len() / 2 + 1;
         while self.min_insync_replicas > majority && replica.state().copies(index) < self.min_insync_replicas {
             if replica.state().keeping_up_count() < self.min_insync_replicas {
                 return Err(ErrorCode::NotEnoughReplicasAfterAppend);
             }
-            // A leader counts as in sync although its own disk hangs.
+            // A leader counts as in sync even if its own disk hangs, so the check above may never end this wait.
             if replica.proposals.borrow().is_overdue(&self.outcome) {
                 return Err(ErrorCode::RequestTimedOut);
             }

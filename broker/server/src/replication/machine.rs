@@ -8,7 +8,8 @@ use ouzel_protocol::peer::{SetStatus, Snapshot};
 use ouzel_protocol::{MetadataVersion, NodeId};
 use ouzel_storage::StorageError;
 
-/// The state of a replica set. One task calls `apply` and `restore`, one call at a time.
+/// The state machine that a replica set's entries are applied to. A single task calls `apply` and `restore`, so those
+/// calls never overlap.
 pub(crate) trait Machine {
     /// Applies a committed entry. The state may have some or all of its effects already (rule G9). Effects must be
     /// durable, or queued in the shard's journal.
@@ -22,7 +23,7 @@ pub(crate) trait Machine {
     /// Returns the content of a snapshot with at least all applied entries.
     fn snapshot(&self) -> Vec<u8>;
 
-    /// Adds the content of the leader's snapshot to the state. The leader is the first source.
+    /// Brings the state up to the leader's snapshot, copying what is missing from `sources`. The leader comes first.
     fn restore<'a>(
         &'a self,
         sources: &'a [NodeId],
@@ -34,11 +35,12 @@ pub(crate) trait Machine {
         MetadataVersion(0)
     }
 
-    /// Notes that this replica leads, has resigned, or has news of its followers. The machine fills in `changed`.
+    /// Tells the cluster that this replica has become the leader or resigned, or that its followers' state has changed.
+    /// The machine fills in `changed`.
     fn announce(&self, status: SetStatus);
 }
 
-/// Reason why an entry or a snapshot was not applied.
+/// The reason why an entry or a snapshot could not be applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     #[error("{0}")]
@@ -66,7 +68,7 @@ impl ApplyError {
         Self::Leader(reason.to_string())
     }
 
-    /// Returns whether the state lacks the effects of entries that count as applied.
+    /// Returns whether the state is missing the effects of entries that count as applied, so that it needs a snapshot.
     pub(crate) fn is_state_behind(&self) -> bool {
         matches!(self, Self::MetadataBehind { .. } | Self::Storage(StorageError::OffsetOutOfRange { .. }))
     }

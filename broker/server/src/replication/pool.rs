@@ -14,16 +14,18 @@ use ouzel_storage::format::checkpoint::CHECKPOINT_BYTES_MAX;
 use ouzel_storage::{MemoryScale, StoreConfig};
 
 const MIB: usize = 1024 * 1024;
-/// Upper bound for the bytes of one set that are not applied.
+/// Upper limit for the unapplied bytes of one set.
 const PENDING_BYTES_MAX: usize = 8 * MIB;
-/// Bytes of a shard that are not applied at which its leaders take no batch at all. A checkpoint may have to hold them.
+/// Unapplied bytes on a shard at which all of its leaders stop accepting batches, because a checkpoint may have to hold
+/// them all.
 const LEADING_BYTES_MAX: usize = 256 * MIB;
-/// The same for its followers. It is higher, so that the entries of all leaders can be committed.
+/// The same limit for followers. It is higher, so that entries that leaders have accepted can still be committed.
 const FOLLOWING_BYTES_MAX: usize = 640 * MIB;
 
-// The last quarter is for the partitions and their producers.
+// The last quarter of a checkpoint is for the partitions and their producers.
 const _: () = assert!(FOLLOWING_BYTES_MAX + 2 * BATCH_BYTES_MAX <= CHECKPOINT_BYTES_MAX / 4 * 3);
 
+/// A shard's two memory pools: one for unapplied entries, and one for the windows of applied entries.
 pub(crate) struct ReplicaPools {
     pending: Pool,
     windows: Pool,
@@ -40,11 +42,11 @@ struct Pool {
     used_bytes: Cell<usize>,
 }
 
-/// The part of one replica in the pools.
+/// One replica's use of the pools, which is given back when this is dropped.
 pub(crate) struct PoolShare {
     pub(super) pools: Rc<ReplicaPools>,
-    of_pending: Cell<usize>,
-    of_windows: Cell<usize>,
+    charged_to_pending: Cell<usize>,
+    charged_to_windows: Cell<usize>,
     unapplied_bytes: Cell<usize>,
 }
 
@@ -63,7 +65,7 @@ impl ReplicaPools {
         })
     }
 
-    /// Returns the most bytes that are not applied which one replica may have.
+    /// Returns the most unapplied bytes that one replica may have.
     pub(crate) fn pending_bytes_max(&self) -> usize {
         self.pending.replica_bytes_max
     }
@@ -78,11 +80,16 @@ impl ReplicaPools {
         self.pending.used_bytes.get() + self.windows.used_bytes.get()
     }
 
-    /// Adds a replica.
+    /// Registers a replica, which reduces the equal share of all others.
     pub(crate) fn share(self: &Rc<Self>) -> PoolShare {
         self.replica_count.update(|count| count + 1);
         let pools = Rc::clone(self);
-        PoolShare { pools, of_pending: Cell::new(0), of_windows: Cell::new(0), unapplied_bytes: Cell::new(0) }
+        PoolShare {
+            pools,
+            charged_to_pending: Cell::new(0),
+            charged_to_windows: Cell::new(0),
+            unapplied_bytes: Cell::new(0),
+        }
     }
 
     pub(super) fn lets_leaders_append(&self) -> bool {
@@ -95,7 +102,8 @@ impl ReplicaPools {
 }
 
 impl Pool {
-    /// Returns the limit of a replica that uses `own_bytes`.
+    /// Returns the limit for a replica that is using `own_bytes`: whatever the others leave free, but at least an equal
+    /// share, and never more than the maximum for one replica.
     fn limit(&self, own_bytes: usize, replica_count: usize, scale: MemoryScale) -> usize {
         let bytes = scale.of(self.bytes);
         let left = bytes.saturating_sub(self.used_bytes.get() - own_bytes);
@@ -104,32 +112,44 @@ impl Pool {
 }
 
 impl PoolShare {
-    /// Gives a replica its present limits.
-    pub(super) fn limit(&self, replica: &mut Replica) {
+    /// Updates a replica's limits from what is free in the pools now.
+    pub(super) fn apply_limits(&self, replica: &mut Replica) {
         let (pending_bytes_max, window_bytes_max) = self.limits();
         replica.set_limits(pending_bytes_max, window_bytes_max);
     }
 
+    /// Returns this replica's limits for its unapplied entries and for its window.
     fn limits(&self) -> (usize, usize) {
         let ReplicaPools { pending, windows, replica_count, .. } = &*self.pools;
-        let (count, scale) = (replica_count.get(), self.pools.scale.get());
-        (pending.limit(self.of_pending.get(), count, scale), windows.limit(self.of_windows.get(), count, scale))
+        let count = replica_count.get();
+        let scale = self.pools.scale.get();
+        (
+            pending.limit(self.charged_to_pending.get(), count, scale),
+            windows.limit(self.charged_to_windows.get(), count, scale),
+        )
     }
 
-    /// Notes the memory of a replica. A large batch, or a follower whose disk is slow, exceeds the limit for pending
-    /// bytes. The windows make room for that excess.
-    pub(super) fn note(&self, (pending_bytes, window_bytes): (usize, usize)) {
-        let of_pending = pending_bytes.min(self.limits().0);
-        let replace = |own: &Cell<usize>, sum: &Cell<usize>, bytes| sum.set(sum.get() + bytes - own.replace(bytes));
-        replace(&self.of_pending, &self.pools.pending.used_bytes, of_pending);
-        replace(&self.of_windows, &self.pools.windows.used_bytes, window_bytes + pending_bytes - of_pending);
-        replace(&self.unapplied_bytes, &self.pools.unapplied_bytes, pending_bytes);
+    /// Charges a replica's current memory to the pools. A large batch or a slow disk can push the unapplied bytes over
+    /// their limit. That excess is charged to the windows, which can shrink to make room for it.
+    pub(super) fn note_usage(&self, pending_bytes: usize, window_bytes: usize) {
+        let (pending_bytes_max, _) = self.limits();
+        let excess = pending_bytes.saturating_sub(pending_bytes_max);
+
+        update_charge(&self.charged_to_pending, &self.pools.pending.used_bytes, pending_bytes - excess);
+        update_charge(&self.charged_to_windows, &self.pools.windows.used_bytes, window_bytes + excess);
+        update_charge(&self.unapplied_bytes, &self.pools.unapplied_bytes, pending_bytes);
     }
+}
+
+/// Sets one replica's `charge` to `bytes`, and adjusts the shard's `total` by the difference.
+fn update_charge(charge: &Cell<usize>, total: &Cell<usize>, bytes: usize) {
+    let previous = charge.replace(bytes);
+    total.set(total.get() + bytes - previous);
 }
 
 impl Drop for PoolShare {
     fn drop(&mut self) {
-        self.note((0, 0));
+        self.note_usage(0, 0);
         self.pools.replica_count.update(|count| count - 1);
     }
 }
@@ -150,7 +170,10 @@ mod tests {
         for count in [1, 6, 48, 384] {
             let shares = shares(count);
             assert_eq!(shares[0].limits(), (MEMORY_BYTES / 64, MEMORY_BYTES / 32), "one busy replica of {count}");
-            (0..3).flat_map(|_| &shares).for_each(|share| share.note(share.limits()));
+            for share in (0..3).flat_map(|_| &shares) {
+                let (pending_bytes, window_bytes) = share.limits();
+                share.note_usage(pending_bytes, window_bytes);
+            }
             assert!(shares[0].pools.used_bytes() <= MEMORY_BYTES / 4 + 2 * count, "{count} replicas");
             assert!(shares.iter().all(|share| share.limits().0 > 0), "each replica takes a batch");
         }
@@ -162,7 +185,7 @@ mod tests {
         let pools = &shares[0].pools;
         let fill = |from: usize, is_open: fn(&ReplicaPools) -> bool| {
             let open = shares[from..].iter().take_while(|_| is_open(pools));
-            open.map(|share| share.note((BATCH_BYTES_MAX, 0))).count()
+            open.map(|share| share.note_usage(BATCH_BYTES_MAX, 0)).count()
         };
         let led = fill(0, ReplicaPools::lets_leaders_append);
         assert!(fill(led, ReplicaPools::lets_followers_append) > 0, "followers go on when leaders wait");

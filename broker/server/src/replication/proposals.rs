@@ -18,22 +18,30 @@ use ouzel_runtime::sync::Event;
 
 use crate::peers::buffers::Buffers;
 
-/// Time between two entries while an earlier one is on its way.
+/// How long the open entry collects operations while the previous entry is still in flight.
 const ENTRY_PAUSE: Duration = Duration::from_micros(250);
 /// Ticks after which the requests of an entry time out. Kafka's clients wait twice as long by default.
 const COMMIT_TICKS_MAX: u64 = 15_000 / TICK_MS;
 
-/// The outcome of one entry.
+/// The outcome of one entry, shared by all requests that have operations in it.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalOutcome {
     /// The index at which the entry was applied. Stays `None` if the leader was deposed or the deadline passed before.
     index: Cell<Option<u64>>,
     /// The tick at which requests stop waiting. Set when the entry closes.
     deadline: Cell<Option<u64>>,
-    /// The index of the entry and the time, once every voter has it in memory (rule G33).
-    received: Cell<Option<(u64, Instant)>>,
+    /// Set once every voter has the entry in memory (rule G33).
+    received: Cell<Option<Reception>>,
+    /// Set once the entry is applied, its term has ended, or its deadline has passed.
     pub(super) decided: Event,
     pub(super) received_or_decided: Event,
+}
+
+/// The moment at which every voter was known to have an entry in memory.
+#[derive(Clone, Copy, Debug)]
+struct Reception {
+    index: u64,
+    at: Instant,
 }
 
 impl ProposalOutcome {
@@ -42,7 +50,7 @@ impl ProposalOutcome {
         if self.index.get().is_some() {
             return None;
         }
-        self.received.get().map(|(index, _)| index)
+        self.received.get().map(|reception| reception.index)
     }
 
     fn decide(&self, index: Option<u64>) {
@@ -52,18 +60,28 @@ impl ProposalOutcome {
     }
 }
 
+/// A leader's entries that aren't applied yet.
 #[derive(Default)]
 pub(super) struct Proposals {
+    /// The body of the entry that is still collecting operations.
     open: Vec<u8>,
     buffers: Buffers,
     open_outcome: Rc<ProposalOutcome>,
     /// Set if a batch in the open entry may be acknowledged early.
     wants_receipts: bool,
-    /// Term, index and outcome of each closed entry.
-    closed: VecDeque<(u64, u64, Rc<ProposalOutcome>)>,
-    /// Time and size of the last closed entry.
-    last: Option<(Instant, usize)>,
+    /// The entries that were proposed to Raft, oldest first.
+    closed: VecDeque<ClosedEntry>,
+    last_closed_at: Option<Instant>,
+    /// The size of the last closed entry, which is our guess for the next one.
+    last_closed_bytes: usize,
     ticks: u64,
+}
+
+/// An entry that is in Raft's log.
+struct ClosedEntry {
+    term: u64,
+    index: u64,
+    outcome: Rc<ProposalOutcome>,
 }
 
 impl Proposals {
@@ -74,7 +92,7 @@ impl Proposals {
     /// Returns the body of the open entry.
     pub(super) fn body(&mut self) -> &mut Vec<u8> {
         if self.open.capacity() == 0 {
-            self.open = self.buffers.take(self.last.map_or(0, |(_, bytes)| bytes)).into();
+            self.open = self.buffers.take(self.last_closed_bytes).into();
         }
         &mut self.open
     }
@@ -84,27 +102,33 @@ impl Proposals {
         self.wants_receipts = !self.open.is_empty();
     }
 
-    /// Returns the outcome of the newest operation, which is decided after all earlier ones.
+    /// Returns the outcome of the newest operation, which is decided after all earlier ones. If nothing is pending,
+    /// that outcome is an immediate success.
     pub(super) fn newest(&self, applied: u64) -> Rc<ProposalOutcome> {
-        match self.closed.back() {
-            _ if !self.open.is_empty() => Rc::clone(&self.open_outcome),
-            Some((_, _, outcome)) => Rc::clone(outcome),
-            None => {
-                let outcome = ProposalOutcome {
-                    deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)),
-                    ..ProposalOutcome::default()
-                };
-                outcome.decide(Some(applied));
-                Rc::new(outcome)
-            }
+        if !self.open.is_empty() {
+            return Rc::clone(&self.open_outcome);
         }
+        if let Some(entry) = self.closed.back() {
+            return Rc::clone(&entry.outcome);
+        }
+
+        let outcome =
+            ProposalOutcome { deadline: Cell::new(Some(self.ticks + COMMIT_TICKS_MAX)), ..ProposalOutcome::default() };
+        outcome.decide(Some(applied));
+        Rc::new(outcome)
     }
 
-    /// Returns the time at which the open entry closes; `None` if it is empty.
+    /// Returns when the open entry should be closed, or `None` if it is empty. It closes immediately unless the
+    /// previous entry is still in flight, so batching adds no latency to an idle set.
     pub(super) fn closes_at(&self) -> Option<Instant> {
-        let is_on_its_way = self.closed.back().is_some_and(|(.., outcome)| outcome.received.get().is_none());
-        let last = self.last.filter(|_| is_on_its_way);
-        (!self.open.is_empty()).then(|| last.map_or(Instant::from_nanos(0), |(at, _)| at + ENTRY_PAUSE))
+        if self.open.is_empty() {
+            return None;
+        }
+        let is_previous_in_flight = self.closed.back().is_some_and(|entry| entry.outcome.received.get().is_none());
+        match self.last_closed_at {
+            Some(at) if is_previous_in_flight => Some(at + ENTRY_PAUSE),
+            _ => Some(Instant::from_nanos(0)),
+        }
     }
 
     /// Closes the open entry and proposes it. `replica` must be leading.
@@ -113,24 +137,31 @@ impl Proposals {
         if body.capacity() > 2 * body.len() {
             body.shrink_to_fit();
         }
-        self.last = Some((now, body.len()));
+        self.last_closed_at = Some(now);
+        self.last_closed_bytes = body.len();
         let body = Payload::new(self.buffers.lend(body.into()));
         let index = replica.propose(now.as_nanos() / 1_000_000, body).expect("only a leader has operations");
         if std::mem::take(&mut self.wants_receipts) {
             replica.request_receipts();
         }
+
         self.open_outcome.deadline.set(Some(self.ticks + COMMIT_TICKS_MAX));
-        self.closed.push_back((replica.term(), index, std::mem::take(&mut self.open_outcome)));
+        let outcome = std::mem::take(&mut self.open_outcome);
+        self.closed.push_back(ClosedEntry { term: replica.term(), index, outcome });
     }
 
-    /// Ends the waits for entries whose deadline is this tick. The entries stay, because they may still be committed.
+    /// Times out the requests whose deadline is this tick. Their entries stay, because they may still be committed.
     pub(super) fn tick(&mut self) {
         self.ticks += 1;
-        let overdue = self.closed.range(..self.closed.partition_point(|(.., outcome)| self.is_overdue(outcome)));
-        overdue
-            .rev()
-            .take_while(|(.., outcome)| !outcome.decided.is_set())
-            .for_each(|(.., outcome)| outcome.decide(None));
+
+        // Go backwards, so that we can stop at the first entry that timed out in an earlier tick.
+        let overdue_count = self.closed.partition_point(|entry| self.is_overdue(&entry.outcome));
+        for entry in self.closed.range(..overdue_count).rev() {
+            if entry.outcome.decided.is_set() {
+                break;
+            }
+            entry.outcome.decide(None);
+        }
     }
 
     pub(super) fn is_overdue(&self, outcome: &ProposalOutcome) -> bool {
@@ -139,52 +170,62 @@ impl Proposals {
 
     /// Returns whether the oldest entry is overdue.
     pub(super) fn is_stuck(&self) -> bool {
-        self.closed.front().is_some_and(|(.., outcome)| self.is_overdue(outcome))
+        self.closed.front().is_some_and(|entry| self.is_overdue(&entry.outcome))
     }
 
-    /// Returns the index at which a decided entry was applied.
+    /// Returns the index at which a decided entry was applied, or the error for its requests.
     pub(super) fn outcome(&self, outcome: &ProposalOutcome) -> Result<u64, ErrorCode> {
-        outcome
-            .index
-            .get()
-            .ok_or_else(|| if self.is_overdue(outcome) { ErrorCode::RequestTimedOut } else { ErrorCode::NotLeader })
+        match outcome.index.get() {
+            Some(index) => Ok(index),
+            None if self.is_overdue(outcome) => Err(ErrorCode::RequestTimedOut),
+            None => Err(ErrorCode::NotLeader),
+        }
     }
 
     /// Returns whether a closed entry up to `index` may still be applied in its term.
     pub(super) fn is_pending(&self, index: u64) -> bool {
-        self.closed.front().is_some_and(|(_, oldest, _)| *oldest <= index)
+        self.closed.front().is_some_and(|oldest| oldest.index <= index)
     }
 
-    /// Drops the open entry (rule G14).
+    /// Drops the open entry and fails its requests, because the leader has stopped serving (rule G14).
     pub(super) fn abandon(&mut self) {
         self.open = Vec::new();
         self.wants_receipts = false;
         std::mem::take(&mut self.open_outcome).decide(None);
     }
 
-    /// Decides the entries that are applied in their own term, and those whose term is over (rule G15).
-    pub(super) fn decide(&mut self, leads_in: Option<u64>, applied: u64) {
-        while let Some((term, index, outcome)) =
-            self.closed.pop_front_if(|(term, index, _)| Some(*term) != leads_in || *index <= applied)
+    /// Completes the entries that are applied, and fails those whose term is over. `leader_term` is the current term if
+    /// this replica is the leader. An entry only succeeds in its own term, because a later leader may have put a
+    /// different entry at the same index (rule G15).
+    pub(super) fn decide(&mut self, leader_term: Option<u64>, applied: u64) {
+        while let Some(entry) =
+            self.closed.pop_front_if(|entry| Some(entry.term) != leader_term || entry.index <= applied)
         {
-            outcome.decide((Some(term) == leads_in || Mutation::AckAfterLostTerm.is_active()).then_some(index));
+            if Some(entry.term) == leader_term || Mutation::AckAfterLostTerm.is_active() {
+                entry.outcome.decide(Some(entry.index));
+            } else {
+                entry.outcome.decide(None);
+            }
         }
     }
 
     /// Notes that every voter has the entries up to `received` in memory. Call it after [`Self::decide`].
     pub(super) fn note_received(&self, received: u64, now: impl Fn() -> Instant) {
-        let all = self.closed.range(..self.closed.partition_point(|(_, index, _)| *index <= received));
-        let new_count = all.clone().rev().take_while(|(.., outcome)| outcome.received.get().is_none()).count();
-        for (_, index, outcome) in all.clone().skip(all.len() - new_count) {
-            outcome.received.set(Some((*index, now())));
-            outcome.received_or_decided.set();
+        // Search backwards for the entries that are new, but wake their requests in log order.
+        let end = self.closed.partition_point(|entry| entry.index <= received);
+        let new_count =
+            self.closed.range(..end).rev().take_while(|entry| entry.outcome.received.get().is_none()).count();
+
+        for entry in self.closed.range(end - new_count..end) {
+            entry.outcome.received.set(Some(Reception { index: entry.index, at: now() }));
+            entry.outcome.received_or_decided.set();
         }
     }
 
     /// Returns the last entry that every voter had received by `time` and that is not applied yet, or 0.
     pub(super) fn received_by(&self, time: Instant) -> u64 {
-        let received = self.closed.iter().map_while(|(.., outcome)| outcome.received.get());
-        received.take_while(|(_, at)| *at <= time).last().map_or(0, |(index, _)| index)
+        let received = self.closed.iter().map_while(|entry| entry.outcome.received.get());
+        received.take_while(|reception| reception.at <= time).last().map_or(0, |reception| reception.index)
     }
 
     /// Checks the entries against their replica, in constant time. Call it at the end of each event.
@@ -192,16 +233,24 @@ impl Proposals {
         let role = replica.role();
         assert!(self.open.is_empty() || role == Role::Leading, "only a serving leader has an open entry (rule G14)");
         assert!(!self.open_outcome.decided.is_set(), "an entry is closed before it is decided");
-        let Some((oldest_term, oldest_index, oldest)) = self.closed.front() else { return };
-        let (_, newest_index, newest) = &self.closed[self.closed.len() - 1];
+
+        let Some(oldest) = self.closed.front() else { return };
+        let newest = &self.closed[self.closed.len() - 1];
         assert!(matches!(role, Role::Leading | Role::Elected), "only a leader has closed entries");
-        assert_eq!(*oldest_term, replica.term(), "an entry is decided when its term ends (rule G15)");
-        assert!(replica.applied() < *oldest_index, "an entry is decided when it is applied (rule G15)");
-        assert!(oldest_index + self.closed.len() as u64 <= newest_index + 1, "each entry has an index of its own");
-        assert!(*newest_index <= replica.last(), "closed entries are in the log");
-        assert!(oldest.index.get().is_none(), "no entry is acknowledged before it is applied (rule G15)");
-        assert!(oldest.deadline.get() <= newest.deadline.get(), "deadlines are in the order of the entries");
-        assert_eq!(oldest.decided.is_set(), self.is_overdue(oldest), "only the deadline ends a wait early");
+        assert_eq!(oldest.term, replica.term(), "an entry is decided when its term ends (rule G15)");
+        assert!(replica.applied() < oldest.index, "an entry is decided when it is applied (rule G15)");
+        assert!(oldest.index + self.closed.len() as u64 <= newest.index + 1, "each entry has an index of its own");
+        assert!(newest.index <= replica.last(), "closed entries are in the log");
+        assert!(oldest.outcome.index.get().is_none(), "no entry is acknowledged before it is applied (rule G15)");
+        assert!(
+            oldest.outcome.deadline.get() <= newest.outcome.deadline.get(),
+            "deadlines are in the order of the entries"
+        );
+        assert_eq!(
+            oldest.outcome.decided.is_set(),
+            self.is_overdue(&oldest.outcome),
+            "only the deadline ends a wait early"
+        );
     }
 }
 
@@ -216,7 +265,8 @@ mod tests {
         const TERM: u64 = 7;
         let outcomes: [Rc<ProposalOutcome>; 4] = Default::default();
         let early_acks = || outcomes.each_ref().map(|outcome| outcome.received_but_unapplied());
-        let closed = (1..).zip(&outcomes).map(|(index, outcome)| (TERM, index, Rc::clone(outcome)));
+        let closed =
+            (1..).zip(&outcomes).map(|(index, outcome)| ClosedEntry { term: TERM, index, outcome: Rc::clone(outcome) });
         let mut proposals = Proposals { closed: closed.collect(), ..Proposals::default() };
 
         proposals.note_received(3, || Instant::from_nanos(0));

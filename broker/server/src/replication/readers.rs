@@ -8,32 +8,48 @@ use ouzel_protocol::peer::Message;
 
 use crate::replication::local::LocalReplica;
 
-/// Time between two messages of a follower, and the time for which its leader remembers one.
+/// How often a follower reminds its leader that it has readers.
 const REMINDER_MS: u64 = 1_000;
-const MEMORY_MS: u64 = 5_000;
+/// How long the leader keeps broadcasting commits after the last reminder.
+const EXPIRY_MS: u64 = 5_000;
 
-/// A replica's knowledge of the readers at followers.
+/// What a replica knows about consumers that read from followers.
 #[derive(Default)]
 pub(super) struct Readers {
-    /// The leader that this follower has told last, and the time of the next reminder.
-    told: Cell<Option<(NodeId, u64)>>,
-    /// The time until which this leader sends each commit at once.
+    /// The last reminder that this replica sent as a follower.
+    last_reminder: Cell<Option<Reminder>>,
+    /// The time until which this replica, as the leader, broadcasts each commit immediately.
     until_ms: Cell<Option<u64>>,
 }
 
+#[derive(Clone, Copy)]
+struct Reminder {
+    leader: NodeId,
+    sent_ms: u64,
+}
+
 impl LocalReplica {
-    /// Notes that a consumer reads at this follower, and tells `leader` from time to time.
+    /// Notes that a consumer is reading from this follower, and tells `leader` unless we have done so recently.
     pub(crate) fn note_reader(&self, leader: NodeId) {
         let now_ms = self.now_ms();
-        if self.readers.told.get().is_none_or(|(told, due_ms)| told != leader || now_ms >= due_ms) {
-            self.readers.told.set(Some((leader, now_ms + REMINDER_MS)));
-            self.links.borrow().get(&leader).into_iter().for_each(|link| link.send(Message::Readers(self.config.set)));
+        if let Some(last) = self.readers.last_reminder.get()
+            && last.leader == leader
+            && now_ms < last.sent_ms + REMINDER_MS
+        {
+            return;
+        }
+
+        self.readers.last_reminder.set(Some(Reminder { leader, sent_ms: now_ms }));
+        if let Some(link) = self.links.borrow().get(&leader) {
+            link.send(Message::Readers(self.config.set));
         }
     }
 
-    /// Notes that a consumer reads at a follower of this replica.
+    /// Handles a follower's reminder that it has readers, by broadcasting commits for a while.
     pub(crate) fn hear_of_readers(&self) {
-        if self.readers.until_ms.replace(Some(self.now_ms() + MEMORY_MS)).is_none() {
+        let was_broadcasting = self.readers.until_ms.get().is_some();
+        self.readers.until_ms.set(Some(self.now_ms() + EXPIRY_MS));
+        if !was_broadcasting {
             self.event(|replica| replica.set_followers_read(true));
         }
     }

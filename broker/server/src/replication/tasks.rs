@@ -12,16 +12,17 @@ use ouzel_runtime::sync::Notify;
 use ouzel_runtime::{Shard, TaskHandle, timeout_at};
 use ouzel_storage::{Ack, StorageError, Store};
 
-use crate::replication::local::LocalReplica;
+use crate::replication::local::{CatchUpFailure, LocalReplica};
 use crate::replication::machine::{ApplyError, Machine};
 use crate::replication::pool::PoolShare;
 
 /// Pause before the next attempt to apply an entry or a snapshot.
-const RETRY: Duration = Duration::from_millis(200);
-/// Bytes of a backlog that are written in one turn. A turn for each small entry would keep a busy shard behind.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Bytes of a backlog that we write before yielding. Yielding after each small entry would never let a busy shard catch
+/// up.
 const BACKLOG_SLICE_BYTES: usize = 1024 * 1024;
 
-/// The writes that the replica waits for, in the order of the journal.
+/// The journal writes whose flush the replica is waiting for, in order.
 #[derive(Default)]
 struct Flushes {
     queue: RefCell<VecDeque<(Ack, WriteMark)>>,
@@ -48,6 +49,7 @@ pub(crate) fn start(
     (local, tasks)
 }
 
+/// Moves the replica's writes into the journal as space allows, without waiting for their flushes.
 async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Flushes>) {
     let next_bytes = || local.state().next_write().map(Write::bytes_max);
     let mut slice_bytes = 0;
@@ -56,7 +58,7 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             local.has_writes.notified().await;
             continue;
         };
-        if is_applying_first(&local, &*machine) {
+        if must_apply_first(&local, &*machine) {
             local.moved.notified().await;
             continue;
         }
@@ -77,7 +79,8 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             flushes.filled.notify_all();
         }
 
-        // The machine needs turns during a backlog, to find out whether it must wait for the store.
+        // Yield now and then during a backlog, so that the apply task can run and find out whether it has to wait for
+        // the store.
         slice_bytes += bytes;
         if slice_bytes >= BACKLOG_SLICE_BYTES && has_backlog(&local.state()) {
             slice_bytes = 0;
@@ -86,9 +89,9 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
     }
 }
 
-/// Returns whether a replica above its limit must apply before it writes more (rule G12). New entries would otherwise
-/// take all capacity of a full journal, and each checkpoint would have to hold all of them.
-fn is_applying_first(local: &LocalReplica, machine: &dyn Machine) -> bool {
+/// Returns whether the replica has to apply entries before it writes more. Otherwise new entries would take all the
+/// space in a full journal, and every checkpoint would have to hold them (rule G12).
+fn must_apply_first(local: &LocalReplica, machine: &dyn Machine) -> bool {
     machine.waits_for_store() && has_backlog(&local.state()) && !local.store.refuses_appends()
 }
 
@@ -97,19 +100,23 @@ fn has_backlog(replica: &Replica) -> bool {
     matches!(replica.next_write(), Some(Write::Entry { .. })) && !replica.has_capacity(0)
 }
 
+/// Tells the replica about each flush as it completes.
 async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
     loop {
         let next = flushes.queue.borrow_mut().pop_front();
-        match next {
-            None => flushes.filled.notified().await,
-            Some((ack, mark)) => match ack.await {
-                Ok(_) => local.event(|replica| replica.flushed(mark)),
-                Err(error) => return local.fail(&error),
-            },
+        let Some((ack, mark)) = next else {
+            flushes.filled.notified().await;
+            continue;
+        };
+        match ack.await {
+            Ok(_) => local.event(|replica| replica.flushed(mark)),
+            Err(error) => return local.fail(&error),
         }
     }
 }
 
+/// Applies committed entries to the state machine. When none is left, it restores the snapshot that the leader has
+/// offered, if there is one.
 async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     loop {
         let entry = local.state().next_committed();
@@ -117,7 +124,7 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
         match (entry, offer) {
             (Some((index, body)), _) => match machine.apply(index, body.bytes()).await {
                 Ok(()) => local.event(|replica| replica.note_applied(index)),
-                Err(ApplyError::Storage(StorageError::DiskFull { .. })) => local.shard.sleep(RETRY).await,
+                Err(ApplyError::Storage(StorageError::DiskFull { .. })) => local.shard.sleep(RETRY_PAUSE).await,
                 Err(error) if error.is_state_behind() => {
                     tracing::error!(
                         set = local.config.set.0, %error,
@@ -136,29 +143,34 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     }
 }
 
-/// Copies the content of a snapshot. Returns whether that has succeeded.
+/// Copies the state that a snapshot stands for, and returns whether that succeeded.
 async fn restore(local: &LocalReplica, machine: &dyn Machine, offer: RaftMessage) -> bool {
     let set = offer.set.0;
     let leader = offer.from.node();
-    let begun = local.shard.now();
+    let started = local.shard.now();
     let Some(snapshot) = offer.snapshot else { return false };
-    // The leader comes first, but its copy may be damaged.
+
+    // We prefer the leader, but fall back on the other replicas in case its copy is damaged.
     let mut sources = vec![leader];
     sources.extend(local.links.borrow().keys().filter(|node| **node != leader));
     let restored = machine.restore(&sources, &snapshot).await;
-    local.failure.replace(restored.as_ref().err().map(|error| (error.to_string(), local.now_ms())));
+
     if let Err(error) = restored {
+        local.catch_up_failure.replace(Some(CatchUpFailure { error: error.to_string(), at_ms: local.now_ms() }));
         if !local.store.refuses_appends() {
             tracing::warn!(set, %leader, %error, "a replica could not catch up; retrying");
         }
-        local.shard.sleep(RETRY).await;
+        local.shard.sleep(RETRY_PAUSE).await;
         return false;
     }
-    let ms = (local.shard.now() - begun).as_millis();
+
+    local.catch_up_failure.replace(None);
+    let ms = (local.shard.now() - started).as_millis();
     tracing::info!(set, %leader, index = snapshot.index, ms, "a replica finished copying its leader's state");
     true
 }
 
+/// Proposes the open entry whenever its time has come.
 async fn close_entries(local: Rc<LocalReplica>) {
     loop {
         let closes_at = local.proposals.borrow().closes_at();

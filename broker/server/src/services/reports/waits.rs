@@ -8,7 +8,7 @@ use crate::shard::state::ShardState;
 pub(super) fn of_replicas(state: &ShardState) -> Vec<Finding> {
     let replicas = state.replicas.borrow();
     let of_replicas = replicas.iter().filter_map(|(set, replica)| {
-        let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.obstacle()?);
+        let what = format!("node {} cannot catch up in replica set {set}: {}", state.node, replica.catch_up_error()?);
         Some(Finding {
             what,
             advice: "it keeps retrying with every replica; see docs/guides/stuck-operations.md if this persists"
