@@ -5,18 +5,13 @@
 //! voters know an upper bound for everything that it has forgotten:
 //!
 //! 1. The replica sends an *inquiry* to every other voter for its term and its last entry, and stays silent until all
-//! of
-//!    them have responded. A majority is not enough, because the missing voter may be a candidate that is counting on
-//! the
-//!    forgotten vote. It can also stop waiting once a leader has committed a new entry without it, since such a
-//! candidate
-//!    can then no longer win.
+//!    of them have responded. A majority is not enough, because the missing voter may be a candidate that is counting
+//!    on the forgotten vote. It can also stop waiting once a leader has committed a new entry without it, since such a
+//!    candidate can then no longer win.
 //! 2. It adopts the highest term, as if it had already voted in it. From then on it follows a leader, and votes as if
-//! its
-//!    log ended with the highest of the reported entries, but it doesn't campaign.
+//!    its log ended with the highest of the reported entries, but it doesn't campaign.
 //! 3. The recovery ends when its own log reaches that entry. Until then the stored state says that it is recovering, so
-//! a
-//!    restart goes back to step 1.
+//!    a restart goes back to step 1.
 //!
 //! A leader that gets an inquiry forgets what the replica has acknowledged. `docs/design/repair.md` explains the
 //! design.
