@@ -94,7 +94,7 @@ impl Store {
             partition.producers.set_awaited(None);
             partition.copied_state_end = Offset::ZERO;
         }
-        write_checkpoint(&self.0, self.0.journal.before_oldest()).await
+        write_checkpoint(&self.0, self.0.journal.last_released_file()).await
     }
 }
 
@@ -140,7 +140,7 @@ impl CopiedStates<'_> {
         let (sender, receiver) = oneshot::channel();
         let writer = core.clone();
         core.shard.spawn(async move {
-            let _ = sender.send(write_checkpoint(&writer, writer.journal.before_oldest()).await);
+            let _ = sender.send(write_checkpoint(&writer, writer.journal.last_released_file()).await);
         });
         receiver.await.map_err(|_| StorageError::Closing)??;
 

@@ -289,7 +289,7 @@ impl Core {
         if self.dirty_share() > DIRTY_SHARE_RELAXED || self.permits.batches.has_waiting() {
             self.queue_biggest();
         }
-        if self.journal.is_recycling_due(&self.config) || (self.permits.has_waiting() && self.journal.has_full()) {
+        if self.journal.is_recycling_due(&self.config) || (self.permits.has_waiting() && self.journal.has_full_file()) {
             self.journal.recycle_work.notify_all();
         }
     }

@@ -220,7 +220,7 @@ impl Journal {
     }
 
     /// Has the commit loop write all queued entries without delay. Returns the newest entry's index.
-    pub(crate) fn hurry(&self) -> u64 {
+    pub(crate) fn request_commit(&self) -> u64 {
         let mut state = self.state.borrow_mut();
         state.urgent_index = state.queued_index;
         self.work.notify_all();
@@ -355,7 +355,7 @@ impl Journal {
     }
 
     /// Returns whether there is a used file besides the current one, which recycling could release.
-    pub(crate) fn has_full(&self) -> bool {
+    pub(crate) fn has_full_file(&self) -> bool {
         self.state.borrow().used.len() > 1
     }
 
@@ -385,7 +385,7 @@ impl Journal {
 
     /// Returns the file number just before the oldest used file. Pass it to `write_checkpoint` to save the shard's
     /// state without moving the start of replay.
-    pub(crate) fn before_oldest(&self) -> u64 {
+    pub(crate) fn last_released_file(&self) -> u64 {
         self.state.borrow().used.front().map_or(0, |used| used.number - 1)
     }
 

@@ -88,7 +88,7 @@ pub use read::proven::ProvenRange;
 pub use recovery::history::HistoryFile;
 pub use recovery::metadata::open_metadata_log;
 pub use recovery::node_state::NodeStateFile;
-pub use recovery::recover::{later_journals, recover, recover_watched, retire_old};
+pub use recovery::recover::{later_journals, recover, recover_with_policy, remove_old_journals};
 pub use recovery::scan::LossPolicy;
 pub use repair::RepairOutcome;
 pub use replicated::StagedBatch;

@@ -243,7 +243,8 @@ impl<'a, C: AsyncFn(Range<Offset>) -> Option<ProvenRange>> Repair<'a, C> {
             if self.handle.borrow().segments.back().is_some_and(|active| active.base == self.old.base) {
                 self.core.change(&mut self.handle.borrow_mut(), |partition| partition.end_segment());
             }
-            Ack { core: Rc::clone(self.core), index: self.core.journal.hurry(), durability: Durability::Disk }.await?;
+            Ack { core: Rc::clone(self.core), index: self.core.journal.request_commit(), durability: Durability::Disk }
+                .await?;
             write_back_and_sync(self.core, self.old.partition).await?;
         }
         sealed().ok_or(Halt::Overtaken)

@@ -319,7 +319,7 @@ impl Store {
     pub async fn save_producers(&self) -> Result<(), StorageError> {
         let core = &self.0;
         Ack { core: core.clone(), index: core.journal.next_index() - 1, durability: Durability::Disk }.await?;
-        write_checkpoint(core, core.journal.before_oldest()).await
+        write_checkpoint(core, core.journal.last_released_file()).await
     }
 
     /// Waits until everything that is in the logs of this shard now is durable. Cancel-safe.
@@ -327,7 +327,9 @@ impl Store {
     /// # Errors
     /// The log is poisoned or closed.
     pub async fn flush(&self) -> Result<(), StorageError> {
-        Ack { core: self.0.clone(), index: self.0.journal.hurry(), durability: Durability::Disk }.await.map(drop)
+        Ack { core: self.0.clone(), index: self.0.journal.request_commit(), durability: Durability::Disk }
+            .await
+            .map(drop)
     }
 
     /// Raises the log start durably. [`Store::tidy`] removes the segments below it.

@@ -81,7 +81,7 @@ impl Store {
         }
         settle(core, |direct| ids.contains(&direct.location.partition)).await?;
         remove_replaced(core).await?;
-        write_checkpoint(core, core.journal.before_oldest()).await?;
+        write_checkpoint(core, core.journal.last_released_file()).await?;
         let damaged = core.damaged_ranges();
         let state = |handle: &SharedPartition| {
             let checkpoint = partition_checkpoint(core, &handle.borrow());
@@ -104,7 +104,7 @@ impl Store {
     pub async fn adopt(&self, partitions: Vec<(RecoveredPartition, PartitionConfig)>) -> Result<(), StorageError> {
         let core = &self.0;
         partitions.into_iter().for_each(|(state, config)| add_recovered(core, state, config));
-        write_checkpoint(core, core.journal.before_oldest()).await
+        write_checkpoint(core, core.journal.last_released_file()).await
     }
 
     /// Closes released partitions that another shard has adopted. Their files stay.

@@ -1,7 +1,7 @@
 //! The store: one shard's storage as the broker sees it. Lives on the owner shard, `!Send`, cheap to clone.
 //!
 //! Order of a node's start, over all its shards: `recover` once, then [`Store::create`] on every shard, then
-//! [`crate::NodeStateFile::write`] (the atomic switch to the new journals), then [`Store::begin`], then `retire_old`.
+//! [`crate::NodeStateFile::write`] (the atomic switch to the new journals), then [`Store::begin`], then `remove_old_journals`.
 
 use std::ops::Range;
 use std::path::Path;
@@ -591,7 +591,7 @@ impl Store {
 
         remove_spares(core).await;
         sync_segments(core).await?;
-        write_checkpoint(core, core.journal.before_oldest()).await?;
+        write_checkpoint(core, core.journal.last_released_file()).await?;
         write_witness(core, true).await
     }
 }

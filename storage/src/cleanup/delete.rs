@@ -91,7 +91,7 @@ pub(crate) async fn remove_below_log_start(core: &Rc<Core>, handle: &SharedParti
     if !removed.is_empty() {
         // Replay may still write into a segment that the last checkpoint names. So a checkpoint without the segment
         // precedes the removal of its files.
-        if let Err(error) = write_checkpoint(core, core.journal.before_oldest()).await {
+        if let Err(error) = write_checkpoint(core, core.journal.last_released_file()).await {
             // The files go with the next removal of replaced segments.
             core.replaced.add(&removed, 0);
             return Err(error);

@@ -26,7 +26,7 @@ impl Core {
         let is_spare = self.space.is_full();
         let is_wanted = self.lacks_journal_capacity();
         let is_enough = match is_spare {
-            true => !is_wanted || self.space.has_spare_file() || self.journal.has_full(),
+            true => !is_wanted || self.space.has_spare_file() || self.journal.has_full_file(),
             // One file ahead, so that nobody waits while the journal grows.
             false => {
                 let ahead = self.carry_reserve_bytes() + self.config.journal_file_bytes;

@@ -54,7 +54,7 @@ pub fn resembles(bytes: &[u8]) -> bool {
 }
 
 /// Restores the zeros of the padding with which `bytes` begin, if they do.
-pub fn mend(bytes: &mut [u8]) {
+pub fn restore_zeros(bytes: &mut [u8]) {
     let end = length(bytes).min(bytes.len());
     bytes.get_mut(HEADER_BYTES..end).unwrap_or_default().fill(0);
 }

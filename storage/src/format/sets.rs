@@ -105,7 +105,7 @@ impl StoredSet {
     }
 
     /// Returns whether the set has a state, and all entries from there up to its commit and its last entry.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.clone().into_log().is_some_and(|(state, entries)| {
             state.commit.checked_sub(state.applied).is_some_and(|committed| committed <= entries.len() as u64)
         })

@@ -19,7 +19,7 @@ impl Journal {
     }
 
     /// Returns whether an erasure waits for the recycling of a file.
-    pub(crate) fn has_full_to_erase(&self) -> bool {
+    pub(crate) fn has_full_file_to_erase(&self) -> bool {
         self.state.borrow().used.iter().rev().skip(1).any(|used| used.journal_file.must_be_erased)
     }
 

@@ -70,7 +70,7 @@ pub(crate) async fn create(
 
     core.segments.file_system().await?;
     carry_tails(&core).await?;
-    with_all_reserves(&core, async || write_checkpoint(&core, core.journal.before_oldest()).await).await?;
+    with_all_reserves(&core, async || write_checkpoint(&core, core.journal.last_released_file()).await).await?;
     sync_dir(shard, &data_dir.join("journals")).await?;
 
     // Padding can end a segment, and a tail whose segment has ended gets no carry. So it had to wait for the carries.
@@ -115,7 +115,7 @@ pub(crate) fn add_recovered(core: &Core, recovered: RecoveredPartition, config: 
 
 /// Runs `work`, and retries it if the disk is full, after releasing first this shard's reserve and then the others'.
 async fn with_all_reserves<T>(core: &Core, work: impl AsyncFn() -> Result<T, StorageError>) -> Result<T, StorageError> {
-    core.segments.with_reserves_of_before(async || core.with_space(&work).await).await
+    core.segments.with_previous_reserves(async || core.with_space(&work).await).await
 }
 
 /// Copies every recovered tail into the new journal and waits until it is durable, because the old journals have the

@@ -9,7 +9,7 @@ use crate::error::{IoContext, StorageError};
 use crate::format::history::{FILE_NAME, SLOT_BYTES, decode, encode};
 use crate::format::padded_to_block;
 use crate::recovery::node_state::open_or_create;
-use crate::space::reserve::with_reserves_of_before;
+use crate::space::reserve::with_previous_reserves;
 
 /// The open history file. It is preallocated, so writes succeed on a full disk.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl HistoryFile {
     pub async fn open(shard: &Shard, data_dir: &Path) -> Result<(Self, Option<Vec<u8>>), StorageError> {
         let path = data_dir.join(FILE_NAME);
         let open = async || open_or_create(shard, &path, 2 * SLOT_BYTES).await.during("open history", &path);
-        let file = with_reserves_of_before(shard, data_dir, open).await?;
+        let file = with_previous_reserves(shard, data_dir, open).await?;
 
         // The previous process may have died before its fsync, and we must not act on bytes that can still be lost.
         file.fdatasync().await.during("sync history", &path)?;

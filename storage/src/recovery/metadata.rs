@@ -7,7 +7,7 @@ use ouzel_runtime::Shard;
 use crate::config::BLOCK;
 use crate::error::StorageError;
 use crate::metadata_log::{LoadedLog, MetadataLog};
-use crate::space::reserve::with_reserves_of_before;
+use crate::space::reserve::with_previous_reserves;
 
 /// Space for the metadata entries that a start appends.
 const START_BYTES: u64 = 4 * BLOCK as u64;
@@ -27,5 +27,5 @@ pub async fn open_metadata_log(
         log.make_room(START_BYTES).await?;
         Ok((log, loaded))
     };
-    with_reserves_of_before(shard, data_dir, open).await
+    with_previous_reserves(shard, data_dir, open).await
 }

@@ -10,7 +10,7 @@ use ouzel_runtime::{AlignedBuf, File, OpenMode, Shard};
 use crate::config::BLOCK;
 use crate::error::{IoContext, StorageError};
 use crate::format::node_state::{FILE_BYTES, FILE_NAME, NodeState, Slot, decode};
-use crate::space::reserve::with_reserves_of_before;
+use crate::space::reserve::with_previous_reserves;
 use crate::state::recovered::CommittedStart;
 
 /// The open file, with the content of its slots.
@@ -29,7 +29,7 @@ impl NodeStateFile {
     pub async fn open(shard: &Shard, data_dir: &Path) -> Result<Self, StorageError> {
         let path = data_dir.join(FILE_NAME);
         let open = async || open_or_create(shard, &path, FILE_BYTES).await.during("open node state", &path);
-        let file = with_reserves_of_before(shard, data_dir, open).await?;
+        let file = with_previous_reserves(shard, data_dir, open).await?;
 
         // The previous process may have died before its fsync, and we must not act on a state that can still be lost.
         file.fdatasync().await.during("sync node state", &path)?;

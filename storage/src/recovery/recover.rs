@@ -104,7 +104,7 @@ pub async fn recover(
     assigned: AssignedIds,
 ) -> Result<RecoveryResult, StorageError> {
     let progress = RecoveryProgress::default();
-    recover_watched(shard, data_dir, config, committed, live, assigned, LossPolicy::Refuse, &progress).await
+    recover_with_policy(shard, data_dir, config, committed, live, assigned, LossPolicy::Refuse, &progress).await
 }
 
 /// Recovers like [`recover`], but reports its `progress`, and lets `losses` decide what happens if acknowledged records
@@ -113,7 +113,7 @@ pub async fn recover(
 /// # Errors
 /// The errors of [`recover`].
 #[expect(clippy::too_many_arguments, reason = "called once at startup, with unrelated inputs")]
-pub async fn recover_watched(
+pub async fn recover_with_policy(
     shard: &Shard,
     data_dir: &Path,
     config: &StoreConfig,
@@ -322,7 +322,7 @@ fn note_scan(report: &mut RecoveryReport, scan: &JournalScan, losses: LossPolicy
         );
     }
 
-    report.mended.extend(scan.repaired.iter().cloned());
+    report.repaired.extend(scan.repaired.iter().cloned());
     report.given_up.extend(scan.given_up.iter().cloned());
 
     if let Some(cut) = &scan.cut {
@@ -383,7 +383,7 @@ fn incarnation_of(name: &str) -> Option<Incarnation> {
 ///
 /// # Errors
 /// The error of the file system. Nothing depends on the removal.
-pub async fn retire_old(shard: &Shard, data_dir: &Path, current: Incarnation) -> Result<(), StorageError> {
+pub async fn remove_old_journals(shard: &Shard, data_dir: &Path, current: Incarnation) -> Result<(), StorageError> {
     let fs = shard.fs();
     let journals = data_dir.join("journals");
     let mut shards = Vec::new();

@@ -251,7 +251,7 @@ impl<'a> Replay<'a> {
         }
 
         self.files.sync_at_start(self.files.dirty(|_| true)).await?;
-        self.files.with_reserves_of_before(async || self.files.sync_directories().await).await?;
+        self.files.with_previous_reserves(async || self.files.sync_directories().await).await?;
 
         let partitions = self.partitions.into_values().map(|partition| partition.state).collect();
         let continued_sets = std::mem::take(&mut self.sets.continued);

@@ -152,7 +152,7 @@ impl OpenSegment {
     fn judge(&self, stretch: &mut BatchRange, slot: &CheckSlot, leader_epoch: LeaderEpoch) {
         let from = (u64::from(slot.position) - stretch.start) as usize;
         let to = from + slot.length as usize;
-        stretch.pieces.iter().for_each(|piece| padding::mend(&mut stretch.bytes[piece.end_at..]));
+        stretch.pieces.iter().for_each(|piece| padding::restore_zeros(&mut stretch.bytes[piece.end_at..]));
         let Some(range) = stretch.bytes.get(from..to) else { return };
         if stretch.pieces.iter().any(|piece| piece.header.is_none() && piece.at < to && piece.end_at > from) {
             return;

@@ -25,7 +25,7 @@ use crate::error::{IoContext, StorageError, if_there};
 use crate::format::assignment_epoch::Arrival;
 use crate::format::check::{CheckMap, SegmentId};
 use crate::format::index::IndexMap;
-use crate::space::reserve::with_reserves_of_before;
+use crate::space::reserve::with_previous_reserves;
 
 /// Segments that may be opened at once, however few may stay open.
 const OPENING_COUNT_MIN: usize = 4;
@@ -149,12 +149,12 @@ impl SegmentFiles {
         self.opening.borrow().get(&key_of(id)) == Some(&true)
     }
 
-    /// See [`with_reserves_of_before`].
-    pub(crate) async fn with_reserves_of_before<T>(
+    /// See [`with_previous_reserves`].
+    pub(crate) async fn with_previous_reserves<T>(
         &self,
         work: impl AsyncFn() -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        with_reserves_of_before(&self.shard, &self.data_dir, work).await
+        with_previous_reserves(&self.shard, &self.data_dir, work).await
     }
 
     /// Returns the number of segments that may stay open.
@@ -225,7 +225,7 @@ impl SegmentFiles {
                 let outcomes = join_all(some.iter().map(|segment| segment.sync())).await;
                 outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
             };
-            self.with_reserves_of_before(sync).await?;
+            self.with_previous_reserves(sync).await?;
         }
         Ok(())
     }

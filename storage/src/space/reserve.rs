@@ -23,7 +23,7 @@ fn reserve_dir(data_dir: &Path) -> PathBuf {
 
 /// Does work of a start that may need space. If the disk is full, the reserves of all shards of the previous start are
 /// released, step by step.
-pub(crate) async fn with_reserves_of_before<T>(
+pub(crate) async fn with_previous_reserves<T>(
     shard: &Shard,
     data_dir: &Path,
     work: impl AsyncFn() -> Result<T, StorageError>,
@@ -238,7 +238,7 @@ mod tests {
             let file = shard.fs().open(&path, OpenMode::Create).await.expect("created");
             let need = async |bytes| {
                 let allocate = async || file.allocate(0, bytes).await.during("allocate", &path);
-                with_reserves_of_before(&shard, data_dir, allocate).await
+                with_previous_reserves(&shard, data_dir, allocate).await
             };
             need(3 * START_STEP_BYTES).await.expect("three steps give way");
             assert!(need(5 * START_STEP_BYTES).await.expect_err("there are only four").is_disk_full());

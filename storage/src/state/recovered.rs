@@ -54,7 +54,7 @@ pub struct RecoveryReport {
     /// Torn tails that were cut.
     pub cut: Vec<CutReport>,
     /// Acknowledged commits in which one flipped bit was repaired. Nothing is lost.
-    pub mended: Vec<CutReport>,
+    pub repaired: Vec<CutReport>,
     /// Acknowledged commits that are damaged, and that the operator gave up.
     pub given_up: Vec<CutReport>,
     /// Records that are lost with these commits, or may be; at most one element for each partition.

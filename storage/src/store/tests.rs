@@ -16,7 +16,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use super::*;
 use crate::both::both;
 use crate::format::assignment_epoch::{Arrival, partition_dir};
-use crate::{Ack, AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, recover_watched};
+use crate::{Ack, AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, recover_with_policy};
 
 const MIB: usize = 1024 * 1024;
 const ID: PartitionId = PartitionId(0);
@@ -41,9 +41,10 @@ fn run_start<T>(disk: &SimDisk, start: u64, config: StoreConfig, work: impl Asyn
         let live = [(ID, rules.clone())].into();
         let assigned = AssignedIds { next: PartitionId(1) };
         let progress = RecoveryProgress::default();
-        let found = recover_watched(&shard, dir, &config, committed, &live, assigned, LossPolicy::Accept, &progress)
-            .await
-            .expect("recovered");
+        let found =
+            recover_with_policy(&shard, dir, &config, committed, &live, assigned, LossPolicy::Accept, &progress)
+                .await
+                .expect("recovered");
         let found: Vec<_> = found.partitions.into_values().map(|partition| (partition, rules.clone())).collect();
         let store = Store::create(&shard, dir, ShardIndex(0), Incarnation(start), start, config, found);
         let store = store.await.expect("created");

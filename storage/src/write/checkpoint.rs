@@ -28,7 +28,7 @@ pub(crate) async fn write_checkpoint(core: &Rc<Core>, released_file: u64) -> Res
 /// records there.
 pub(crate) async fn erase_old_checkpoints(core: &Rc<Core>) -> Result<(), StorageError> {
     for _ in 0..2 {
-        write_checkpoint(core, core.journal.before_oldest()).await?;
+        write_checkpoint(core, core.journal.last_released_file()).await?;
         let _one_at_a_time = core.journal.checkpoint_turn().await;
         let path = slot_path(core, core.journal.next_checkpoint_generation() - 1);
         let file = core.shard.fs().open(&path, OpenMode::ReadWrite).await.during("open checkpoint", &path)?;
@@ -59,7 +59,7 @@ async fn checkpoint_after(core: &Rc<Core>, released_file: u64) -> Result<(), Sto
             replay_file: (released_file + 1).min(u64::from(u32::MAX)) as u32,
             durable_sequence: core.journal.durable_sequence(),
             // Other files may have been released while this checkpoint waited for its turn.
-            sets: core.sets.for_checkpoint(released_file.max(core.journal.before_oldest())),
+            sets: core.sets.for_checkpoint(released_file.max(core.journal.last_released_file())),
             partitions: handles
                 .iter()
                 .inspect(|handle| assert_unpinned(&handle.borrow(), released_file))

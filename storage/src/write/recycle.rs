@@ -50,7 +50,7 @@ pub(crate) async fn recycler(core: Rc<Core>) {
         let is_due = core.space.is_full() || core.awaits_recycling() || core.journal.is_recycling_due(&core.config);
         // If the previous recycling didn't unblock anyone who is waiting for space, release all full files this time.
         let is_urgent = core.lacks_journal_capacity() && grants_at_last_run == Some(core.permits.granted());
-        let is_erasing = core.journal.has_full_to_erase();
+        let is_erasing = core.journal.has_full_file_to_erase();
         let target = if is_due || is_erasing { recycling_target(&core, is_urgent || is_erasing) } else { None };
         let Some(number) = target else {
             grants_at_last_run = None;
@@ -72,7 +72,7 @@ pub(crate) async fn recycler(core: Rc<Core>) {
 /// leave the side files of very many segments to replay.
 async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
     sync_where(core, |partition| partition.direct_write_at.is_some()).await?;
-    write_checkpoint(core, core.journal.before_oldest()).await
+    write_checkpoint(core, core.journal.last_released_file()).await
 }
 
 /// Returns the newest file that the next recycling releases: the last one of the older half, or the last full one. It

@@ -42,7 +42,7 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
     }
 
     // The last checkpoint may still name these segments, so write a new one before removing their files.
-    if let Err(error) = write_checkpoint(core, core.journal.before_oldest()).await {
+    if let Err(error) = write_checkpoint(core, core.journal.last_released_file()).await {
         core.replaced.add(&replaced, 0);
         return Err(error);
     }

@@ -26,14 +26,14 @@ pub(crate) async fn settle(
 ) -> Result<(), StorageError> {
     while is_needed(core, &is_wanted) {
         // A checkpoint holds only durable entries. The queue may also replace the direct writes, which is enough.
-        let index = core.journal.hurry();
+        let index = core.journal.request_commit();
         Ack { core: core.clone(), index, durability: Durability::Disk }.await?;
 
         let is_durable = |direct: &ReplicatedDirectWrite| direct.journal_index <= index && is_wanted(direct);
         if is_needed(core, is_durable) {
             tracing::debug!(shard = core.shard_index, "settling a replicated direct write");
             core.sets.direct_writes.raise(Stage::Settling, is_durable);
-            core.to_the_end(async |core| write_checkpoint(&core, core.journal.before_oldest()).await).await?;
+            core.to_the_end(async |core| write_checkpoint(&core, core.journal.last_released_file()).await).await?;
             core.sets.direct_writes.raise(Stage::Settled, is_durable);
         }
     }

@@ -142,7 +142,7 @@ async fn pause(core: &Core) {
 
 /// Returns whether somebody appends, and nobody waits for write-backs.
 fn may_spread(core: &Core) -> bool {
-    let is_awaited = is_pressed(core) || core.space.is_full() || core.journal.has_full_to_erase();
+    let is_awaited = is_pressed(core) || core.space.is_full() || core.journal.has_full_file_to_erase();
     !is_awaited && core.lifecycle.is_running() && core.background.is_tail_busy()
 }
 

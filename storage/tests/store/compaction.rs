@@ -21,7 +21,7 @@ use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_runtime::{RunConfig, Shard, timeout_at};
 use ouzel_storage::{
     AssignedIds, CommittedStart, Compaction, PartitionConfig, Proof, Retention, StorageError, Store, StoreConfig,
-    recover, retire_old,
+    recover, remove_old_journals,
 };
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand::rngs::SmallRng;
@@ -143,7 +143,7 @@ impl Node {
         assert!(end >= self.world.acknowledged.get(), "acknowledged records are lost");
         self.world.history.borrow_mut().truncate(end);
         store.begin();
-        retire_old(&self.shard, &self.data_dir, incarnation).await.expect("retired");
+        remove_old_journals(&self.shard, &self.data_dir, incarnation).await.expect("retired");
         store
     }
 

@@ -30,7 +30,7 @@ use ouzel_runtime::sim::SimDisk;
 use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::{
     AssignedIds, CommittedStart, CutReport, LossPolicy, RecoveryProgress, RecoveryReport, RecoveryResult, StorageError,
-    Store, recover_watched,
+    Store, recover_with_policy,
 };
 
 use fixture::{
@@ -98,7 +98,7 @@ fn judge(
         Err(error) => panic!("{}: {error}", what()),
         Ok(outcome) if outcome.partitions == expected.with_last.1.partitions => {
             assert!(!is_last && outcome.refused.is_empty(), "{}", what());
-            if outcome.cut.is_empty() && outcome.mended.is_empty() { Kind::Nothing } else { Kind::Reported }
+            if outcome.cut.is_empty() && outcome.repaired.is_empty() { Kind::Nothing } else { Kind::Reported }
         }
         Ok(outcome) if outcome.partitions == expected.without_last.1.partitions => {
             assert!(is_last && outcome.cut.len() == 1, "{}: {:?}", what(), outcome.cut);
@@ -207,9 +207,9 @@ fn flip_bits(history: History, under: &str, core: usize, cores: usize, stride: u
                 Some(Ok(found)) if found.partitions == expected.with_last.0.partitions => {
                     let is_last = fixture.last.0 == path && fixture.last.1.contains(&at);
                     assert!(!is_last, "byte {at} of {}: damage that nobody noticed", path.display());
-                    let RecoveryReport { cut, mended, .. } = &found.report;
-                    assert!(cut.len() + mended.len() <= 1, "byte {at} of {}: {cut:?} {mended:?}", path.display());
-                    if cut.is_empty() && mended.is_empty() { Kind::Nothing } else { Kind::Reported }
+                    let RecoveryReport { cut, repaired, .. } = &found.report;
+                    assert!(cut.len() + repaired.len() <= 1, "byte {at} of {}: {cut:?} {repaired:?}", path.display());
+                    if cut.is_empty() && repaired.is_empty() { Kind::Nothing } else { Kind::Reported }
                 }
                 Some(Ok(found)) if found.partitions == expected.without_last.0.partitions => {
                     check_report(&fixture, &path, at, &found.report.cut);
@@ -395,7 +395,7 @@ async fn start_with_losses(shard: &Shard) -> Result<(Outcome, RecoveryReport), S
     let store = config();
     let data = Path::new(DATA);
     let losses = LossPolicy::Accept;
-    let recovered = recover_watched(shard, data, &store, Some(committed), &live, assigned, losses, &progress);
+    let recovered = recover_with_policy(shard, data, &store, Some(committed), &live, assigned, losses, &progress);
     let RecoveryResult { partitions, report, .. } = recovered.await?;
     let partitions: Vec<_> = partitions.into_values().map(|found| (found, partition_config())).collect();
     let store = Store::create(shard, Path::new(DATA), ShardIndex(0), Incarnation(2), 2, config(), partitions).await?;

@@ -18,7 +18,7 @@ use ouzel_storage::format::producers::{ProducerSnapshot, RememberedBatch};
 use ouzel_storage::producers::ProducerState;
 use ouzel_storage::{
     AssignedIds, CommittedStart, PartitionConfig, ProducerError, ProducerLimits, Proof, Retention, StorageError, Store,
-    StoreConfig, recover, retire_old,
+    StoreConfig, recover, remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -140,7 +140,7 @@ impl Node {
         for store in &stores {
             store.begin();
         }
-        retire_old(&self.shard, &self.data_dir, self.incarnation).await?;
+        remove_old_journals(&self.shard, &self.data_dir, self.incarnation).await?;
         Ok(stores)
     }
 

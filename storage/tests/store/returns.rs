@@ -14,7 +14,7 @@ use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::{
     AssignedIds, AssignmentEpoch, CommittedStart, PartitionConfig, Proof, Store, StoreConfig, delete_replica,
-    list_replicas, recover, retire_old,
+    list_replicas, recover, remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -76,7 +76,7 @@ async fn start(shard: &Shard, metadata: &RefCell<Metadata>) -> Store {
     shard.fs().sync_dir(Path::new("/")).await.expect("synced");
     metadata.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 1 });
     store.begin();
-    retire_old(shard, data, incarnation).await.expect("retired");
+    remove_old_journals(shard, data, incarnation).await.expect("retired");
     for (_, path) in list_replicas(&shard.fs(), data).await.expect("listed").iter().filter(|_| live.is_empty()) {
         delete_replica(&shard.fs(), path, Proof::Moved).await.expect("deleted");
     }

@@ -10,7 +10,7 @@ use ouzel_protocol::{Incarnation, Offset, PartitionId, ShardIndex, parse_header}
 use ouzel_runtime::Shard;
 use ouzel_runtime::sim::{SimDisk, SimOutcome, run_sim};
 use ouzel_storage::{
-    AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, Store, recover, recover_watched, retire_old,
+    AssignedIds, CommittedStart, LossPolicy, RecoveryProgress, Store, recover, recover_with_policy, remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -47,7 +47,7 @@ async fn start(shard: &Shard, metadata: &RefCell<Metadata>) -> Vec<Store> {
     shard.fs().sync_dir(Path::new("/")).await.expect("synced");
     metadata.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 2 });
     stores.iter().for_each(Store::begin);
-    retire_old(shard, data, incarnation).await.expect("retired");
+    remove_old_journals(shard, data, incarnation).await.expect("retired");
     stores
 }
 
@@ -120,7 +120,8 @@ fn the_old_shard_does_not_hide_that_the_journal_of_the_new_one_is_lost() {
         let committed = metadata.borrow().committed;
         let progress = RecoveryProgress::default();
         let found =
-            recover_watched(&shard, data, &config(), committed, &live, assigned, LossPolicy::SetAside, &progress).await;
+            recover_with_policy(&shard, data, &config(), committed, &live, assigned, LossPolicy::SetAside, &progress)
+                .await;
         let report = found.expect("recovered").report;
         assert_eq!(Vec::from_iter(report.lost.iter().map(|lost| lost.partition)), [ID]);
         assert_eq!(report.orphans, [data.join("partitions/0000000000000000")]);

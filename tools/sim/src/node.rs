@@ -192,7 +192,7 @@ impl Node {
     ) -> Result<(), String> {
         // This comes before anything is created, so that no new partition is mistaken for the remains of an earlier
         // start.
-        let retired = ouzel_storage::retire_old(&self.shard, &data_dir(), incarnation).await;
+        let retired = ouzel_storage::remove_old_journals(&self.shard, &data_dir(), incarnation).await;
         retired.map_err(|error| format!("retire old starts: {error}"))?;
         let fs = self.shard.fs();
         let copies = ouzel_storage::list_replicas(&fs, &data_dir()).await.map_err(|error| error.to_string())?;

@@ -149,7 +149,7 @@ pub(super) fn mark_replicas_recovering(
         let damage = recovered.report.damaged.get(&set.shard(last.shards).0);
         let has_hole = short.contains(&set_id)
             || damage.is_some_and(|damage| !damage.is_end_of(set_id))
-            || recovered.sets.get(&set_id).is_some_and(|stored| !stored.is_sound());
+            || recovered.sets.get(&set_id).is_some_and(|stored| !stored.is_complete());
         let is_old_journal = is_outgrown(id, image, (set_id, set), recovered.sets.get(&set_id));
         let loss = match has_hole {
             false if damage.is_none() && !is_old_image && !is_old_journal => continue,

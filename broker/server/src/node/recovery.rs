@@ -17,7 +17,7 @@ use ouzel_protocol::{ClusterId, Durability, FeatureLevel, Incarnation, NodeId, P
 use ouzel_runtime::Shard;
 use ouzel_storage::{
     AssignedIds, AssignmentEpoch, CommittedStart, NodeStateFile, PartitionConfig, RecoveredPartition, RecoveredShard,
-    RecoveryProgress, RecoveryResult, Store, later_journals, recover_watched,
+    RecoveryProgress, RecoveryResult, Store, later_journals, recover_with_policy,
 };
 
 use crate::config::setup::ShardSetup;
@@ -175,7 +175,7 @@ pub(crate) async fn recover(
     let losses = damage::policy(setup, image);
     let store = &setup.store;
     let mut recovered =
-        recover_watched(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
+        recover_with_policy(shard, &setup.data_dir, store, committed, &live, assigned, losses, progress).await?;
     check_metadata(image, &recovered)
         .map_err(|mismatch| StartError::MetadataMismatch { path: setup.data_dir.clone(), mismatch })?;
     check_metadata_end(setup, image, &recovered)?;
@@ -425,7 +425,7 @@ pub(crate) async fn retire(
 ) {
     if let Err(error) = set_aside.take(&shard.fs(), &journals).await {
         tracing::warn!(%error, "could not set damaged journals aside; they will be removed at the next startup");
-    } else if let Err(error) = ouzel_storage::retire_old(shard, store.data_dir(), incarnation).await {
+    } else if let Err(error) = ouzel_storage::remove_old_journals(shard, store.data_dir(), incarnation).await {
         tracing::warn!(%error, "could not remove files from earlier runs; will retry at the next startup");
     }
     if let Err(error) = unused_replicas.clear(shard, store, incarnation).await {

@@ -23,7 +23,7 @@ use ouzel_security::Token;
 use ouzel_storage::format::node_state::{FILE_NAME, Fingerprint, NodeState};
 use ouzel_storage::{
     AssignedIds, CommittedStart, NodeStateFile, RecoveredPartition, RecoveredShard, StorageError, Store, recover,
-    retire_old,
+    remove_old_journals,
 };
 
 use crate::config::broker::BrokerConfig;
@@ -291,7 +291,7 @@ impl Directory<'_> {
         let store = Store::create(shard, path, setup.index, incarnation, journal_id, config, partitions).await?;
         self.write_state(IN_RESTORE, DirectoryId(restore.backup_id), incarnation, MetadataVersion(0)).await?;
         store.begin();
-        retire_old(shard, path, incarnation).await?;
+        remove_old_journals(shard, path, incarnation).await?;
         Ok(store)
     }
 

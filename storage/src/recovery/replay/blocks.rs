@@ -56,7 +56,7 @@ async fn write_whole_blocks(files: &SegmentFiles, partition: &mut ReplayedPartit
     for piece in partition.state.tail[..whole].chunks(SEGMENT_WRITE_BYTES_MAX) {
         let parts: Slices = [shared_bytes(piece)].into_iter().collect();
         // Do not preallocate, because the disk may be nearly full and other partitions need space too.
-        files.with_reserves_of_before(async || open.write_blocks(position, parts.clone(), Growth::Exact).await).await?;
+        files.with_previous_reserves(async || open.write_blocks(position, parts.clone(), Growth::Exact).await).await?;
         position += piece.len() as u64;
     }
 
@@ -96,7 +96,7 @@ async fn last_segment(files: &SegmentFiles, partition: &ReplayedPartition) -> Re
             is_repairable: partition.is_repairable,
         })
     };
-    files.with_reserves_of_before(async || files.get(id, extent).await).await
+    files.with_previous_reserves(async || files.get(id, extent).await).await
 }
 
 /// Extends the last segment's valid bytes by one block for each checksum. The blocks must already be in the file. Also

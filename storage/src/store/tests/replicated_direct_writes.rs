@@ -256,5 +256,5 @@ fn a_set_with_a_damaged_direct_write_is_not_sound() {
     with_store(&disk, 1, config(), leave_two_direct_writes);
     let segment = partition_dir(Path::new("/data"), ID, Arrival::FIRST).join("0000000000000000.segment");
     disk.corrupt(&segment, 1_500_000, 1).expect("the file has that byte");
-    assert!(!recovered_set(&disk).is_sound());
+    assert!(!recovered_set(&disk).is_complete());
 }

@@ -98,7 +98,7 @@ pub(crate) struct Outcome {
     pub(crate) partitions: BTreeMap<PartitionId, PartitionContent>,
     pub(crate) cut: Vec<CutReport>,
     /// Commits in which a bit was corrected.
-    pub(crate) mended: Vec<CutReport>,
+    pub(crate) repaired: Vec<CutReport>,
     /// Errors of the reads that failed.
     pub(crate) refused: Vec<StorageError>,
 }
@@ -230,7 +230,7 @@ pub(crate) async fn recovered(shard: &Shard) -> Result<RecoveryResult, StorageEr
 /// Starts on the disk and reads everything.
 pub(crate) async fn start(shard: &Shard) -> Result<Outcome, StorageError> {
     let (store, report) = open(shard).await?;
-    Ok(Outcome { cut: report.cut, mended: report.mended, ..read_all(&store).await? })
+    Ok(Outcome { cut: report.cut, repaired: report.repaired, ..read_all(&store).await? })
 }
 
 pub(crate) async fn open(shard: &Shard) -> Result<(Store, RecoveryReport), StorageError> {
@@ -242,7 +242,8 @@ pub(crate) async fn open(shard: &Shard) -> Result<(Store, RecoveryReport), Stora
 }
 
 pub(crate) async fn read_all(store: &Store) -> Result<Outcome, StorageError> {
-    let mut outcome = Outcome { partitions: BTreeMap::new(), cut: Vec::new(), mended: Vec::new(), refused: Vec::new() };
+    let mut outcome =
+        Outcome { partitions: BTreeMap::new(), cut: Vec::new(), repaired: Vec::new(), refused: Vec::new() };
     for id in live().into_keys() {
         let log_start = store.log_start(id)?;
         let end = store.offsets(id)?.high_watermark;

@@ -19,7 +19,7 @@ use ouzel_storage::format::commit::parse_commit;
 use ouzel_storage::format::producers::ProducerSnapshot;
 use ouzel_storage::{
     AssignedIds, CommittedStart, Compaction, LossPolicy, LostRecords, PartitionConfig, RecoveryProgress, StorageError,
-    Store, StoreConfig, recover_watched, retire_old,
+    Store, StoreConfig, recover_with_policy, remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -78,7 +78,7 @@ impl Node {
         let assigned = AssignedIds { next: PartitionId(LIVE) };
         let progress = RecoveryProgress::default();
         let mut recovered =
-            recover_watched(shard, data, &config(seed), last, &live, assigned, losses, &progress).await?;
+            recover_with_policy(shard, data, &config(seed), last, &live, assigned, losses, &progress).await?;
         for lost in &recovered.report.lost {
             recovered.partitions.get_mut(&lost.partition).expect("recovered").skip_to(lost.end);
         }
@@ -90,7 +90,7 @@ impl Node {
             let id = incarnation.0 * 100 + u64::from(index);
             stores.push(Store::create(shard, data, ShardIndex(index), incarnation, id, config(seed), own).await?);
         }
-        retire_old(shard, data, incarnation).await?;
+        remove_old_journals(shard, data, incarnation).await?;
         stores.iter().for_each(Store::begin);
         Ok(Self { start: CommittedStart { incarnation, shards }, stores, lost: recovered.report.lost })
     }
@@ -294,8 +294,9 @@ fn survive(disk: &SimDisk, seed: u64, last: CommittedStart, sound: &Logs, damage
         let config = config(seed);
         let progress = RecoveryProgress::default();
         let assigned = AssignedIds { next: PartitionId(LIVE) };
-        let recover =
-            |losses| recover_watched(shard, Path::new(DATA), &config, Some(last), &live, assigned, losses, &progress);
+        let recover = |losses| {
+            recover_with_policy(shard, Path::new(DATA), &config, Some(last), &live, assigned, losses, &progress)
+        };
         let is_refused = recover(LossPolicy::Refuse).await.is_err();
         (recover(LossPolicy::Accept).await.expect("the loss is accepted").report.lost, is_refused)
     });

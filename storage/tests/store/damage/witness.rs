@@ -116,7 +116,7 @@ fn a_flipped_bit_in_the_last_commit_is_repaired() {
         let disk = sound.snapshot();
         disk.corrupt(&used_file(&disk), ((COMMITS - 1) * BLOCK + byte) as u64, 4).expect("inside the file");
         let found = run(&disk, recovered).expect("repaired");
-        assert_eq!((found.report.mended.len(), found.partitions[&ID].end_offset.0), (1, 2 * COMMITS as u64));
+        assert_eq!((found.report.repaired.len(), found.partitions[&ID].end_offset.0), (1, 2 * COMMITS as u64));
     }
 }
 

@@ -14,7 +14,7 @@ use ouzel_runtime::Shard;
 use ouzel_storage::producers::LeaderState;
 use ouzel_storage::{
     AssignedIds, CommittedStart, Compaction, DigestScope, ProducerError, ProducerLimits, Proof, StorageError, Store,
-    StoreConfig, recover, retire_old,
+    StoreConfig, recover, remove_old_journals,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -87,7 +87,7 @@ impl Replicas {
         shard.fs().sync_dir(Path::new("/")).await.expect("synced");
         world.borrow_mut().committed = Some(CommittedStart { incarnation, shards: 2 });
         stores.iter().for_each(Store::begin);
-        retire_old(shard, data, incarnation).await.expect("retired");
+        remove_old_journals(shard, data, incarnation).await.expect("retired");
         let replicas = Self { world, stores, staged: VecDeque::new() };
         replicas.check_offsets();
         let batch_count = replicas.world.borrow().history.batches.len();

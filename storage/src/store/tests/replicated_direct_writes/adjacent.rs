@@ -109,7 +109,7 @@ impl Replica {
     /// Checks that the log or the partitions have each acknowledged batch, and the partitions only committed ones.
     fn assert_recovered(&self, disk: &SimDisk) {
         let set = recovered_set(disk);
-        assert!(set.is_sound(), "an entry is damaged");
+        assert!(set.is_complete(), "an entry is damaged");
         let (state, entries) = set.into_log().expect("the log is whole");
         let acknowledged = self.log.get(state.applied as usize..self.flushed).unwrap_or_default();
         assert!(entries.starts_with(acknowledged), "an acknowledged entry is lost");
