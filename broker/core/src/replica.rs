@@ -498,14 +498,14 @@ impl Replica {
     }
 
     /// Returns the snapshot message that the leader has sent, if there is one. The caller must copy the state that the
-    /// snapshot stands for, and then call [`Self::end_offer`].
-    pub fn offer(&self) -> Option<&RaftMessage> {
+    /// snapshot stands for, and then call [`Self::end_snapshot_offer`].
+    pub fn snapshot_offer(&self) -> Option<&RaftMessage> {
         self.snapshot_offer.as_ref()
     }
 
     /// Installs the offered snapshot if its content was copied. Otherwise drops it, and the leader will offer another
     /// one. The caller must not be in the middle of applying an entry.
-    pub fn end_offer(&mut self, is_copied: bool) {
+    pub fn end_snapshot_offer(&mut self, is_copied: bool) {
         let Some(offer) = self.snapshot_offer.take() else { return };
         if is_copied {
             self.raw_node

@@ -135,7 +135,7 @@ pub(crate) async fn hand_over(member: &ShardPeers) {
     let deadline = state.shard.now() + LEADERSHIP_TRANSFER_WAIT;
     let leads = |replica: &&Rc<LocalReplica>| matches!(replica.role(), Role::Elected | Role::Leading);
     while let Some(replica) = replicas.iter().find(|replica| replica.role() == Role::Elected)
-        && timeout_at(&state.shard, deadline, replica.moved.notified()).await.is_ok()
+        && timeout_at(&state.shard, deadline, replica.changed.notified()).await.is_ok()
     {
         // A leader that was elected a moment ago knows its successors only now.
         replicas.iter().filter(leads).for_each(|replica| replica.event(Replica::retire));

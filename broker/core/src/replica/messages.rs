@@ -102,7 +102,7 @@ impl Replica {
             }
             RaftKind::AppendResponse | RaftKind::HeartbeatResponse => self.handle_follower_response(message),
             RaftKind::Snapshot => {
-                // raft-rs only gets the snapshot in `end_offer`, and we copy one at a time.
+                // raft-rs only gets the snapshot in `end_snapshot_offer`, and we copy one at a time.
                 if self.snapshot_offer.is_none() {
                     self.snapshot_offer = Some(message);
                 }

@@ -11,7 +11,7 @@ use super::Replica;
 
 impl Replica {
     /// Notes whether a comparison has found that records of this replica differ.
-    pub fn set_differs(&mut self, differs: bool) {
+    pub fn set_records_differ(&mut self, differs: bool) {
         self.elections.records_differ = differs && !Mutation::DifferingReplicaLeads.is_active();
     }
 

@@ -54,7 +54,9 @@ impl Fixture {
         assert!(set[A].memory_bytes().1 <= WINDOW_BYTES_MAX + PENDING_BYTES_MAX, "a pin keeps the window's limit");
         set.tick(1);
         set.sent.clear();
-        let Some(index) = set[C].offer().and_then(|offer| Some(offer.snapshot.as_ref()?.index)) else { return };
+        let Some(index) = set[C].snapshot_offer().and_then(|offer| Some(offer.snapshot.as_ref()?.index)) else {
+            return;
+        };
         self.round_ticks += 1;
         let entries = index.saturating_sub(set[C].applied());
         let copy_ticks = entries / self.speed.entries_per_tick;
@@ -113,7 +115,7 @@ fn a_long_first_round_that_has_not_gained_is_not_repeated_without_a_throttle() {
 fn a_follower_that_loses_ground_in_its_first_round_slows_the_producers_before_its_end() {
     for (entries_per_tick, is_throttled) in [(LOAD / 2, true), (2 * LOAD, false), (LOAD / 4, false)] {
         let mut fixture = Fixture::new(SECOND, Speed { entries_per_tick, latency_ticks: u64::MAX });
-        fixture.run_until("there is no round", |set| set[C].offer().is_some());
+        fixture.run_until("there is no round", |set| set[C].snapshot_offer().is_some());
         for _ in 0..3 * SECOND {
             fixture.tick();
             fixture.set.send_copy(A, C, entries_per_tick * BODY.len() as u64);
@@ -132,7 +134,7 @@ fn the_idle_time_after_a_round_does_not_count_as_a_slow_copy() {
     (0..3 * SECOND).for_each(|_| fixture.tick());
     fixture.set.heal();
     fixture.speed.latency_ticks = SECOND;
-    fixture.run_until("there is no second round", |set| set[C].offer().is_some());
+    fixture.run_until("there is no second round", |set| set[C].snapshot_offer().is_some());
     assert!(fixture.rounds == 1 && !fixture.set[A].is_throttling());
 }
 

@@ -9,7 +9,7 @@ use crate::set::{A, B, C, Set};
 fn a_replica_that_differs_hands_over_and_leads_again_only_after_its_repair() {
     Mutation::DifferingReplicaLeads.assert_caught_by(|| {
         let mut set = Set::of_three();
-        set.set_differs(A, true);
+        set.set_records_differ(A, true);
         set.tick(4);
         for _ in 0..200 {
             assert_eq!(set.leader(), Some(B));
@@ -17,7 +17,7 @@ fn a_replica_that_differs_hands_over_and_leads_again_only_after_its_repair() {
         }
         assert!(set[B].follower_differs(A));
 
-        set.set_differs(A, false);
+        set.set_records_differ(A, false);
         set.tick(10);
         assert_eq!(set.leader(), Some(A));
     });
@@ -26,7 +26,7 @@ fn a_replica_that_differs_hands_over_and_leads_again_only_after_its_repair() {
 #[test]
 fn a_replica_that_differs_and_has_the_longest_log_passes_it_on_without_serving() {
     let mut set = Set::of_three();
-    set.set_differs(B, true);
+    set.set_records_differ(B, true);
     set.isolate(C);
     let index = set.propose(A).unwrap();
     set.heal();
@@ -42,7 +42,7 @@ fn a_replica_that_differs_and_has_the_longest_log_passes_it_on_without_serving()
 #[test]
 fn a_set_has_a_leader_although_all_of_its_replicas_differ() {
     let mut set = Set::of_three();
-    [A, B, C].into_iter().for_each(|node| set.set_differs(node, true));
+    [A, B, C].into_iter().for_each(|node| set.set_records_differ(node, true));
     set.tick(40);
     assert_eq!(set.leader(), Some(A));
     set.kill(A);
@@ -53,7 +53,7 @@ fn a_set_has_a_leader_although_all_of_its_replicas_differ() {
 #[test]
 fn a_replica_that_differs_gets_a_second_snapshot_if_the_first_one_is_lost() {
     let mut set = Set::without_window();
-    set.set_differs(C, true);
+    set.set_records_differ(C, true);
     set.isolate(C);
     (0..3).for_each(|_| _ = set.propose(A).unwrap());
     set.lose(|message| message.kind == RaftKind::Snapshot);

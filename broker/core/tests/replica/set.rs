@@ -151,8 +151,8 @@ impl Set {
         self.node(from).replica.unreachable(to);
     }
 
-    pub(crate) fn set_differs(&mut self, node: NodeId, differs: bool) {
-        self.node(node).replica.set_differs(differs);
+    pub(crate) fn set_records_differ(&mut self, node: NodeId, differs: bool) {
+        self.node(node).replica.set_records_differ(differs);
     }
 
     /// Gives all replicas the plan, with these nodes in maintenance.
@@ -216,7 +216,7 @@ impl Set {
     }
 
     pub(crate) fn end_copy(&mut self, node: NodeId) {
-        self.node(node).replica.end_offer(true);
+        self.node(node).replica.end_snapshot_offer(true);
         self.settle();
     }
 
@@ -333,8 +333,8 @@ impl Node {
                 self.unflushed.push(write);
             } else if let Some((index, _)) = self.replica.next_committed() {
                 self.replica.note_applied(index);
-            } else if self.replica.offer().is_some() && self.copies_at_once {
-                self.replica.end_offer(true);
+            } else if self.replica.snapshot_offer().is_some() && self.copies_at_once {
+                self.replica.end_snapshot_offer(true);
             } else if self.disk_state == DiskState::Working && needs_flush {
                 self.flush();
             } else {

@@ -288,7 +288,7 @@ impl SimulatedShard {
         for (set, replica) in self.0.replicas.borrow().iter() {
             let state = replica.state();
             let log = (state.term(), state.applied(), state.committed(), state.last());
-            let is_copying = state.offer().is_some();
+            let is_copying = state.snapshot_offer().is_some();
             let is_writing = state.next_write().is_some();
             tracing::info!(node, set = set.0, role = ?state.role(), ?log, is_copying, is_writing, "replica");
         }

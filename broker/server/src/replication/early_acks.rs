@@ -42,7 +42,7 @@ impl LocalReplica {
     /// so that it makes no new promises. Cancel-safe.
     pub(crate) async fn until_synced(&self) {
         while self.state().owes_sync() {
-            self.moved.notified().await;
+            self.changed.notified().await;
         }
     }
 }

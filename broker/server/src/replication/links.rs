@@ -27,7 +27,7 @@ impl LocalReplica {
                 self.shard.sleep_until(asks_at).await;
             } else if !self.state().has_asked(since_ms) {
                 self.event(|replica| replica.ask_followers(self.now_ms()));
-            } else if timeout_at(&self.shard, deadline, self.moved.notified()).await.is_err() {
+            } else if timeout_at(&self.shard, deadline, self.changed.notified()).await.is_err() {
                 break;
             }
         }
@@ -60,7 +60,8 @@ impl LocalReplica {
     /// Waits until `is_done` holds. Returns false if this replica stops leading or the deadline passes first.
     async fn leads_until(&self, deadline: Instant, is_done: impl Fn() -> bool) -> bool {
         while !is_done() {
-            if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.moved.notified()).await.is_err() {
+            if self.role() != Role::Leading || timeout_at(&self.shard, deadline, self.changed.notified()).await.is_err()
+            {
                 return false;
             }
         }

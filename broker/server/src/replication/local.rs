@@ -62,7 +62,7 @@ pub(crate) struct LocalReplica {
     /// Wakes the task that closes the open entry.
     pub(super) has_operations: Notify,
     /// Notified after every event, for anyone who is waiting for the replica's state to change.
-    pub(crate) moved: Notify,
+    pub(crate) changed: Notify,
 }
 
 /// A failed attempt to copy a snapshot's content.
@@ -118,7 +118,7 @@ impl LocalReplica {
             has_writes: Notify::new(),
             has_committed: Notify::new(),
             has_operations: Notify::new(),
-            moved: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -209,7 +209,7 @@ impl LocalReplica {
         let is_fit = !is_full && (has_metadata || self.config.set == SetId::METADATA);
         self.event(|replica| {
             replica.set_disk_full(is_full);
-            replica.set_differs(records_differ);
+            replica.set_records_differ(records_differ);
             replica.tick(self.now_ms(), is_fit);
         });
 
@@ -303,7 +303,7 @@ impl LocalReplica {
         if replica.next_write().is_some() {
             self.has_writes.notify_all();
         }
-        if replica.applied() < replica.committed() || replica.offer().is_some() {
+        if replica.applied() < replica.committed() || replica.snapshot_offer().is_some() {
             self.has_committed.notify_all();
         }
 
@@ -327,7 +327,7 @@ impl LocalReplica {
         if self.proposals.borrow().open_bytes() > 0 {
             self.has_operations.notify_all();
         }
-        self.moved.notify_all();
+        self.changed.notify_all();
         result
     }
 
@@ -457,7 +457,7 @@ impl LocalReplica {
             {
                 return Err(ErrorCode::NotEnoughReplicas);
             }
-            self.moved.notified().await;
+            self.changed.notified().await;
         }
         Ok(())
     }
@@ -467,7 +467,7 @@ impl LocalReplica {
         self.close_entry();
         let last = self.state().last();
         while self.proposals.borrow().is_pending(last) {
-            self.moved.notified().await;
+            self.changed.notified().await;
         }
     }
 
@@ -544,7 +544,7 @@ impl PendingProposal {
             if replica.proposals.borrow().is_overdue(&self.outcome) {
                 return Err(ErrorCode::RequestTimedOut);
             }
-            replica.moved.notified().await;
+            replica.changed.notified().await;
         }
         Ok(())
     }

@@ -59,7 +59,7 @@ async fn write(local: Rc<LocalReplica>, machine: Rc<dyn Machine>, flushes: Rc<Fl
             continue;
         };
         if must_apply_first(&local, &*machine) {
-            local.moved.notified().await;
+            local.changed.notified().await;
             continue;
         }
 
@@ -120,7 +120,7 @@ async fn await_flushes(local: Rc<LocalReplica>, flushes: Rc<Flushes>) {
 async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
     loop {
         let entry = local.state().next_committed();
-        let offer = local.state().offer().cloned();
+        let offer = local.state().snapshot_offer().cloned();
         match (entry, offer) {
             (Some((index, body)), _) => match machine.apply(index, body.bytes()).await {
                 Ok(()) => local.event(|replica| replica.note_applied(index)),
@@ -136,7 +136,7 @@ async fn apply(local: Rc<LocalReplica>, machine: Rc<dyn Machine>) {
             },
             (None, Some(offer)) => {
                 let is_copied = restore(&local, &*machine, offer).await;
-                local.event(|replica| replica.end_offer(is_copied));
+                local.event(|replica| replica.end_snapshot_offer(is_copied));
             }
             (None, None) => local.has_committed.notified().await,
         }

@@ -53,7 +53,7 @@ impl ClientRack {
         if let Some(set) = partition.set {
             let replica = state.replica(set).filter(|replica| replica.role() != Role::Damaged)?;
             let differs = state.partitions.differing.contains(partition.partition_id);
-            if differs || replica.state().is_recovering() || replica.state().offer().is_some() {
+            if differs || replica.state().is_recovering() || replica.state().snapshot_offer().is_some() {
                 return None;
             }
             replica.note_reader(state.topics.leaders().leader(set)?);

@@ -253,14 +253,14 @@ impl World {
                 process.is_applying = false;
             }
             Event::Copied => {
-                let snapshot = process.replica.offer().and_then(|offer| offer.snapshot.as_ref());
+                let snapshot = process.replica.snapshot_offer().and_then(|offer| offer.snapshot.as_ref());
                 let content = snapshot.and_then(|snapshot| snapshot.content.bytes().first_chunk().copied());
                 let content = content.filter(|_| self.rng.is_calm || self.rng.chance(75));
                 if let Some(content) = content {
                     process.write(Change::Content(u64::from_le_bytes(content)));
                     self.history.count("snapshots");
                 }
-                process.replica.end_offer(content.is_some());
+                process.replica.end_snapshot_offer(content.is_some());
                 process.is_applying = false;
             }
             Event::Probe(peer) => {
@@ -313,7 +313,7 @@ impl World {
         let writes = begins(is_writing, replica.next_write().is_some());
         let flushes = begins(is_flushing, is_awaited).then_some(unflushed.len());
         let applies = begins(is_applying, replica.next_committed().is_some());
-        let copies = begins(is_applying, replica.offer().is_some());
+        let copies = begins(is_applying, replica.snapshot_offer().is_some());
         let position = replica.term() << 32 | replica.committed();
         if writes {
             self.after_work(Work::Write, node, Event::Write);

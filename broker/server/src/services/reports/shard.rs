@@ -127,7 +127,8 @@ fn replica_fault(state: &ShardState, set: SetId) -> Option<Fault> {
     let is_voter = image.members().get(&state.node).is_some_and(|own| replica.members().voters.contains(&own.id));
     match replica.role() {
         Role::Damaged => Some(Fault::ReplicaFailed(set)),
-        _ => (!is_voter || replica.is_recovering() || replica.offer().is_some()).then_some(Fault::ReplicaBehind(set)),
+        _ => (!is_voter || replica.is_recovering() || replica.snapshot_offer().is_some())
+            .then_some(Fault::ReplicaBehind(set)),
     }
 }
 
