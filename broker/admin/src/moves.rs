@@ -40,14 +40,14 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>) -> HandlerResult<api::
             phase: move_phase(moving.phase),
             copied_bytes: copies().map(|copy| copy.copied_bytes.min(copy.total_bytes)).sum(),
             total_bytes: copies().map(|copy| copy.total_bytes).sum(),
-            blocker: situation.obstacle(id, moving, &progress),
+            blocker: situation.blocker(id, moving, &progress),
         }
     });
     Ok(Json(api::Moves {
         level: image.level().0,
         count: image.move_count(),
         seconds_left: estimate.as_ref().and_then(|estimate| estimate.seconds_left),
-        blocker: estimate.filter(|estimate| estimate.blocked_count > 0).map(|estimate| estimate.obstacle),
+        blocker: estimate.filter(|estimate| estimate.blocked_count > 0).map(|estimate| estimate.blocker),
         moves: rows.collect(),
         nodes: nodes(&view),
     }))

@@ -109,7 +109,7 @@ impl DriverInput<'_> {
     }
 
     /// Returns the reason why a move cannot go on, as far as the cluster or one of its new `copies` shows one.
-    pub fn obstacle(&self, id: PartitionId, moving: &Move, copies: &CopyProgress) -> Option<String> {
+    pub fn blocker(&self, id: PartitionId, moving: &Move, copies: &CopyProgress) -> Option<String> {
         let partition = self.partition(id);
         if let Some(node) = moving.nodes.iter().find(|node| self.down.contains(node)) {
             return Some(format!("node {node} is down"));
@@ -126,8 +126,8 @@ impl DriverInput<'_> {
         }
         let nodes = moving.nodes.iter().copied().chain(self.image.leaving(id));
         let mut own = nodes.filter_map(|node| copies.get(&(id, node)));
-        if let Some(copy) = own.find(|copy| !copy.obstacle.is_empty()) {
-            return Some(copy.obstacle.clone());
+        if let Some(copy) = own.find(|copy| !copy.blocker.is_empty()) {
+            return Some(copy.blocker.clone());
         }
         let status = self.statuses.get(&partition.set?)?;
         let is_behind =

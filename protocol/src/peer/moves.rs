@@ -29,7 +29,7 @@ structures! {
         /// Set if the rest takes so little time that clients can wait for it.
         is_ready: bool;
         /// The reason why the last attempt has failed, for people. Empty after a success.
-        obstacle: String, cut TEXT_BYTES_MAX;
+        blocker: String, cut TEXT_BYTES_MAX;
     }
 
     /// The progress of all moves together.
@@ -43,7 +43,7 @@ structures! {
         /// The number of moves that cannot go on.
         blocked_count: u32;
         /// The reason for the first of them, for people.
-        obstacle: String, cut TEXT_BYTES_MAX;
+        blocker: String, cut TEXT_BYTES_MAX;
     }
 
     /// The stored bytes of one node.

@@ -49,10 +49,10 @@ pub(super) fn judge(survey: Survey<'_>, findings: &mut Findings) {
 }
 
 fn in_words(estimate: &MoveEstimate) -> String {
-    let MoveEstimate { copied_bytes, total_bytes, seconds_left, blocked_count, obstacle } = estimate;
+    let MoveEstimate { copied_bytes, total_bytes, seconds_left, blocked_count, blocker } = estimate;
     let bytes =
         (*total_bytes > 0).then(|| format!(", {} of {} copied", human_bytes(*copied_bytes), human_bytes(*total_bytes)));
     let time = seconds_left.map(|seconds| format!(", about {} left", human_age(seconds.saturating_mul(1_000))));
-    let blocked = (*blocked_count > 0).then(|| format!("; {blocked_count} blocked because {obstacle}"));
+    let blocked = (*blocked_count > 0).then(|| format!("; {blocked_count} blocked because {blocker}"));
     [bytes, time, blocked].into_iter().flatten().collect()
 }

@@ -30,7 +30,7 @@ const CHECK_COST: usize = 100;
 /// The reason why no plan can use the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants")]
-pub enum TrafficObstacle {
+pub enum TrafficError {
     #[error("node {0} did not respond in time; try again")]
     Silent(NodeId),
     #[error("node {0} has not measured traffic for a full balance.window.ms yet")]
@@ -44,7 +44,7 @@ pub fn of_nodes(
     image: &MetadataImage,
     usage: &Usage,
     moves: &[ExplainedMove],
-) -> Result<BTreeMap<NodeId, u64>, TrafficObstacle> {
+) -> Result<BTreeMap<NodeId, u64>, TrafficError> {
     let histories = histories(image, usage)?;
     let target = |one: &ExplainedMove| (one.planned.partition, Place { nodes: one.planned.nodes.clone(), slot: 0 });
     let loads = Loads::new(&Layout { image, targets: moves.iter().map(target).collect() }, &histories, Level::Nodes);
@@ -78,16 +78,16 @@ pub(super) fn plan(image: &MetadataImage, usage: &Usage) -> Vec<ExplainedMove> {
     Vec::new()
 }
 
-fn histories(image: &MetadataImage, usage: &Usage) -> Result<Histories, TrafficObstacle> {
+fn histories(image: &MetadataImage, usage: &Usage) -> Result<Histories, TrafficError> {
     for node in image.staying() {
         if image.is_in_maintenance(node) {
-            return Err(TrafficObstacle::Maintenance(node));
+            return Err(TrafficError::Maintenance(node));
         }
         if !usage.disks.contains_key(&node) {
-            return Err(TrafficObstacle::Silent(node));
+            return Err(TrafficError::Silent(node));
         }
         if !usage.traffic.contains_key(&node) {
-            return Err(TrafficObstacle::Unmeasured(node));
+            return Err(TrafficError::Unmeasured(node));
         }
     }
 

@@ -6,7 +6,7 @@ use rand::{RngExt, SeedableRng};
 use ouzel_protocol::holders::Holder;
 
 use super::*;
-use crate::planner::traffic::{TrafficObstacle, of_nodes};
+use crate::planner::traffic::{TrafficError, of_nodes};
 use crate::traffic::{ByteCounts, PERIOD_COUNT, TrafficMeter};
 
 const MIB: u64 = 1 << 20;
@@ -222,7 +222,7 @@ fn the_traffic_follows_the_weights_and_avoids_a_drained_node() {
 
 #[test]
 fn maintenance_pins_full_disks_uneven_disks_and_little_traffic_prevent_a_move() {
-    let obstacles: [fn(&mut Cluster, &mut Workload); 5] = [
+    let blockers: [fn(&mut Cluster, &mut Workload); 5] = [
         |cluster, _| run(&mut cluster.image, Command::SetMaintenance { node: NodeId(1), is_on: true }),
         |cluster, hot| {
             let targets = hot.iter().map(|(id, _)| (*id, vec![NodeId(0)])).collect();
@@ -237,10 +237,10 @@ fn maintenance_pins_full_disks_uneven_disks_and_little_traffic_prevent_a_move() 
         },
         |_, hot| hot.iter_mut().for_each(|(_, rate)| *rate = 50_000),
     ];
-    for obstacle in obstacles {
+    for blocker in blockers {
         let mut cluster = Cluster::of(2, 1, 1, &[6]);
         let mut hot = cluster.hot_spot(2);
-        obstacle(&mut cluster, &mut hot);
+        blocker(&mut cluster, &mut hot);
         assert_eq!(cluster.run(2 * PERIOD_COUNT, &hot), []);
     }
 }
@@ -254,7 +254,7 @@ fn a_node_without_a_whole_report_does_not_count_as_idle() {
 
     let node = NodeId(2);
     for (meter, expected) in
-        [(None, TrafficObstacle::Silent(node)), (Some(TrafficMeter::default()), TrafficObstacle::Unmeasured(node))]
+        [(None, TrafficError::Silent(node)), (Some(TrafficMeter::default()), TrafficError::Unmeasured(node))]
     {
         cluster.meters.remove(&node);
         cluster.meters.extend(meter.map(|meter| (node, meter)));

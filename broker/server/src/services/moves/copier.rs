@@ -195,7 +195,7 @@ impl Copier<'_> {
 
     fn record_error(&self, ids: &[PartitionId], error: &str) {
         for id in ids {
-            self.update_progress(*id, |progress| error.clone_into(&mut progress.obstacle));
+            self.update_progress(*id, |progress| error.clone_into(&mut progress.blocker));
         }
     }
 

@@ -410,14 +410,14 @@ impl<'a> Driver<'a> {
         let input = DriverInput { published: &published, ..view.input() };
 
         let mut reasons = image.moves().filter_map(|(id, moving)| {
-            input.obstacle(id, moving, copies).or_else(|| Some(self.backoffs.get(&id)?.last_reason.to_string()))
+            input.blocker(id, moving, copies).or_else(|| Some(self.backoffs.get(&id)?.last_reason.to_string()))
         });
         let estimate = match reasons.next() {
             Some(first) => {
                 let blocked_count = 1 + reasons.count() as u32;
-                MoveEstimate { seconds_left: None, blocked_count, obstacle: first, ..estimate }
+                MoveEstimate { seconds_left: None, blocked_count, blocker: first, ..estimate }
             }
-            None => MoveEstimate { blocked_count: 0, obstacle: String::new(), ..estimate },
+            None => MoveEstimate { blocked_count: 0, blocker: String::new(), ..estimate },
         };
         self.moves.estimate.replace(estimate);
     }

@@ -54,7 +54,7 @@ pub(super) fn progress(state: &ShardState) -> Vec<MoveProgress> {
             if let Some(VerificationFailure { since, last_reason }) = &leaving.failure
                 && state.shard.now() >= *since + REPORT_AFTER
             {
-                progress.obstacle = format!("the remaining replicas cannot be verified, because {last_reason}");
+                progress.blocker = format!("the remaining replicas cannot be verified, because {last_reason}");
             }
         }
         all.push(progress);
