@@ -259,7 +259,7 @@ impl Journal {
         self.state.borrow().queued_bytes
     }
 
-    /// Returns whether somebody waits for a queued entry.
+    /// Returns whether any task is waiting for a queued entry.
     pub(crate) fn has_urgent(&self) -> bool {
         let state = self.state.borrow();
         state.queue.front().is_some_and(|first| first.index <= state.urgent_index)
@@ -383,8 +383,8 @@ impl Journal {
         state.used.iter().filter(|used| used.number <= number).map(|used| used.journal_file.bytes).sum()
     }
 
-    /// Returns the file number just before the oldest used file. Pass it to `write_checkpoint` to save the shard's
-    /// state without moving the start of replay.
+    /// Returns the number of the newest released file, or 0 if there is none. Pass it to `write_checkpoint` to save the
+    /// shard's state without moving the start of replay.
     pub(crate) fn last_released_file(&self) -> u64 {
         self.state.borrow().used.front().map_or(0, |used| used.number - 1)
     }

@@ -1,13 +1,13 @@
-//! The part of the store that replica sets use. Lives on the owner shard.
+//! The store's interface for replica sets. Lives on the owner shard.
 //!
-//! A batch of a replicated partition takes three steps:
-//! 1. The leader *stages* it: the batch gets its offset, and its producer is remembered. The log does not change.
-//! 2. Every replica writes the entry that has the batch into its journal.
-//! 3. Once the entry is committed, every replica *applies* the batch: the partition takes its bytes, and readers see
-//!    them. The journal only gets a reference to the entry, with the next commit that is written anyway.
+//! A batch reaches a replicated partition in three steps:
+//! 1. The leader *stages* it, which assigns its offset and updates its producer's state, but leaves the log unchanged.
+//! 2. Every replica writes the Raft entry that contains the batch to its journal.
+//! 3. Once that entry is committed, every replica *applies* the batch, which appends it to the partition and makes it
+//!    visible. The journal already has the bytes, so it only gets a reference, which rides along with a later commit.
 //!
-//! So a partition has only committed bytes, and nothing is ever cut from it (rule G4). In step 2, most of a batch may
-//! go straight into the segment, behind its valid bytes (`journal/replicated_direct_writes.rs`).
+//! A partition therefore only holds committed records, and never has to be truncated (rule G4). In step 2, most of a
+//! large batch may go straight into the segment, past its valid bytes (`journal/replicated_direct_writes.rs`).
 
 use std::ops::Range;
 
@@ -41,11 +41,11 @@ use crate::write::settle::settle;
 /// A batch that a leader has accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct StagedBatch {
-    /// The header with the batch's offset and epoch. A duplicate has the offset and the time of its first copy.
+    /// The header with the assigned offset and epoch. A duplicate gets the offset and timestamp of its first copy.
     pub header: BatchHeader,
-    /// Set if the producer has sent the batch before. It must not be proposed again.
+    /// Set if the producer has sent this batch before, in which case it must not be proposed again.
     pub is_duplicate: bool,
-    /// The log start of the partition.
+    /// The partition's log start offset.
     pub log_start: Offset,
 }
 
@@ -55,7 +55,7 @@ impl Store {
         self.0.sets.durable()
     }
 
-    /// Waits for capacity in the journal for a write of a replica set, ahead of all producers. Cancel-safe.
+    /// Reserves journal space for a replica set's write, ahead of any waiting producers. Cancel-safe.
     ///
     /// # Errors
     /// The log is poisoned or closed.
@@ -63,7 +63,7 @@ impl Store {
         self.0.permit(bytes).await
     }
 
-    /// Queues a write of a replica set. Unless it `is_urgent`, it waits a while for a commit that is written anyway.
+    /// Queues a replica set's write. Unless it `is_urgent`, it lingers for a while in the hope of sharing a commit.
     pub fn write_for_set(&self, reservation: Reservation, set: SetId, write: Write, is_urgent: bool) -> Ack {
         let core = &self.0;
         let (header, payload) = encode_write(set, &write);
@@ -74,13 +74,15 @@ impl Store {
         Ack { core: core.clone(), index, durability: Durability::Disk }
     }
 
-    /// Removes a retired set from memory and from later checkpoints. The set must get no further write. Recovery may
-    /// still return it, without entries. If cancelled, the set stays until the next start.
+    /// Removes a retired set from memory and from future checkpoints. The caller must not write to the set again.
+    /// Recovery may still return the set, but without entries. If this is cancelled, the set stays until the next
+    /// start.
     ///
     /// # Errors
     /// The log is poisoned or closed.
     pub async fn remove_set(&self, set: SetId) -> Result<(), StorageError> {
-        // A snapshot ends the entries and their direct writes, also in a replay.
+        // Write an empty snapshot, which discards the set's entries and their direct writes, both now and during
+        // replay.
         let write = Write::State { state: ReplicaState::default(), is_snapshot: true };
         let reservation = self.reserve_for_set(write.bytes_max()).await?;
         self.write_for_set(reservation, set, write, false).await?;
@@ -88,31 +90,32 @@ impl Store {
         Ok(())
     }
 
-    /// Adds `bytes` to the reserve for the full disk. They are for a *drain*: the last batches that leaders have
-    /// accepted are stored and applied although the disk is full.
+    /// Sets how much of the disk reserve is for a *drain*, in which the batches that leaders have already accepted are
+    /// stored and applied even though the disk is full.
     pub fn reserve_for_drains(&self, bytes: u64) {
         self.0.space.drain_bytes.set(bytes);
         self.0.space.work.notify_all();
     }
 
-    /// Returns whether a full disk can store and apply entries of `bytes` bytes now.
+    /// Returns whether there is enough reserved space to store and apply `bytes` of entries while the disk is full.
     pub fn can_drain(&self, bytes: usize) -> bool {
         self.0.can_drain(bytes)
     }
 
-    /// Returns whether a batch of this size should be alone in its entry, so that replicas can write it only once.
+    /// Returns whether a batch of this size qualifies for a direct write. If so, it should get a Raft entry to itself,
+    /// so that replicas only have to write it once.
     pub fn may_write_directly(&self, bytes: usize) -> bool {
         self.0.config.may_write_directly(bytes)
     }
 
-    /// Returns the offset that the next batch of a partition will get, if this shard leads it.
+    /// Returns the offset that this shard, as the leader, would assign to a partition's next batch.
     pub fn next_offset(&self, partition: &PartitionHandle) -> Offset {
         let partition = partition.0.borrow();
         partition.staged.map_or(partition.end_offset, |(_, end)| end.max(partition.end_offset))
     }
 
-    /// Gives a checked batch the next offset of a partition that this shard leads. Every committed batch must have
-    /// been applied or staged here.
+    /// Assigns the next offset to a validated batch, in a partition that this shard leads. Every committed batch must
+    /// already have been applied or staged here.
     ///
     /// # Errors
     /// The errors of [`Store::append`].
@@ -150,7 +153,7 @@ impl Store {
         self.0.config.disk_watch.busy_since()
     }
 
-    /// Forgets the offsets and producers of all staged batches of a set that are not applied (rule G5).
+    /// Rolls back the offsets and producer state of a set's batches that were staged but not applied (rule G5).
     pub fn unstage(&self, set: SetId) {
         for handle in self.0.partitions.all() {
             let mut partition = handle.borrow_mut();
@@ -161,9 +164,11 @@ impl Store {
         }
     }
 
-    /// Applies a committed batch, unless the partition has it already (rule G9). `origin` is its location in an entry
-    /// that was written here. Only such a batch is applied on a full disk. Waits for memory, ahead of producers.
-    /// Cancel-safe.
+    /// Appends a committed batch to its partition, unless it is already there (rule G9). Waits for memory if necessary,
+    /// ahead of any producers. Cancel-safe.
+    ///
+    /// `origin` says where the batch is in a Raft entry in this shard's journal. While the disk is full, only batches
+    /// with an origin can be applied.
     ///
     /// # Errors
     /// [`StorageError::OffsetOutOfRange`] if the batch does not follow the last one. The errors of [`Store::reserve`].
@@ -177,7 +182,7 @@ impl Store {
         self.append_committed(id, header, batch, origin, Some(0)).await
     }
 
-    /// Does the work of [`Store::apply`]. [`Store::import`] explains `idle_ms`.
+    /// Implements [`Store::apply`] and [`Store::import`], which explains `idle_ms`.
     async fn append_committed(
         &self,
         id: PartitionId,
@@ -196,7 +201,8 @@ impl Store {
         let mut reservation = core.reserve_first(batch.len(), origin.is_some()).await?;
         while is_direct_write_in_the_way(core, id, header, origin) {
             drop(reservation);
-            // The next batches will meet the later direct writes, so one checkpoint takes them all.
+            // The following batches would run into the partition's other direct writes, so settle them all with one
+            // checkpoint.
             let later = core.journal.next_index();
             settle(core, |direct| direct.location.partition == id && direct.journal_index < later).await?;
             reservation = core.reserve_first(batch.len(), origin.is_some()).await?;
@@ -257,8 +263,8 @@ impl Store {
         Ok(())
     }
 
-    /// Moves the end of a partition up to `end` with batches without records, because the leader has removed these
-    /// records already. Cancel-safe.
+    /// Advances a partition's end offset to `end` with placeholder batches, which stand in for records that the leader
+    /// has already deleted. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::apply`].
@@ -266,8 +272,8 @@ impl Store {
         self.fill_before(id, end, LeaderEpoch(u32::MAX)).await
     }
 
-    /// Does the work of [`Store::fill`], before a batch of `next_epoch`. After damage to its journal, a partition may
-    /// have the later epoch of a lost batch.
+    /// Implements [`Store::fill`]. The placeholders' epoch is capped at `next_epoch`, which is that of the batch that
+    /// will follow them, because after journal damage the partition may still have the higher epoch of a lost batch.
     async fn fill_before(&self, id: PartitionId, end: Offset, next_epoch: LeaderEpoch) -> Result<(), StorageError> {
         while self.end_offset(id)? < end {
             let epoch = self.0.partitions.find(id)?.borrow().leader_epoch.min(next_epoch);
@@ -278,8 +284,8 @@ impl Store {
         Ok(())
     }
 
-    /// Appends a batch that was read from another replica, behind placeholder batches for the offsets before it.
-    /// `idle_ms` is the result of [`Store::producer_idle_ms`] there. Cancel-safe.
+    /// Appends a batch that was copied from another replica, and fills any gap before it with placeholder batches.
+    /// `idle_ms` is what [`Store::producer_idle_ms`] returned on that replica. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::apply`].
@@ -290,7 +296,7 @@ impl Store {
         batch: &[u8],
         idle_ms: Option<u64>,
     ) -> Result<(), StorageError> {
-        // The gaps of two replicas need not begin at the same offset.
+        // The other replica's placeholder may start at a different offset than ours has to, so we build our own.
         if header.is_placeholder() {
             return self.fill(id, header.end_offset()).await;
         }
@@ -304,15 +310,15 @@ impl Store {
         self.append_committed(id, &BatchHeader { leader_epoch, ..*header }, batch, None, idle_ms).await
     }
 
-    /// Returns the time since the last batch of a producer; `None` if the partition does not remember the producer.
+    /// Returns the time since a producer's last batch, or `None` if the producer is unknown or has expired.
     pub fn producer_idle_ms(&self, id: PartitionId, producer: ProducerId) -> Option<u64> {
         let used_ms = self.0.partitions.find(id).ok()?.borrow().producers.producer(producer)?.last_used_ms;
         let idle_ms = self.0.shard.wall_ms().saturating_sub(used_ms).max(0).cast_unsigned();
         (idle_ms < self.0.config.producers.expiration_ms).then_some(idle_ms)
     }
 
-    /// Writes a checkpoint with the producers as of all batches so far. Otherwise replay would remember the producers
-    /// that [`Store::import`] has left out. Call it only after an import.
+    /// Checkpoints the current producer state. Without that, replay would rebuild the state from the batches, and bring
+    /// back the producers that [`Store::import`] has left out. Only call it after an import.
     ///
     /// # Errors
     /// The log is poisoned or closed, or the disk is full.
@@ -322,7 +328,7 @@ impl Store {
         write_checkpoint(core, core.journal.last_released_file()).await
     }
 
-    /// Waits until everything that is in the logs of this shard now is durable. Cancel-safe.
+    /// Waits until everything that has been appended on this shard so far is durable. Cancel-safe.
     ///
     /// # Errors
     /// The log is poisoned or closed.
@@ -332,7 +338,7 @@ impl Store {
             .map(drop)
     }
 
-    /// Raises the log start durably. [`Store::tidy`] removes the segments below it.
+    /// Durably raises the log start offset. The segments below it stay until [`Store::tidy`] deletes them.
     ///
     /// # Errors
     /// The errors of [`Store::advance_log_start`].
@@ -340,7 +346,7 @@ impl Store {
         raise_log_start(&self.0, id, to).await.map(drop)
     }
 
-    /// Estimates a range of offsets without I/O. Returns `None` if the log has none of them.
+    /// Estimates the size of a range of offsets without doing any I/O. Returns `None` if the log has none of them.
     pub fn range_size(&self, id: PartitionId, offsets: Range<Offset>) -> Option<RangeSize> {
         let handle = self.0.partitions.find(id).ok()?;
         let partition = handle.borrow();
@@ -365,13 +371,14 @@ impl Store {
         })
     }
 
-    /// Returns the progress of a partition's compaction. A partition that is not open has made none.
+    /// Returns how far a partition has been compacted, or no progress if the partition isn't open.
     pub fn compaction_progress(&self, id: PartitionId) -> CompactionProgress {
         let progress = self.0.partitions.find(id).map(|of| compaction::progress(&of.borrow(), self.0.shard.wall_ms()));
         progress.unwrap_or_default()
     }
 
-    /// Makes a compaction due until it has reached offset `to`, because another replica waits for that (rule G21).
+    /// Keeps a partition due for compaction until it is compacted up to `to`, because another replica is waiting for
+    /// that (rule G21).
     pub fn hasten_compaction(&self, id: PartitionId, to: Offset) {
         if let Ok(handle) = self.0.partitions.find(id) {
             let mut partition = handle.borrow_mut();
@@ -379,8 +386,8 @@ impl Store {
         }
     }
 
-    /// Returns the digests of the first batches or records in `offsets`. Placeholder batches have none. Waits for a
-    /// turn among the background work. Cancel-safe.
+    /// Returns the digests of the first batches or records in `offsets`, skipping placeholder batches. This takes turns
+    /// with other background work. Cancel-safe.
     ///
     /// # Errors
     /// The errors of [`Store::read`].
@@ -393,12 +400,12 @@ impl Store {
         digests(&self.0, id, offsets, scope).await
     }
 
-    /// Returns the memory that one compaction may take for its keys, in bytes.
+    /// Returns how many bytes of memory one compaction may use for its keys.
     pub fn compaction_bytes_max(&self) -> usize {
         self.0.compaction_bytes_max()
     }
 
-    /// Ends the active segment if it is old enough. Returns the log start that the rules want, if it is a new one.
+    /// Rolls the active segment if it is old enough. Returns the new log start offset if retention calls for one.
     ///
     /// # Errors
     /// [`StorageError::UnknownPartition`].
@@ -415,9 +422,13 @@ impl Store {
     }
 }
 
-/// Remembers the producer of a committed batch, which was idle for `idle_ms`. A producer that the source of a copy has
-/// forgotten takes no room here. If the partition knows that producer already, or needs it to find the end of a
-/// transaction, it expires. An awaited state takes effect behind its last batch (rule G30).
+/// Updates the producer state with a committed batch, whose producer has been idle for `idle_ms`.
+///
+/// `None` means that the replica we are copying from has forgotten the producer, so we don't add it either. If we
+/// already know it, or need it to find the end of a transaction, we record the batch but mark the producer as expired.
+///
+/// If we have received that replica's producer state ahead of its records, the state takes effect once we have appended
+/// the last batch that it covers (rule G30).
 fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader, idle_ms: Option<u64>) {
     let limits = core.config.producers;
     if let Some(producer) = header.identity()
@@ -435,10 +446,10 @@ fn follow_producer(core: &Core, partition: &mut Partition, header: &BatchHeader,
     }
 }
 
-/// The journal entry that has the bytes of a committed batch.
+/// The Raft entry in the journal that holds a committed batch's bytes.
 struct BatchSource {
     origin: BatchOrigin,
-    /// The journal file that the partition must pin.
+    /// The journal file with that entry, which must not be recycled while the partition refers to it.
     file: u64,
     direct: Option<ReplicatedDirectWrite>,
 }

@@ -1,7 +1,8 @@
 //! The store: one shard's storage as the broker sees it. Lives on the owner shard, `!Send`, cheap to clone.
 //!
-//! Order of a node's start, over all its shards: `recover` once, then [`Store::create`] on every shard, then
-//! [`crate::NodeStateFile::write`] (the atomic switch to the new journals), then [`Store::begin`], then `remove_old_journals`.
+//! A node starts by calling `recover` once, and then [`Store::create`] on every shard. Next,
+//! [`crate::NodeStateFile::write`] switches atomically to the new journals, after which the node calls [`Store::begin`]
+//! and finally `remove_old_journals`.
 
 use std::ops::Range;
 use std::path::Path;

@@ -53,7 +53,7 @@ pub fn resembles(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC) || bytes.get(NO_BATCH_AT) == Some(&NO_BATCH)
 }
 
-/// Restores the zeros of the padding with which `bytes` begin, if they do.
+/// Resets everything after the padding's header to zeros. Does nothing unless `bytes` start with padding.
 pub fn restore_zeros(bytes: &mut [u8]) {
     let end = length(bytes).min(bytes.len());
     bytes.get_mut(HEADER_BYTES..end).unwrap_or_default().fill(0);

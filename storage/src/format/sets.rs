@@ -104,7 +104,8 @@ impl StoredSet {
         last.map(|(index, (_, entry))| LogPosition { term: entry.term, index: *index }).unwrap_or_default()
     }
 
-    /// Returns whether the set has a state, and all entries from there up to its commit and its last entry.
+    /// Returns whether the set has a state and no missing entries: they must follow the applied index without a gap,
+    /// and reach at least the commit index.
     pub fn is_complete(&self) -> bool {
         self.clone().into_log().is_some_and(|(state, entries)| {
             state.commit.checked_sub(state.applied).is_some_and(|committed| committed <= entries.len() as u64)

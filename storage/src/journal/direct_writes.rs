@@ -17,7 +17,8 @@ use crate::space::capacity::ENTRY_OVERHEAD;
 use crate::state::entry::QueuedEntry;
 use crate::state::partition::{SharedPartition, Slices};
 
-/// Bytes of the queue that are searched at once. All commits wait for their direct writes.
+/// The most queued bytes that one search covers. It is limited because all commits wait for the direct writes that a
+/// search finds.
 const SEARCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Consecutive batches of one segment that wait for a commit.
@@ -37,8 +38,8 @@ impl DirectWrite {
         (self.end - self.start) as usize
     }
 
-    /// Returns whether the batches are large enough for a direct write. Its reference must also save the capacity of
-    /// one more commit (rule J8).
+    /// Returns whether the batches are large enough for a direct write. Replacing them with a reference must also free
+    /// enough journal space to pay for one extra commit (rule J8).
     fn is_worthwhile(&self, config: &StoreConfig) -> bool {
         let reference = DirectWriteRef::bytes_max(self.indexes.len(), self.bytes());
         self.bytes() >= config.direct_write_bytes_min.max(2 * reference + BLOCK)

@@ -1,5 +1,5 @@
-//! The state of an erasure: the journal files that may still hold removed records. `cleanup/erasure.rs` does the work.
-//! Lives on the owner shard.
+//! Tracks which journal files may still hold deleted records. An *erasure* marks those files, and `cleanup/erasure.rs`
+//! then overwrites each one with zeros once it is free. Lives on the owner shard.
 
 use super::{Journal, JournalFile};
 use crate::config::StoreConfig;
@@ -12,13 +12,13 @@ impl Journal {
         used.chain(&mut state.free).for_each(|file| file.must_be_erased = file.written_bytes > 0);
     }
 
-    /// Returns whether a marked file is left.
+    /// Returns whether any marked file has not been erased yet.
     pub(crate) fn is_erasing(&self) -> bool {
         let state = self.state.borrow();
         state.used.iter().map(|used| &used.journal_file).chain(&state.free).any(|file| file.must_be_erased)
     }
 
-    /// Returns whether an erasure waits for the recycling of a file.
+    /// Returns whether a marked file is full, and has to be recycled before it can be erased.
     pub(crate) fn has_full_file_to_erase(&self) -> bool {
         self.state.borrow().used.iter().rev().skip(1).any(|used| used.journal_file.must_be_erased)
     }

@@ -49,7 +49,7 @@ pub(crate) struct ReplicatedDirectWrites {
     direct_writes: RefCell<BTreeMap<BatchOrigin, ReplicatedDirectWrite>>,
     /// The keys of `direct_writes` by the end of their locations. No two locations overlap.
     by_end: RefCell<BTreeMap<(PartitionId, Offset, u64), BatchOrigin>>,
-    /// Bytes of entries that the shard's reserve must cover: the most that were wanted at once.
+    /// The bytes of entries that the disk reserve must be able to hold, which is the peak of recent demand.
     reserved_bytes: Cell<u64>,
 }
 
@@ -109,7 +109,7 @@ impl ReplicatedDirectWrites {
         self.direct_writes.borrow().range(origins(set, index..=index)).map(|(_, direct)| *direct).find(is_wanted)
     }
 
-    /// Returns a wanted direct write that overlaps a location.
+    /// Returns a direct write that overlaps `location` and matches `is_wanted`.
     pub(crate) fn find_at(
         &self,
         location: BatchLocation,

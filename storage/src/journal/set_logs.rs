@@ -1,7 +1,8 @@
 //! The logs of a shard's replica sets, as far as recycling needs them. Lives on the owner shard.
 //!
-//! An entry that is not applied never pins a journal file: the checkpoint that releases the file takes the entry along.
-//! So a set without a majority cannot stop the journal, and recycling needs no capacity for it (rule J8).
+//! An unapplied entry never pins a journal file, because the checkpoint that releases the file includes a copy of the
+//! entry. So a set that has lost its majority cannot fill up the journal, and recycling needs no journal space for it
+//! (rule J8).
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -16,9 +17,10 @@ use crate::journal::replicated_direct_writes::{ReplicatedDirectWrites, Stage};
 /// The Raft state and unapplied entries of each replica set, kept so that checkpoints can include them.
 #[derive(Default)]
 pub(crate) struct SetLogs {
-    /// The effect of all durable writes. Replay arrives at the same.
+    /// The state after all durable writes, which is what replay would rebuild.
     durable: RefCell<StoredSets>,
-    /// The effect of all writes of this start. Each entry has the oldest file in which it can be.
+    /// The state after all writes since this start, durable or not. Each entry records the oldest file that may hold
+    /// it.
     queued: RefCell<StoredSets>,
     /// The writes that are not durable yet, in the order of the journal.
     in_flight: RefCell<VecDeque<(SetId, Write)>>,
@@ -109,8 +111,8 @@ impl SetLogs {
         if file > self.releasing.get() { Some(file) } else { None }
     }
 
-    /// Ends new references to files up to `number`. Returns the index in the journal that must be durable before they
-    /// are released, because an entry may begin in them.
+    /// Stops partitions from making new references to the files up to `number`. Returns the journal index that must be
+    /// durable before those files are released, because a queued entry may begin in one of them.
     pub(crate) fn begin_release(&self, number: u64) -> u64 {
         self.releasing.set(self.releasing.get().max(number));
         self.newest_entry.get()

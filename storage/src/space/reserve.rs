@@ -21,8 +21,8 @@ fn reserve_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("reserve")
 }
 
-/// Does work of a start that may need space. If the disk is full, the reserves of all shards of the previous start are
-/// released, step by step.
+/// Runs startup work that may need disk space. While it fails because the disk is full, releases another step of the
+/// reserves that the previous start's shards left behind, and tries again.
 pub(crate) async fn with_previous_reserves<T>(
     shard: &Shard,
     data_dir: &Path,

@@ -1,4 +1,4 @@
-//! The input of recovery, its progress and its result, as plain values. Any thread may use them.
+//! The inputs, progress and results of recovery. They are plain values, so any thread may use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::format::segment_times::SegmentTimes;
 use crate::format::sets::StoredSets;
 use crate::state::producers::ProducerState;
 
-/// The start whose journals contain the log: the last one that wrote the node state.
+/// The start whose journals are current, which is the last one that wrote the node state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommittedStart {
     /// Incarnation of the start.
@@ -23,21 +23,22 @@ pub struct CommittedStart {
     pub shards: u16,
 }
 
-/// The partition ids that the metadata ever assigned: every id below `next`. Those that are not live were dropped.
+/// The partition ids that the metadata has ever assigned, which are all ids below `next`. An assigned id that is no
+/// longer live belongs to a dropped partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AssignedIds {
     /// The first id that is not assigned yet.
     pub next: PartitionId,
 }
 
-/// A commit that could not be accepted as it was stored: cut as a torn tail, repaired, or given up.
+/// A commit that recovery could not use as it was stored, and so cut off as a torn tail, repaired, or gave up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct CutReport {
     pub path: PathBuf,
     pub position: u64,
     pub sequence: u64,
-    /// Description of the problem, with partitions and offsets if they are readable.
+    /// What is wrong with the commit, including its partitions and offsets if they are still readable.
     pub detail: String,
 }
 
@@ -46,33 +47,36 @@ pub struct CutReport {
 #[expect(missing_docs, reason = "the names say it")]
 pub struct RecoveryReport {
     pub journals: usize,
-    /// Commits accepted.
+    /// The number of commits that were replayed.
     pub commits: u64,
-    /// Journal bytes of these commits.
+    /// The total size of those commits.
     pub bytes: u64,
     pub entries: u64,
-    /// Torn tails that were cut.
+    /// Torn tails that were cut off.
     pub cut: Vec<CutReport>,
-    /// Acknowledged commits in which one flipped bit was repaired. Nothing is lost.
+    /// Acknowledged commits in which a single flipped bit was repaired, so that nothing was lost.
     pub repaired: Vec<CutReport>,
-    /// Acknowledged commits that are damaged, and that the operator gave up.
+    /// The first commit of each gap, which is a run of corrupt or missing commits that replay skipped. A single node
+    /// only skips them if the operator accepts the loss. A cluster node always does, and the broker then decides
+    /// whether it can start (rule J4).
     pub given_up: Vec<CutReport>,
-    /// Records that are lost with these commits, or may be; at most one element for each partition.
+    /// The records that were, or may have been, lost in those gaps. There is at most one element per partition.
     pub lost: Vec<LostRecords>,
-    /// The journals that have lost commits, by the index of their shard.
+    /// The journals that have lost commits, by shard index.
     pub damaged: BTreeMap<u16, DamagedJournal>,
     /// The directories of partitions that no checkpoint describes any more. These partitions are recovered as empty, so
     /// the caller must move the directories away before it opens a store.
     pub orphans: Vec<PathBuf>,
-    /// Journals whose last commit no evidence proves durable: the process died during that commit or soon after it.
+    /// The number of journals whose last commit is not proven to be durable, because the process died during that
+    /// commit or soon after it.
     pub unproven: usize,
-    /// Journals that have a valid witness.
+    /// The number of journals that have a valid witness.
     pub witnessed: usize,
-    /// Journals whose witness tells of a clean stop.
+    /// The number of journals whose witness records a clean shutdown.
     pub closed: usize,
-    /// The highest metadata version in a witness.
+    /// The highest metadata version in any witness.
     pub metadata_version: MetadataVersion,
-    /// How often the journals had reused all of their files before the stop.
+    /// How many times the journals had cycled through all of their files.
     pub wraps: u64,
     pub elapsed: Duration,
 }
@@ -82,12 +86,13 @@ pub struct RecoveryReport {
 pub struct DamagedJournal {
     /// The directory of the journal.
     pub directory: PathBuf,
-    /// The replica sets that have writes behind the first lost commit; `None` if the checkpoint is behind it, or lost.
+    /// The replica sets that have writes after the first lost commit. `None` if we cannot tell, because the checkpoint
+    /// is lost or is newer than that commit.
     pub(crate) continued_sets: Option<BTreeSet<SetId>>,
 }
 
 impl DamagedJournal {
-    /// Returns whether the damage can have taken only the last writes of a replica set.
+    /// Returns whether a replica set can only have lost its newest writes, so that what remains of its log has no hole.
     pub fn is_end_of(&self, set: SetId) -> bool {
         self.continued_sets.as_ref().is_some_and(|continued| !continued.contains(&set))
     }
@@ -103,7 +108,7 @@ impl RecoveryReport {
 /// The state of every partition, ready for its owner shard.
 #[derive(Debug)]
 pub struct RecoveryResult {
-    /// Live partitions, empty ones included, and partitions on the disk whose ids the metadata has not assigned yet.
+    /// All live partitions, even empty ones, plus any on disk whose ids the metadata has not assigned yet.
     pub partitions: BTreeMap<PartitionId, RecoveredPartition>,
     /// The logs of the replica sets.
     pub sets: StoredSets,
@@ -125,8 +130,7 @@ impl From<Vec<(RecoveredPartition, PartitionConfig)>> for RecoveredShard {
     }
 }
 
-/// The progress of recovery. The recovering shard writes it, and other threads read it to report it. No decision
-/// depends on it.
+/// The progress of recovery, which the recovering shard updates and other threads display. It is only informational.
 #[derive(Debug, Default)]
 pub struct RecoveryProgress {
     journals: AtomicU64,
@@ -148,7 +152,7 @@ impl RecoveryProgress {
         self.journals.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of all journals; 0 until it is known.
+    /// Returns the total number of journals, or 0 while that is unknown.
     pub fn journals_total(&self) -> u64 {
         self.journals_total.load(Ordering::Relaxed)
     }
@@ -158,7 +162,7 @@ impl RecoveryProgress {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the most bytes that will be read; 0 until it is known.
+    /// Returns an upper bound on the bytes that will be read, or 0 while that is unknown.
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max.load(Ordering::Relaxed)
     }
@@ -179,9 +183,9 @@ impl RecoveryProgress {
 pub struct RecoveredSegment {
     /// Offset of the segment's first record.
     pub base: Offset,
-    /// How often compaction has rewritten the segment.
+    /// How many times the segment has been rewritten.
     pub generation: u32,
-    /// Valid bytes in the file, whole blocks.
+    /// The number of valid bytes in the file, which is always a whole number of blocks.
     pub bytes: u64,
     /// Offset after the segment's last batch. For the last segment, this includes the tail.
     pub end_offset: Offset,
@@ -189,9 +193,10 @@ pub struct RecoveredSegment {
     pub max_timestamp: i64,
     /// The times that the segment's age counts from.
     pub times: SegmentTimes,
-    /// Set if replay has written behind bytes that the files lack. The length of the file no longer shows that.
+    /// Set if the file was missing bytes and replay has written past them, so that its length no longer reveals the
+    /// damage.
     pub is_damaged: bool,
-    /// The offsets that the last owner of the segment has found damaged.
+    /// The offsets that the segment's previous owner had found to be damaged.
     pub known_damage: Option<Range<Offset>>,
 }
 
@@ -226,7 +231,7 @@ pub struct RecoveredPartition {
     pub delete_horizon_ms: Option<i64>,
     /// The partition's segments, oldest first.
     pub segments: Vec<RecoveredSegment>,
-    /// Stored bytes behind the last segment's valid bytes.
+    /// The bytes that follow the last segment's valid bytes, and so are not in its file yet.
     pub tail: Vec<u8>,
     /// Position of the first batch that starts in the tail, or the tail's length if none does.
     pub tail_first_batch: usize,
@@ -257,7 +262,7 @@ impl RecoveredPartition {
         partition_dir(data_dir, self.id, self.assignment_epoch.arrival())
     }
 
-    /// Moves the end offset up to `end` with a placeholder batch, so that no new record gets an offset below `end`.
+    /// Advances the end offset to `end` with placeholder batches, so that no new record gets an offset below `end`.
     pub fn skip_to(&mut self, end: Offset) {
         while self.end_offset < end {
             let placeholder = BatchHeader::placeholder(self.end_offset, end, self.leader_epoch);
@@ -265,7 +270,8 @@ impl RecoveredPartition {
         }
     }
 
-    /// Appends a batch without a producer or a timestamp. It must have the end offset and the epoch of the last batch.
+    /// Appends a batch that has no producer or timestamp. It must start at the end offset, and have the partition's
+    /// current leader epoch.
     pub fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
         assert_eq!((header.base_offset, header.leader_epoch), (self.end_offset, self.leader_epoch));
         if self.segments.is_empty() {
@@ -277,16 +283,17 @@ impl RecoveredPartition {
     }
 }
 
-/// Acknowledged records that a start gave up, by the operator's decision.
+/// Acknowledged records that are missing from a recovered partition. Other replicas may still have them, but if there
+/// are none, the node only starts once the operator accepts the loss (rule J4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LostRecords {
     /// The partition.
     pub partition: PartitionId,
-    /// First lost offset: the end offset of the recovered partition.
+    /// The first lost offset, which is the recovered partition's end offset.
     pub from: Offset,
-    /// Offset after the last record that is known to be lost; `from` if none is known.
+    /// The offset after the last record that is known to be lost, or `from` if we know of none.
     pub end: Offset,
-    /// Unset if the partition has no entry after the last damaged commit. That commit may then have had records from
-    /// `end` on.
+    /// Whether the loss is known to stop at `end`. It isn't if the partition has no entry after the last damaged
+    /// commit, because that commit may have held more of its records.
     pub is_end_known: bool,
 }

@@ -24,8 +24,8 @@ pub(crate) async fn write_checkpoint(core: &Rc<Core>, released_file: u64) -> Res
     core.settled(core.with_space(async || checkpoint_after(core, released_file).await).await)
 }
 
-/// Rewrites both slots, and cuts off the older, longer content behind them. Entries of replica sets may have put
-/// records there.
+/// Rewrites both slots and truncates them, because an older and longer checkpoint may have left records there, as part
+/// of a replica set's entries.
 pub(crate) async fn erase_old_checkpoints(core: &Rc<Core>) -> Result<(), StorageError> {
     for _ in 0..2 {
         write_checkpoint(core, core.journal.last_released_file()).await?;
@@ -89,7 +89,7 @@ async fn checkpoint_after(core: &Rc<Core>, released_file: u64) -> Result<(), Sto
         }
         other => other.during("open checkpoint", &path)?,
     };
-    // A log that was poisoned while the file was opened must not claim anything.
+    // The log may have been poisoned while we opened the file, and then we must not record anything as durable.
     core.lifecycle.check_poison()?;
 
     // Written twice, because a damaged checkpoint would keep every partition of the shard closed.

@@ -34,7 +34,7 @@ use sync_method::SyncMethod;
 
 /// Time after a commit for which entries that nobody waits for stay in the queue.
 const LINGER: Duration = Duration::from_millis(50);
-/// Size from which a commit does not wait for a turn on a device that throttles. It has no need to grow.
+/// Size at which a commit no longer waits for its turn on a throttled device, because it is already large enough.
 const PACED_BYTES_MAX: usize = 256 * 1024;
 
 /// The commit loop's next action.
@@ -133,7 +133,7 @@ pub(crate) async fn commit_loop(core: Rc<Core>, commits_in_flight: usize) {
         core.shard.spawn(overlap_loop(core.clone(), order.clone()));
     }
 
-    // All producers wait for this task.
+    // This task is on every producer's critical path.
     core.shard.prefer(true);
     let mut image = AlignedBuf::zeroed(core.config.commit_bytes_max);
     let mut unsynced = UnsyncedEntries::default();
@@ -291,7 +291,7 @@ async fn commit(
     assert_eq!(order.landed.get() + 1, built.sequence, "commits land in order");
     order.landed.set(built.sequence);
     order.landed_changed.notify_all();
-    // The failed commit may be another one.
+    // The log may have been poisoned by another commit that was in flight.
     if let Err(error) = core.lifecycle.check_poison() {
         return (Err(error), image);
     }

@@ -1,7 +1,9 @@
-//! Keeps the memory of chunks within its budget. If the cache holds nothing clean any more, segments are written and
-//! synced early. Otherwise only full journal files cause a sync, and memory would grow with the size of the journal.
-//! If the remainders of very many partitions take too much, padding completes their blocks.
-//! Owns the task; the limits are in `state/cache.rs`. Lives on the owner shard.
+//! Keeps the partitions' in-memory tails within the limits in `state/cache.rs`. Lives on the owner shard.
+//!
+//! Segments are normally only synced when journal files are recycled, so memory would grow with the size of the
+//! journal. This task therefore writes and syncs them early once there is nothing clean left to evict. With very many
+//! partitions, even their partial blocks can take too much memory, so it pads those to whole blocks that can be
+//! written.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -19,7 +21,8 @@ use crate::write::write_back::{Timing, write_back_partitions};
 
 /// Write-backs in flight while memory is reclaimed.
 const WRITE_BACKS_IN_FLIGHT: usize = 4;
-/// Blocks that are completed together share a sync, and take this part of the cache until then.
+/// The cache size divided by this is how much we pad in one go. Those blocks share a sync, and stay in memory until it
+/// is done.
 const COMPLETED_SHARE: usize = 32;
 /// Pause if nothing could be freed. Commits and responses in flight will free memory, but do not signal it here.
 const RETRY: Duration = Duration::from_millis(10);
@@ -68,7 +71,7 @@ fn complete_blocks(core: &Core) -> Vec<PartitionId> {
     if !core.has_remainder_excess() {
         return Vec::new();
     }
-    // Very many partitions do not fit into the caches of the CPU, so each is visited only once.
+    // Visit each partition only once, because with very many of them, every visit is a CPU cache miss.
     let mut remainders = Vec::new();
     core.partitions.visit(Condition::OnlyRemainder, |partition| {
         let partition = partition.borrow();

@@ -68,8 +68,8 @@ pub(crate) async fn recycler(core: Rc<Core>) {
     }
 }
 
-/// Writes a checkpoint that covers the direct writes so far. They hardly fill the journal, so recycling alone would
-/// leave the side files of very many segments to replay.
+/// Writes a checkpoint that covers the direct writes so far. Their references hardly fill the journal, so if we waited
+/// for recycling, replay might have to rebuild the side files of very many segments.
 async fn checkpoint_direct_writes(core: &Rc<Core>) -> Result<(), StorageError> {
     sync_where(core, |partition| partition.direct_write_at.is_some()).await?;
     write_checkpoint(core, core.journal.last_released_file()).await

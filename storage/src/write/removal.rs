@@ -1,5 +1,8 @@
-//! Removes the files of segments that the log does not have any more: first their names, then, in steps, their blocks
-//! (`segment/freeing.rs`). Lives on the owner shard.
+//! Deletes the files of segments that are no longer part of a log. Lives on the owner shard.
+//!
+//! Freeing a large file all at once can stall the file system, and with it the journal's commits. So we unlink the file
+//! while we still have it open, and a background task then truncates it in small steps (`segment/freeing.rs`). If its
+//! partition will soon need another segment, we keep the file as a *spare* instead.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,21 +20,21 @@ use crate::state::partition::SharedPartition;
 use crate::write::checkpoint::write_checkpoint;
 use crate::write::settle::settle;
 
-/// Bytes that are freed in one step while somebody appends, ...
+/// Bytes that are freed in one step while producers are active.
 const STEP_BYTES: u64 = 128 << 10;
-/// ... and at most while nobody does.
+/// The most bytes that are freed in one step while the shard is idle.
 const QUIET_STEP_BYTES: u64 = 32 << 20;
-/// Pause before the next look at a segment that somebody still reads, or at the spare files.
+/// Pause before we check again whether a deleted segment still has readers, or whether a spare is still needed.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// Largest segment that is removed with the directory of its partition. The blocks of larger ones are freed in steps.
+/// Largest segment that is simply deleted along with its partition's directory. Larger ones are freed in steps.
 const FREED_WHOLE_BYTES_MAX: u64 = 4 << 20;
-/// Deleted segments that may be open at once, however few other segments may be.
+/// Lower bound for the limit on open deleted segments, which is otherwise a share of the limit on all open segments.
 const DELETED_OPEN_MIN: usize = 4;
-/// Limit of a shard's spare files, in bytes: two segments of the default size, with their preallocated ends.
+/// Limit on the total size of a shard's spares. It fits two segments of the default size, including preallocation.
 const SPARE_BYTES_MAX: u64 = 2100 << 20;
-/// The disk must have this many times as much free space as the spare files take.
+/// A spare is only kept if the disk's free space is at least this multiple of the size of all spares.
 const SPARE_FREE_FACTOR: u64 = 4;
-/// Time after a partition's last direct write for which it keeps spare files.
+/// How long a partition keeps its spares after its last direct write.
 const SPARE_TIME: Duration = Duration::from_secs(2);
 
 /// See [`crate::Store::remove_replaced`].
@@ -48,7 +51,7 @@ pub(crate) async fn remove_replaced(core: &Rc<Core>) -> Result<(), StorageError>
     }
 
     for id in replaced {
-        // The assignment epoch may have ended.
+        // The partition may have been dropped or moved to another shard in the meantime.
         let Ok(handle) = core.partitions.find(id.partition) else { continue };
         if handle.borrow().leaving.contains(&id) {
             remove_leaving(core, &handle, &[id]).await?;
@@ -70,8 +73,9 @@ pub(crate) async fn remove_leaving(
     Ok(())
 }
 
-/// Removes the files of a segment that no checkpoint names any more. The next sync of segments makes the removal
-/// durable. After an earlier power cut, the files may be back, and the next start removes them (`cleanup/strays.rs`).
+/// Deletes the files of a segment that no checkpoint refers to any more. The deletion only becomes durable with the
+/// next segment sync, so a power cut may bring the files back, in which case the next start deletes them again
+/// (`cleanup/strays.rs`).
 pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Result<(), StorageError> {
     settle(core, |direct| direct.location.segment(id.arrival) == id).await?;
     let deleted = match take_segment(core, id).await {
@@ -83,9 +87,11 @@ pub(crate) async fn remove_segment_files(core: &Rc<Core>, id: SegmentId) -> Resu
     Ok(())
 }
 
-/// Renames the data file of an expired segment, if its partition will soon need another one. Returns whether it did.
+/// Turns an expired segment's data file into a spare if its partition will soon need another segment. Returns whether
+/// it did.
 async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> bool {
-    // A power cut may restore the old name. No later segment has that name if it is below the log start.
+    // A power cut may undo the rename. That is only harmless for a segment below the log start, because no later
+    // segment can get the same name.
     let is_expired = core.partitions.find(id.partition).is_ok_and(|handle| id.base < handle.borrow().log_start);
     let bytes = core.segments.spares.bytes() + deleted.bytes;
     if !is_expired || deleted.is_read() || bytes > SPARE_BYTES_MAX || !wants_spares(core, id.partition) {
@@ -103,7 +109,8 @@ async fn keep_as_spare(core: &Core, id: SegmentId, deleted: &DeletedSegment) -> 
     is_kept
 }
 
-/// Returns whether producers wait for the syncs of a partition's segments.
+/// Returns whether a partition benefits from spares. It does while it gets direct writes, because its producers then
+/// wait for segment syncs, which are much faster in a reused file.
 fn wants_spares(core: &Core, id: PartitionId) -> bool {
     let direct_write_at = core.partitions.find(id).ok().and_then(|handle| handle.borrow().direct_write_at);
     direct_write_at.is_some_and(|at| core.shard.now() < at + SPARE_TIME)
@@ -111,7 +118,7 @@ fn wants_spares(core: &Core, id: PartitionId) -> bool {
         && core.lifecycle.is_running()
 }
 
-/// Removes the spare files that nobody wants any more. After a failure, the next start removes the file.
+/// Deletes the spares that are no longer needed. Errors are ignored, because the next start deletes any leftovers.
 pub(crate) async fn remove_spares(core: &Core) {
     while let Some(Spare { path, bytes, .. }) = core.segments.spares.take(|id| !wants_spares(core, id)) {
         let fs = core.shard.fs();
@@ -152,8 +159,8 @@ pub(crate) async fn remove_partition_files(
     Ok(())
 }
 
-/// Takes a segment out of the table of open segments, and keeps its file open. Returns `None` if there is no file, or
-/// if too many deleted segments are open. The file is then freed in one step when its name is removed.
+/// Takes a segment out of the table of open segments, but keeps its file open so that it can be freed in steps. Returns
+/// `None` if there is no file or too many deleted segments are open, in which case unlinking frees it all at once.
 async fn take_segment(core: &Core, id: SegmentId) -> Option<DeletedSegment> {
     let open = core.segments.forget_one(id);
     if core.freeing.descriptor_count() >= (core.segments.open_max() / 8).max(DELETED_OPEN_MIN) {
@@ -193,15 +200,16 @@ pub(crate) async fn freer(core: Rc<Core>) {
     while core.freeing.next().is_some() {}
 }
 
-/// Shortens a file down to one step. The rest is freed when the file is closed.
+/// Truncates a deleted file step by step. The last step's worth of blocks is freed when the file is closed.
 async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     let mut left = deleted.bytes;
-    // A backlog that is larger than the free space is freed without pauses, before producers need its space.
+    // If more is waiting to be freed than the disk has available, skip the pauses, because producers will soon need
+    // that space.
     let free_bytes = core.shard.fs().free_bytes(&core.data_dir).await.unwrap_or(0);
     let is_short = free_bytes < core.freeing.bytes();
 
     while left > STEP_BYTES && !core.lifecycle.is_stopping() && !core.space.is_full() {
-        // Freeing transfers no bytes, and producers may need the space.
+        // Take an urgent turn, because truncating uses no bandwidth, and producers may be waiting for the space.
         let turn = core.background.urgent_turn().await;
         let begun = core.shard.now();
         let is_beside_tail = turn.is_beside_tail();
@@ -219,7 +227,7 @@ async fn free(core: &Core, deleted: DeletedSegment, steps: &mut StepSizes) {
     core.freeing.note_freed(left);
 }
 
-/// Frees, in steps, the part of a reused file that its sealed segment has not filled.
+/// Gradually frees the unused end of a sealed segment's file, which a segment only has if it reused a spare.
 pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
     if settle(&core, |direct| direct.location.segment(segment.id.arrival) == segment.id).await.is_err() {
         return;
@@ -237,8 +245,8 @@ pub(crate) async fn trim(core: Rc<Core>, segment: Rc<OpenSegment>) {
     }
 }
 
-/// The sizes of the steps in which blocks are freed. They double while nobody appends, so a short break of the
-/// producers, or of the whole machine, is not followed by a long wait.
+/// The step size for freeing blocks. It starts small and doubles while the shard is idle, so that producers don't get
+/// stuck behind a large truncation after they, or the whole machine, have merely paused for a moment.
 #[derive(Default)]
 struct StepSizes {
     last_bytes: u64,

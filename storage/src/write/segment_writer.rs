@@ -14,7 +14,7 @@ use crate::segment::{Growth, OpenSegment};
 use crate::state::block_checksums;
 use crate::state::partition::{BatchRef, Slices, align_up};
 
-/// Size of a write while somebody appends. The fsync of the next commit makes the disk flush these bytes too.
+/// Size of a write while producers are active. It is small because the next commit's fsync flushes these bytes too.
 const BESIDE_TAIL_BYTES: usize = 64 * 1024;
 
 /// A buffered writer for the new segment of a compaction or a repair.

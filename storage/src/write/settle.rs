@@ -1,6 +1,8 @@
-//! Settles replicated direct writes: recovery no longer needs their blocks afterwards
-//! (`journal/replicated_direct_writes.rs`). That is rare, because a direct write is usually applied within
-//! milliseconds. Lives on the owner shard.
+//! Makes it safe to overwrite or delete the blocks of a replicated direct write. Lives on the owner shard.
+//!
+//! Until its Raft entry is applied or replaced, those blocks are this replica's only copy of most of the batch, so
+//! recovery depends on them (`journal/replicated_direct_writes.rs`). *Settling* ends that dependence by copying the
+//! entry into a checkpoint. It is rarely necessary, because an entry is usually applied within milliseconds.
 
 use std::rc::Rc;
 
@@ -12,7 +14,7 @@ use crate::journal::replicated_direct_writes::{ReplicatedDirectWrite, Stage};
 use crate::write::ack::Ack;
 use crate::write::checkpoint::write_checkpoint;
 
-/// Returns whether a wanted direct write is not settled.
+/// Returns whether recovery still depends on any direct write that matches `is_wanted`.
 fn is_needed(core: &Core, is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool) -> bool {
     core.sets.direct_writes.find(|direct| direct.stage < Stage::Settled && is_wanted(direct)).is_some()
 }
@@ -25,7 +27,8 @@ pub(crate) async fn settle(
     is_wanted: impl Fn(&ReplicatedDirectWrite) -> bool,
 ) -> Result<(), StorageError> {
     while is_needed(core, &is_wanted) {
-        // A checkpoint holds only durable entries. The queue may also replace the direct writes, which is enough.
+        // Commit the queue first, because a checkpoint can only hold durable entries. The queued writes may also
+        // replace the entries in question, and then we need no checkpoint at all.
         let index = core.journal.request_commit();
         Ack { core: core.clone(), index, durability: Durability::Disk }.await?;
 

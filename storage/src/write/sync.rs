@@ -1,5 +1,7 @@
-//! Syncs segments, and moves `synced` of their partitions. One task at a time does so: otherwise a second one would
-//! take segments as synced while the first one still syncs them. Lives on the owner shard.
+//! Makes written segment bytes durable, and advances their partitions' `synced` positions. Lives on the owner shard.
+//!
+//! Only one task syncs at a time. A segment is marked as clean when its sync starts, so a second task would skip it,
+//! and would take its bytes for durable too early.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,23 +19,24 @@ use crate::segment::OpenSegment;
 use crate::state::partition::Partition;
 use crate::state::partitions::Condition;
 
-/// Segments synced at once while nobody waits (rule T3). The journal's fdatasync never queues behind more than these.
+/// Concurrent segment syncs in normal operation. The limit is low because the journal's fdatasync may have to queue
+/// behind them (rule T3).
 const SYNCS_IN_FLIGHT: usize = 2;
-/// Segments synced at once while producers wait for journal space, because then they wait for these syncs.
+/// Concurrent segment syncs while producers are waiting for journal space, which only these syncs can free.
 const SYNCS_IN_FLIGHT_PRESSED: usize = 16;
-/// Side files written at once before a sync of the file system.
+/// Concurrent writes of side files before a `syncfs`.
 const SIDES_IN_FLIGHT: usize = 16;
-/// Longest expected sync of the file system. A longer one had to write data of other programs.
+/// The longest that a `syncfs` should take. If it takes longer, we assume that it had to flush other programs' data.
 const SYNC_TOGETHER_MAX: Duration = Duration::from_millis(500);
-/// How long segments are synced one by one after such a sync.
+/// How long we go back to syncing segments individually after a slow `syncfs`.
 const SYNCS_APART_FOR: Duration = Duration::from_secs(60);
 
-/// Syncs all segments, and moves `synced` of their partitions.
+/// Syncs all dirty segments, and advances their partitions' `synced` positions.
 pub(crate) async fn sync_segments(core: &Rc<Core>) -> Result<(), StorageError> {
     sync_where(core, |_| true).await
 }
 
-/// Does the same as [`sync_segments`] for one partition.
+/// Syncs one partition's dirty segments, and advances its `synced` position.
 pub(crate) async fn sync_partition(core: &Rc<Core>, id: PartitionId) -> Result<(), StorageError> {
     sync_where(core, |partition| partition.id == id).await
 }
@@ -41,8 +44,7 @@ pub(crate) async fn sync_partition(core: &Rc<Core>, id: PartitionId) -> Result<(
 /// Syncs the segments of the partitions that match `wanted`, and advances their `synced` positions.
 pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> bool) -> Result<(), StorageError> {
     let _one_at_a_time = core.segments.sync_turn().await;
-    // The previous task may have failed and left files marked as synced that are not. Nothing may be claimed as synced
-    // then.
+    // If the previous sync failed, it may have left segments marked as clean that aren't, so we must not go on.
     core.lifecycle.check_poison()?;
 
     // Note how far each partition is written now, because the sync doesn't cover writes that finish later.
@@ -68,7 +70,8 @@ pub(crate) async fn sync_where(core: &Rc<Core>, wanted: impl Fn(&Partition) -> b
     Ok(())
 }
 
-/// Syncs segments and their directories, one by one or together, by the cheaper way. The caller has the turn to sync.
+/// Syncs segments and their directories, either individually or with one `syncfs` if there are many. The caller must
+/// hold the sync turn.
 async fn sync_all_of(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) -> Result<(), StorageError> {
     if dirty.len() > core.config.syncs_apart_max && !core.segments.is_synced_apart() {
         sync_together(core, dirty).await
@@ -88,12 +91,13 @@ async fn sync_apart(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>, limit: usize) 
     core.with_space(async || core.segments.sync_directories().await).await
 }
 
-/// Syncs many segments by one call for their file system (`docs/design/journal.md`). The call
-/// also waits for the dirty pages of other programs. If that takes long, segments are synced one by one for a while.
+/// Syncs many segments with a single `syncfs` (`docs/design/journal.md`). That call also waits for other programs'
+/// dirty pages, so if it turns out to be slow, we sync segments individually for a while.
 async fn sync_together(core: &Rc<Core>, dirty: Vec<Rc<OpenSegment>>) -> Result<(), StorageError> {
     let file_system = core.segments.file_system().await?;
     let directories = core.segments.take_unsynced_directories();
-    // Held until the end: these segments already count as clean, but must not be closed before the sync.
+    // Keep these references until the sync is done. The segments will already count as clean, so they could otherwise
+    // be closed before it.
     let segments = dirty.clone();
     let result = sync_file_system(core, &file_system, dirty).await;
     if result.is_err() {
@@ -127,7 +131,7 @@ async fn sync_file_system(
     if !Mutation::NoFdatasync.is_active() {
         let begun = core.shard.now();
         file_system.sync().await.during("sync file system", &core.data_dir)?;
-        // If the file system had nothing to do, it may not have flushed the cache of the device.
+        // A `syncfs` that finds nothing to write may not flush the device's cache, so force that with an fdatasync.
         file.fdatasync().await.during("fdatasync segment", &core.data_dir)?;
         if core.shard.now() - begun > SYNC_TOGETHER_MAX {
             core.segments.sync_apart_for(SYNCS_APART_FOR);
@@ -137,15 +141,15 @@ async fn sync_file_system(
     Ok(())
 }
 
-/// Frees a slot in the table of open segments before another one is opened. A segment with unsynced writes cannot be
-/// closed, because only the descriptor of these writes is sure to report their failure.
+/// Makes room in the table of open segments before another one is opened. A dirty segment has to be synced before it is
+/// closed, because a write error is only certain to be reported on the descriptor that did the write.
 pub(crate) async fn free_slot_for_segment(core: &Rc<Core>) -> Result<(), StorageError> {
     if core.segments.crowding_out().is_empty() {
         return Ok(());
     }
     let _one_at_a_time = core.segments.sync_turn().await;
     core.lifecycle.check_poison()?;
-    // The previous task may have freed a slot.
+    // Check again, because the task that had the turn before us may have freed a slot.
     let crowding = core.segments.crowding_out();
     core.settled(sync_all_of(core, crowding, SYNCS_IN_FLIGHT_PRESSED).await)?;
     core.segments.shrink();
@@ -157,12 +161,13 @@ pub(crate) fn limit_segment_descriptors(core: &Rc<Core>, descriptors: usize) {
     let has_surplus = core.segments.set_open_max(core.config.segments_open_with(descriptors));
     if has_surplus && core.lifecycle.is_running() && !core.segments.is_syncing() {
         let task_core = core.clone();
-        // A failure has poisoned the log or marked the disk as full.
+        // The error can be dropped, because it has already poisoned the log or marked the disk as full.
         core.shard.spawn(async move { drop(free_slot_for_segment(&task_core).await) });
     }
 }
 
-/// Runs `work` over the items, at most `limit` at a time. Returns the first error after all of them have ended.
+/// Runs `work` on every item, with at most `limit` running concurrently. Waits for all of them, even after a failure,
+/// and returns the first error.
 pub(crate) async fn for_each_limited<T, F>(
     core: &Rc<Core>,
     items: Vec<T>,

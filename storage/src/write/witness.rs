@@ -13,7 +13,7 @@ use crate::core::Core;
 use crate::error::{IoContext, StorageError, if_there};
 use crate::format::witness::{DAMAGE_COUNT_MAX, FILE_BYTES, FILE_NAME, SegmentDamage, Witness};
 
-/// The longest delay of a change while others follow it, as a multiple of `witness_after_ms`.
+/// The longest that a steady stream of changes can postpone a write, as a multiple of `witness_after_ms`.
 const BUSY_DELAY_FACTOR: u32 = 10;
 
 /// Creates the file with both slots, and syncs it. The caller syncs its directory.
@@ -33,7 +33,7 @@ pub(crate) async fn create_witness(core: &Core) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Runs until the store stops.
+/// Rewrites the witness after each burst of changes, until the store stops.
 pub(crate) async fn witness_loop(core: Rc<Core>) {
     let quiet = Duration::from_millis(core.config.witness_after_ms);
     while core.lifecycle.is_running() {
@@ -72,7 +72,7 @@ pub(crate) async fn write_witness(core: &Core, is_closed: bool) -> Result<(), St
         let (written, _) = file.write_synced_at(slot, witness.generation % 2 * BLOCK as u64).await;
         written.during("write witness", &path_of(core))
     };
-    // An overwrite needs space if the file shares its blocks with a copy.
+    // Even an overwrite needs free space if the file shares its blocks with a copy-on-write clone.
     core.settled(core.with_space(write).await)?;
     core.witness.written.replace(witness);
     Ok(())

@@ -24,12 +24,13 @@ use crate::write::sync::{for_each_limited, free_slot_for_segment, sync_partition
 pub(crate) const WRITE_BACK_TASKS: usize = 4;
 /// Largest write-back that counts as small. Opening its segment costs more than writing it.
 const SMALL_BYTES_MAX: u64 = 16 * 1024;
-/// Small write-backs that make a *crowd*. In turns, they would take so long that the journal fills up meanwhile.
+/// The number of small write-backs that counts as a *crowd*. A crowd is written concurrently, because taking turns
+/// would be so slow that the journal would fill up.
 const CROWD_COUNT_MIN: usize = 256;
 /// Write-backs of a crowd in flight. They share the wake-ups of the thread that opens files, and together they are
 /// smaller than one large write.
 const CROWD_IN_FLIGHT_MAX: usize = 32;
-/// Time after which a pause checks again whether somebody waits.
+/// How often a pause checks whether anyone has started waiting for write-backs.
 const PAUSE_STEP: Duration = Duration::from_millis(10);
 
 /// The moment at which a write goes to the disk while the journal has capacity.
@@ -53,7 +54,8 @@ fn tasks_allowed(core: &Core) -> usize {
     }
 }
 
-/// Runs until the store stops. The write-back task of rank 0 always works, higher ranks only under pressure.
+/// Writes back queued partitions until the store stops. The task with rank 0 is always active, while higher ranks only
+/// join in under pressure.
 pub(crate) async fn write_back_task(core: Rc<Core>, rank: usize) {
     while core.lifecycle.is_running() {
         let next = if rank < tasks_allowed(&core) { core.write_back.next() } else { None };
@@ -140,7 +142,7 @@ async fn pause(core: &Core) {
     }
 }
 
-/// Returns whether somebody appends, and nobody waits for write-backs.
+/// Returns whether producers are active and nobody is waiting for write-backs, so that those can be spread out.
 fn may_spread(core: &Core) -> bool {
     let is_awaited = is_pressed(core) || core.space.is_full() || core.journal.has_full_file_to_erase();
     !is_awaited && core.lifecycle.is_running() && core.background.is_tail_busy()
@@ -205,9 +207,11 @@ async fn write_pieces(core: &Rc<Core>, partition: &SharedPartition, timing: Timi
     }
 }
 
-/// Waits for the moment of the next write, and returns its largest size. One large write would delay several small
-/// commits. A majority does not hide that delay, because all replicas of a partition write back at the same time. But a
-/// device that throttles counts each write.
+/// Waits for a good moment for the next write, and returns its size limit.
+///
+/// Under a light load, we write small pieces between commits, because one large write would delay several of them.
+/// Replication doesn't hide that delay, since all replicas write back at the same time. A throttled device is the
+/// exception, because it counts every write against its limit.
 async fn pace(core: &Core, partition: &SharedPartition) -> usize {
     if is_pressed(core)
         || core.pacer.is_pacing()

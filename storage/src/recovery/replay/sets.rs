@@ -162,8 +162,8 @@ impl ReplayedSets {
                 entry.body = Payload::new(body);
             } else {
                 tracing::error!(set = id.0, index, "an entry of a replica set is damaged in its segment");
-                // An impossible commit index makes `StoredSet::is_complete` fail, which tells the broker that the replica
-                // has lost writes. We keep the term and the entries as evidence of how far its log reached.
+                // An impossible commit index makes `StoredSet::is_complete` fail, which tells the broker that the
+                // replica has lost writes. We keep the term and the entries as evidence of how far its log reached.
                 if let Some(state) = &mut set.state {
                     state.commit = u64::MAX;
                 }
