@@ -1,5 +1,5 @@
-//! Transactions as pure state machines: the coordinator of transactional ids, and the part of a partition's leader.
-//! `docs/rules/transactions.md` has their rules, X1 to X8 and X12.
+//! Transactions as pure state machines: the coordinator of transactional ids, and the partition leader's side.
+//! `docs/rules/transactions.md` has their rules, which are X1 to X8, X12 and X13.
 //!
 //! An event and its time go in. Records and responses come out. Never does I/O, awaits or reads a clock.
 //!

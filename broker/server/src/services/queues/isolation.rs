@@ -1,13 +1,15 @@
-//! Makes sure that a suspect record is the only job that its worker holds in the whole cluster (rule S15).
+//! Makes sure that an *isolated* record is the only job that its worker holds in the whole cluster. A record is
+//! isolated for its last two deliveries if a worker has ever abandoned it (rule S15).
 //!
 //! A worker fetches from all nodes concurrently, and works through the responses one after another. If it then crashes
 //! or hangs, no node can tell whether its own record was to blame, or whether it was still waiting behind another. So
 //! before a node delivers a record that could die this way, it has every shard *hold back* new records from that worker,
 //! and waits until none of them reports any locks.
 //!
-//! A hold ends once it has turned the worker away a few times without being renewed, so it outlasts a worker that is
-//! busy for a long time, but not a claimant that has lost interest or crashed. A session with a long line of suspects
-//! would renew its holds forever, so it releases them regularly to let the other nodes deliver their jobs.
+//! A hold that is not renewed ends once it has turned the worker away a few times, or after twice the lock duration. So
+//! it outlasts a worker that is busy with a long job, but not a claimant that has lost interest or crashed. A session
+//! with a long line of isolated records would renew its holds forever, so it releases them regularly to let the other
+//! nodes deliver their jobs.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,7 +1,8 @@
 //! The jobs of share groups, and the warnings about them.
 //!
 //! Most counts come from the state that the coordinator stores, so they are available without any workers and survive a
-//! change of leader. Locks are never stored (rule S5), so each partition leader reports its own.
+//! change of leader. That state has no locks (rule S5), except that a handover stores them as back-offs (rule S16), so
+//! each partition leader reports its own.
 
 mod hazards;
 
