@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use ouzel_admin_api::client::Http;
 use ouzel_client::{Admin, Client, ClientSecurity};
 use ouzel_protocol::limits::BATCH_BYTES_MAX;
+use ouzel_toolkit::blocking;
 use ouzel_toolkit::wire::{Wire, client_config};
 use tokio::task::{JoinSet, LocalSet};
 
@@ -121,7 +122,8 @@ pub(crate) async fn connect_producers(
 /// Runs `main` on a new runtime on this thread.
 pub(crate) fn block_on<T>(main: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, main)
+    let tasks = LocalSet::new();
+    blocking::block_on(&runtime, tasks.run_until(main))
 }
 
 /// Runs all workers to their end and measures the run. The first worker that fails, or a silent broker, ends all of

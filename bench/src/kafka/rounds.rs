@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::kafka::{RunError, Target};
 
 use super::args::{RunArgs, Workload};
@@ -191,7 +192,7 @@ impl Runner<'_> {
 
         if self.facts(ready_target).software.is_none() {
             let software =
-                turn::runtime()?.block_on(software::identify(target, &settings, ready_target.metadata_level));
+                block_on(&turn::runtime()?, software::identify(target, &settings, ready_target.metadata_level));
             self.facts(ready_target).software = Some(software);
         }
         let durability = software::durability(&settings, ready_target.facts.replication_factor);

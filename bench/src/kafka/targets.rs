@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
 use ouzel_protocol::units::counted;
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::kafka::{Cluster, RunError, Target};
 use serde::Serialize;
 use tokio::runtime::Runtime;
@@ -109,7 +110,7 @@ pub(crate) fn connect(
 
     let mut ready_targets = Vec::new();
     for target in targets.iter().take(usize::from(args.native)).chain(&targets) {
-        let ready = runtime.block_on(ReadyTarget::connect(args, target));
+        let ready = block_on(runtime, ReadyTarget::connect(args, target));
         let mut ready = ready.map_err(|error| of_target(target, error))?;
         let own_broker = embedded.filter(|_| target.name == targets[0].name);
         if let Some(embedded) = own_broker {

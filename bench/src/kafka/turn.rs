@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ouzel_protocol::kafka::{ApiKey, FetchResponse, KafkaError};
 use ouzel_protocol::{Offset, PartitionIndex};
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::kafka::{Cluster, Connection, Layout, RunError, retried};
 use tokio::runtime::Runtime;
 
@@ -72,11 +73,11 @@ pub(crate) fn run(ready_target: &ReadyTarget, load: &Load, progress: &Progress) 
         acknowledged: (0..load.partitions).map(|_| AtomicU64::new(0)).collect(),
         running_producers: AtomicU32::new(load.producers),
     };
-    let outcome = match runtime.block_on(create(&mut cluster, &stage, &ready_target.facts)) {
+    let outcome = match block_on(&runtime, create(&mut cluster, &stage, &ready_target.facts)) {
         // The broker has refused the topic, so there is none to delete.
         Err(error @ RunError::Refused { .. }) if !error.is_retriable() => return Err(error),
         created => created.and_then(|settings| {
-            let Some(layout) = runtime.block_on(await_leaders(&mut cluster, &stage))? else { return Ok(None) };
+            let Some(layout) = block_on(&runtime, await_leaders(&mut cluster, &stage))? else { return Ok(None) };
             let measured = run_load(&runtime, &stage, ready_target, &layout)?;
             let Some(measured) = measured.filter(|_| !progress.is_cancelled()) else { return Ok(None) };
             check_measured(load, &measured)?;
@@ -84,7 +85,7 @@ pub(crate) fn run(ready_target: &ReadyTarget, load: &Load, progress: &Progress) 
         }),
     };
     progress.enter(Phase::Starting);
-    let deleted = runtime.block_on(delete(&mut cluster, &stage, outcome.is_err()));
+    let deleted = block_on(&runtime, delete(&mut cluster, &stage, outcome.is_err()));
     let Err(error) = deleted else { return outcome };
     let left = |source| RunError::TopicLeft { topic: topic.clone(), source: Box::new(source) };
     match outcome {
@@ -176,7 +177,7 @@ fn run_load(
 ) -> Result<Option<Measured>, RunError> {
     let ReadyTarget { cluster, broker_pids, native_bootstrap, .. } = ready_target;
     if let Some(settings) = stage.load.closed_loop {
-        let plan = runtime.block_on(Plan::prepare(stage, settings, layout, native_bootstrap.as_deref()))?;
+        let plan = block_on(runtime, Plan::prepare(stage, settings, layout, native_bootstrap.as_deref()))?;
         let Some(plan) = plan else { return Ok(None) };
         let threads = (0..stage.load.producers).collect();
         return run_threads(stage, broker_pids, threads, |line, thread| run_lanes(stage, line, &plan, thread))
@@ -184,16 +185,16 @@ fn run_load(
     }
     let Some(workers) = stage.load.workers else { return run_clients(stage, ready_target, layout).map(Some) };
 
-    let mut group = runtime.block_on(ShareGroup::configure(stage, cluster.sibling(), workers))?;
+    let mut group = block_on(runtime, ShareGroup::configure(stage, cluster.sibling(), workers))?;
     let measured = run_clients(stage, ready_target, layout).and_then(|produced| {
         // The pace and the latencies of the producers are no part of the result.
         let mut tally = Tally { counts: produced.tally.counts, ..Tally::new(&stage.window) };
         let before = Reading::now(broker_pids);
-        let jobs = runtime.block_on(queue::work(stage, cluster, &mut group, broker_pids, &mut tally))?;
+        let jobs = block_on(runtime, queue::work(stage, cluster, &mut group, broker_pids, &mut tally))?;
         let host = Reading::now(broker_pids).since(before, produced.host.background_share);
         Ok(Measured { tally, host, jobs })
     });
-    let deleted = runtime.block_on(group.delete());
+    let deleted = block_on(runtime, group.delete());
     measured.and_then(|measured| deleted.map(|()| Some(measured)))
 }
 
@@ -273,12 +274,12 @@ fn run_lanes(
     thread: u32,
 ) -> Result<Option<Tally>, RunError> {
     let prepared = runtime().and_then(|runtime| {
-        let lanes = runtime.block_on(plan.connect(thread))?;
+        let lanes = block_on(&runtime, plan.connect(thread))?;
         Ok((runtime, lanes))
     });
     let are_all_ready = line.wait(stage, prepared.is_ok());
     let (runtime, lanes) = prepared?;
-    are_all_ready.then(|| runtime.block_on(plan.run(lanes))).transpose()
+    are_all_ready.then(|| block_on(&runtime, plan.run(lanes))).transpose()
 }
 
 /// Runs one client on this thread. Returns `None` if another client could not connect.
@@ -290,15 +291,15 @@ fn run_client(
     partitions: Vec<PartitionIndex>,
 ) -> Result<Option<Tally>, RunError> {
     let prepared = runtime().and_then(|runtime| {
-        let stamp = is_producer.then(|| runtime.block_on(retried(async || cluster.new_producer().await)));
+        let stamp = is_producer.then(|| block_on(&runtime, retried(async || cluster.new_producer().await)));
         let producer = stamp.transpose()?.map(|stamp| Producer::new(stage.load, &partitions, stamp));
-        let client = runtime.block_on(Client::connect(stage, layout, partitions))?;
+        let client = block_on(&runtime, Client::connect(stage, layout, partitions))?;
         Ok((runtime, client, producer))
     });
     let are_all_ready = line.wait(stage, prepared.is_ok());
     let (runtime, client, producer) = prepared?;
     Ok(are_all_ready.then(|| match producer {
-        Some(producer) => runtime.block_on(client.run(&producer, cluster.sibling())),
-        None => runtime.block_on(client.run(&Consumer::new(&client.partitions), cluster)),
+        Some(producer) => block_on(&runtime, client.run(&producer, cluster.sibling())),
+        None => block_on(&runtime, client.run(&Consumer::new(&client.partitions), cluster)),
     }))
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ouzel_protocol::Offset;
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::host::default_parent;
 use parking_lot::Mutex;
 use rand::RngExt;
@@ -92,7 +93,7 @@ impl<'a> Fixture<'a> {
         let ends = vec![Offset::ZERO; names.len()];
         let ledger = Arc::new(Mutex::new(Ledger::new(seed, PRODUCERS, names)));
         let configs = if args.tiers { bucket::TOPIC_CONFIGS } else { &[] };
-        let layout = runtime.block_on(async {
+        let layout = block_on(runtime, async {
             layout::create_topics(&bootstrap, &args.security, configs).await?;
             layout::discover(&bootstrap, &args.security).await
         })?;
@@ -119,7 +120,7 @@ impl<'a> Fixture<'a> {
     /// Waits for requests to the broker. Fails after a time limit instead of waiting for ever.
     pub(super) fn within<T>(&self, conversation: impl Future<Output = Result<T>>) -> Result<T> {
         let bounded = async { tokio::time::timeout(CONVERSATION_WAIT, conversation).await };
-        self.runtime.block_on(bounded).context("the broker does not respond")?
+        block_on(self.runtime, bounded).context("the broker does not respond")?
     }
 
     fn note_start(&self) -> Result<()> {
@@ -280,7 +281,7 @@ impl<'a> Fixture<'a> {
             }
         }
         self.embedded.kill();
-        let result = self.runtime.block_on(load.join());
+        let result = block_on(self.runtime, load.join());
         if let Some(status) = died {
             anyhow::bail!(
                 "the broker exited unexpectedly with {status}; its log ends with: {}",

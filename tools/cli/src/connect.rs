@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use ouzel_admin_api::client::{Http, HttpError};
 use ouzel_client::{AdminPorts, Client, ClientConfig, ClientError, ClientSecurity};
+use ouzel_toolkit::blocking;
 use serde::de::DeserializeOwned;
 
 use crate::login::LoginArgs;
@@ -65,7 +66,7 @@ impl AdminArgs {
 /// Runs a command's requests to a broker on this thread.
 pub(crate) fn block_on<T>(main: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let result = runtime.block_on(main);
+    let result = blocking::block_on(&runtime, main);
     // Tasks that still run belong to connections that nobody needs any more.
     runtime.shutdown_background();
     result

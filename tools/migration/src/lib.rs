@@ -33,6 +33,7 @@ mod workers;
 
 use std::time::{Duration, Instant};
 
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::kafka::{DURABILITY_KEY, Target};
 
 use self::side::Side;
@@ -72,12 +73,12 @@ pub fn check(
 ) -> Result<Report, CheckError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     show(Step::Listing);
-    let (mut kafka, mut ouzel) = (runtime.block_on(Side::connect(kafka))?, runtime.block_on(Side::connect(ouzel))?);
+    let (mut kafka, mut ouzel) = (block_on(&runtime, Side::connect(kafka))?, block_on(&runtime, Side::connect(ouzel))?);
     if kafka.cluster_id.is_some() && kafka.cluster_id == ouzel.cluster_id {
         return Err(CheckError::SameCluster);
     }
     let mut report = Report::default();
-    let before = runtime.block_on(Snapshot::take(&mut kafka, &mut ouzel, args))?;
+    let before = block_on(&runtime, Snapshot::take(&mut kafka, &mut ouzel, args))?;
     // Only the source is searched for things without a copy, so swapped addresses could hide a loss.
     let mut settings = before.ouzel.values().filter_map(|topic| topic.settings.as_ref().ok());
     if settings.any(|settings| !settings.contains_key(DURABILITY_KEY)) {
@@ -86,11 +87,11 @@ pub fn check(
     let watched_from = Instant::now();
     before.judge(&mut report);
     settings::compare(&before, args, &mut report);
-    runtime.block_on(access::compare(&mut kafka, &mut ouzel, args, &mut report))?;
+    block_on(&runtime, access::compare(&mut kafka, &mut ouzel, args, &mut report))?;
     let first_copies = workers::compare(&before, [&kafka, &ouzel], args, &mut report, show)?;
     show(Step::Watching);
     std::thread::sleep(Duration::from_millis(args.watch_ms).saturating_sub(watched_from.elapsed()));
-    let after = runtime.block_on(Snapshot::take(&mut kafka, &mut ouzel, args))?;
+    let after = block_on(&runtime, Snapshot::take(&mut kafka, &mut ouzel, args))?;
     before.judge_changes(&after, &first_copies, &mut report);
     report.conclude(args);
     Ok(report)

@@ -6,6 +6,7 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use ouzel_protocol::Offset;
+use ouzel_toolkit::blocking::block_on;
 use ouzel_toolkit::host::now_ms;
 
 use crate::args::CheckArgs;
@@ -51,7 +52,7 @@ pub(crate) fn compare(
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (sides, sender) = (sides.map(Side::sibling), sender.clone());
             let thread = std::thread::Builder::new().name("compare".to_owned());
-            thread.spawn_scoped(scope, move || runtime.block_on(queue.work(sides, sender)))?;
+            thread.spawn_scoped(scope, move || block_on(&runtime, queue.work(sides, sender)))?;
         }
         drop(sender);
         loop {

@@ -2,6 +2,7 @@
 //! broker, and parsers of flags. This crate sees a broker only from outside. It measures nothing and prints nothing.
 #![forbid(unsafe_code)]
 
+pub mod blocking;
 pub mod flags;
 pub mod host;
 pub mod kafka;
