@@ -2,6 +2,8 @@
 //! connection. It checks the client's permission and waits for memory and a permit before calling the handler. Each
 //! API, or small family of APIs, has its own file.
 
+use std::pin::pin;
+
 use futures_util::future::LocalBoxFuture;
 use ouzel_broker_core::access::Resource;
 use ouzel_protocol::ErrorCode;
@@ -35,11 +37,12 @@ pub(crate) fn handle<'a>(
     request: &'a KafkaRequest,
     permit: ResponsePermit,
 ) -> LocalBoxFuture<'a, HandlerResult> {
-    let mut work = Box::pin(dispatch(connection, request, permit));
+    // Without the `dyn`, every handler would be compiled a second time for `while_open`.
+    let work: LocalBoxFuture<'a, HandlerResult> = Box::pin(dispatch(connection, request, permit));
     if !is_interruptible(request.api) {
         return work;
     }
-    Box::pin(async move { connection.while_open(work.as_mut()).await? })
+    Box::pin(async move { connection.while_open(pin!(work)).await? })
 }
 
 /// Returns whether a request ends with its connection. A change runs to its end, so that it is whole and audited.
