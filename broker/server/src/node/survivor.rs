@@ -75,6 +75,16 @@ impl Survivors {
         inventories: Option<&Path>,
         confirm: impl FnOnce(&Recovery) -> bool,
     ) -> Result<Option<Recovery>, RecoverError> {
+        self.recover_boxed(inventories, Box::new(confirm))
+    }
+
+    /// Does the work of [`Self::recover`]. If this were generic, the caller's crate would compile its own copy of the
+    /// storage engine.
+    fn recover_boxed(
+        &self,
+        inventories: Option<&Path>,
+        confirm: Box<dyn FnOnce(&Recovery) -> bool + '_>,
+    ) -> Result<Option<Recovery>, RecoverError> {
         self.open(async |shard, directories| {
             let present = Vec::from_iter(directories.iter().map(|one| one.inventory.clone()));
             let plan = match inventories {
