@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use ouzel_protocol::CorrelationId;
 use ouzel_protocol::native::{
     Api, DecodeError, ErrorResponse, FRAME_BYTES_MAX, FetchRequest, FetchResponse, FrameHeader, HelloResponse,
@@ -173,18 +174,28 @@ impl Connection {
     /// Fails if nothing listens at the address, if the peer does not respond in time or does not speak this protocol,
     /// or if TLS or the login fails.
     pub async fn connect(address: Address, config: &ClientConfig) -> Result<Connection, ClientError> {
-        let OpenStream { stream, hello, replace_at, unread } = OpenStream::connect(&address, config).await?;
-        let in_flight =
-            Arc::new(InFlight { address: address.clone(), state: Mutex::default(), ended: tokio::sync::Notify::new() });
-        let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-        let reader = match stream {
-            // The halves of a plain socket share no lock.
-            Stream::Plain(socket) => spawn_tasks(socket.into_split(), unread, queue, &in_flight),
-            #[cfg(feature = "tls")]
-            tls @ Stream::Tls(_) => spawn_tasks(tokio::io::split(tls), unread, queue, &in_flight),
-        };
-        let replace_at = Mutex::new(replace_at);
-        Ok(Connection { inner: Arc::new(Inner { address, hello, replace_at, outgoing, in_flight, reader }) })
+        Self::connect_boxed(address, config).await
+    }
+
+    /// Does the work of [`Self::connect`] in a boxed future, so that it is compiled once for all callers.
+    fn connect_boxed(address: Address, config: &ClientConfig) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let OpenStream { stream, hello, replace_at, unread } = OpenStream::connect(&address, config).await?;
+            let in_flight = Arc::new(InFlight {
+                address: address.clone(),
+                state: Mutex::default(),
+                ended: tokio::sync::Notify::new(),
+            });
+            let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
+            let reader = match stream {
+                // The halves of a plain socket share no lock.
+                Stream::Plain(socket) => spawn_tasks(socket.into_split(), unread, queue, &in_flight),
+                #[cfg(feature = "tls")]
+                tls @ Stream::Tls(_) => spawn_tasks(tokio::io::split(tls), unread, queue, &in_flight),
+            };
+            let replace_at = Mutex::new(replace_at);
+            Ok(Connection { inner: Arc::new(Inner { address, hello, replace_at, outgoing, in_flight, reader }) })
+        })
     }
 
     /// Returns the address of the peer.

@@ -89,6 +89,15 @@ pub(crate) fn code_of(error: KafkaError) -> ErrorCode {
     }
 }
 
+/// One of Kafka's requests after encoding. It no longer has the message's type, so the code that sends it and waits for
+/// the response is not compiled again for each API.
+struct ControlRequest {
+    /// The name of the request.
+    what: &'static str,
+    version: i16,
+    body: Vec<u8>,
+}
+
 /// The response to one of Kafka's requests.
 #[derive(Debug)]
 pub(crate) struct ControlResponse {
@@ -147,7 +156,8 @@ impl Cluster {
         version: i16,
         request: &M,
     ) -> Result<ControlResponse, ClientError> {
-        self.unless_down(connection, self.ask_unwatched(connection, version, request)).await
+        let request = self.encode_request(version, request)?;
+        self.unless_down(connection, self.send_request(connection, request)).await
     }
 
     /// Waits for a request on a connection, until other nodes say that its node is down.
@@ -167,11 +177,24 @@ impl Cluster {
         version: i16,
         request: &M,
     ) -> Result<ControlResponse, ClientError> {
+        let request = self.encode_request(version, request)?;
+        self.send_request(connection, request).await
+    }
+
+    fn encode_request<'a, M: Message<'a>>(&self, version: i16, request: &M) -> Result<ControlRequest, ClientError> {
         let mut body = Vec::new();
         // Only a value from the caller can be too long.
         encode_control(&mut body, version, &self.config.name, request)
             .map_err(|error| invalid("argument", error.to_string()))?;
-        let what = M::API.api().name;
+        Ok(ControlRequest { what: M::API.api().name, version, body })
+    }
+
+    async fn send_request(
+        &self,
+        connection: &Connection,
+        request: ControlRequest,
+    ) -> Result<ControlResponse, ClientError> {
+        let ControlRequest { what, version, body } = request;
         let body = connection.control(what, body, self.config.request_timeout).await?;
         Ok(ControlResponse { what, address: connection.address().clone(), version, body })
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use ouzel_protocol::ErrorCode;
 use ouzel_protocol::kafka::{DescribeClusterRequest, DescribeClusterResponse};
@@ -30,22 +31,25 @@ type RefreshResult = (MetadataImage, Option<String>);
 impl Cluster {
     /// Refreshes the routing table, unless it is already newer than generation `seen`. Only one refresh runs at a time.
     /// Cancel-safe.
-    pub(crate) async fn refresh(&self, seen: u64) -> Result<Arc<MetadataImage>, ClientError> {
-        let mut known_id = self.refreshing.lock().await;
-        let image = self.image();
-        if image.generation > seen {
-            return Ok(image);
-        }
-        let (next, id) = if image.generation == 0 || image.has_several_nodes() {
-            self.ask_in_turn(&image, known_id.as_deref()).await?
-        } else {
-            self.ask_node(&self.any_connection().await?, &image, None).await?
-        };
-        *known_id = id;
-        let next = Arc::new(next);
-        self.drop_strangers(&next);
-        self.image.send_replace(Arc::clone(&next));
-        Ok(next)
+    pub(crate) fn refresh(&self, seen: u64) -> BoxFuture<'_, Result<Arc<MetadataImage>, ClientError>> {
+        // Boxed, so that the many callers neither compile a refresh again nor carry its state.
+        Box::pin(async move {
+            let mut known_id = self.refreshing.lock().await;
+            let image = self.image();
+            if image.generation > seen {
+                return Ok(image);
+            }
+            let (next, id) = if image.generation == 0 || image.has_several_nodes() {
+                self.ask_in_turn(&image, known_id.as_deref()).await?
+            } else {
+                self.ask_node(&self.any_connection().await?, &image, None).await?
+            };
+            *known_id = id;
+            let next = Arc::new(next);
+            self.drop_strangers(&next);
+            self.image.send_replace(Arc::clone(&next));
+            Ok(next)
+        })
     }
 
     /// Sends later requests for any broker to another node, if there is one. The present one may be cut off.
@@ -75,8 +79,7 @@ impl Cluster {
                 let pause = max_wait.min(WAIT_UNCHECKED_MAX) + OVERDUE_AFTER;
                 sleep(pause).await;
                 max_wait = max_wait.saturating_sub(pause);
-                // Boxed, so that requests that are in time do not carry the state of a refresh.
-                if Box::pin(self.refresh(seen)).await.is_ok_and(|image| is_outdated(&image)) {
+                if self.refresh(seen).await.is_ok_and(|image| is_outdated(&image)) {
                     return;
                 }
             }

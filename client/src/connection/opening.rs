@@ -7,6 +7,7 @@ mod login;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use ouzel_protocol::kafka::{ApiKey, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FRAME_LENGTH_BYTES, Message};
 use ouzel_protocol::native::{
     Api, FEATURE_FOLLOWER_READS, FEATURE_LOGIN_REQUIRED, FEATURE_TIERS, HelloRequest, HelloResponse, PROTOCOL_VERSION,
@@ -49,20 +50,30 @@ impl OpenStream {
     /// # Errors
     /// Same as [`Connection::connect`](crate::wire::Connection::connect).
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
-        let greet = || async move {
-            let mut opening = Opening::new(address, config, connect(address, config).await?);
-            Ok((opening.hello().await?, opening))
-        };
-        #[cfg(feature = "tls")]
-        if let Some((hello, opening, replace_at)) = login::logged_in(address, config, greet).await? {
-            return Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread });
-        }
-        let (hello, opening) = in_time(address, config, greet()).await?;
-        if hello.features & FEATURE_LOGIN_REQUIRED != 0 {
-            let reason = "the broker requires authentication, and this client has no credentials".to_owned();
-            return Err(ClientError::Login { address: address.clone(), reason });
-        }
-        Ok(OpenStream { stream: opening.stream, hello, replace_at: None, unread: opening.unread })
+        Self::connect_boxed(address, config).await
+    }
+
+    /// Does the work of [`Self::connect`] in a boxed future, so that it is compiled once for all callers.
+    fn connect_boxed<'a>(
+        address: &'a Address,
+        config: &'a ClientConfig,
+    ) -> BoxFuture<'a, Result<OpenStream, ClientError>> {
+        Box::pin(async move {
+            let greet = || async move {
+                let mut opening = Opening::new(address, config, connect(address, config).await?);
+                Ok((opening.hello().await?, opening))
+            };
+            #[cfg(feature = "tls")]
+            if let Some((hello, opening, replace_at)) = login::logged_in(address, config, greet).await? {
+                return Ok(OpenStream { stream: opening.stream, hello, replace_at, unread: opening.unread });
+            }
+            let (hello, opening) = in_time(address, config, greet()).await?;
+            if hello.features & FEATURE_LOGIN_REQUIRED != 0 {
+                let reason = "the broker requires authentication, and this client has no credentials".to_owned();
+                return Err(ClientError::Login { address: address.clone(), reason });
+            }
+            Ok(OpenStream { stream: opening.stream, hello, replace_at: None, unread: opening.unread })
+        })
     }
 }
 
@@ -83,16 +94,26 @@ impl OpenKafkaStream {
     /// Same as [`Connection::connect`](crate::wire::Connection::connect). Kafka's protocol does not announce that a
     /// login is required: without one, the broker closes the connection at the next request.
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenKafkaStream, ClientError> {
-        let greet = || async move {
-            let mut opening = Opening::new(address, config, connect(address, config).await?);
-            Ok((opening.api_versions().await?, opening))
-        };
-        #[cfg(feature = "tls")]
-        if let Some((versions, opening, _)) = login::logged_in(address, config, greet).await? {
-            return Ok(OpenKafkaStream { stream: opening.stream, versions });
-        }
-        let (versions, opening) = in_time(address, config, greet()).await?;
-        Ok(OpenKafkaStream { stream: opening.stream, versions })
+        Self::connect_boxed(address, config).await
+    }
+
+    /// Does the work of [`Self::connect`] in a boxed future, so that it is compiled once for all callers.
+    fn connect_boxed<'a>(
+        address: &'a Address,
+        config: &'a ClientConfig,
+    ) -> BoxFuture<'a, Result<OpenKafkaStream, ClientError>> {
+        Box::pin(async move {
+            let greet = || async move {
+                let mut opening = Opening::new(address, config, connect(address, config).await?);
+                Ok((opening.api_versions().await?, opening))
+            };
+            #[cfg(feature = "tls")]
+            if let Some((versions, opening, _)) = login::logged_in(address, config, greet).await? {
+                return Ok(OpenKafkaStream { stream: opening.stream, versions });
+            }
+            let (versions, opening) = in_time(address, config, greet()).await?;
+            Ok(OpenKafkaStream { stream: opening.stream, versions })
+        })
     }
 }
 
