@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use ouzel_protocol::mutation::Mutation;
 use ouzel_protocol::{Offset, PartitionId};
 use ouzel_runtime::sync::{Notify, Permit, Semaphore};
@@ -129,11 +129,7 @@ impl SegmentFiles {
             self.opening.borrow_mut().insert(key, false);
             let _opening = OpenGuard { files: self, key };
             let extent = extent()?;
-            let opened = if extent.valid_bytes == 0 {
-                self.create(id, extent.is_repairable).await
-            } else {
-                self.open_existing(id, extent).await
-            };
+            let opened = self.open_or_create(id, extent).await;
             if self.is_forgotten(id) {
                 continue;
             }
@@ -141,6 +137,20 @@ impl SegmentFiles {
             self.open.borrow_mut().insert(key, (self.tick(), segment.clone()));
             self.shrink();
             return Ok(segment);
+        }
+    }
+
+    /// Opens a segment's files, or creates them if it has no valid bytes. The future is boxed so that this rare path is
+    /// compiled once, instead of into every read and write.
+    fn open_or_create(
+        &self,
+        id: SegmentId,
+        extent: SegmentExtent,
+    ) -> LocalBoxFuture<'_, Result<OpenSegment, StorageError>> {
+        if extent.valid_bytes == 0 {
+            Box::pin(self.create(id, extent.is_repairable))
+        } else {
+            Box::pin(self.open_existing(id, extent))
         }
     }
 
