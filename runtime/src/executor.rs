@@ -172,6 +172,12 @@ impl Core {
 
     #[track_caller]
     pub(crate) fn spawn(self: &Rc<Self>, account: Account, future: impl Future<Output = ()> + 'static) -> TaskHandle {
+        self.spawn_boxed(account, Box::pin(future))
+    }
+
+    /// Does the work of [`Self::spawn`]. It is not generic, so that it is compiled once for all kinds of tasks.
+    #[track_caller]
+    fn spawn_boxed(self: &Rc<Self>, account: Account, future: Pin<Box<dyn Future<Output = ()>>>) -> TaskHandle {
         let join = Rc::new(JoinState::default());
         if self.ending.get() {
             join.finish();
@@ -190,7 +196,7 @@ impl Core {
         waker.set_account(account);
         slot.task = Some(Task {
             name: TaskName { origin: Some(Location::caller()), request: None },
-            future: Some(Box::pin(future)),
+            future: Some(future),
             waker: Waker::from(Arc::clone(&waker)),
             queue_entry: Arc::clone(&waker),
             #[cfg(feature = "glommio")]
