@@ -190,6 +190,12 @@ impl<'a, T: Field<'a>> Field<'a> for Option<Array<'a, T>> {
         if shape.flexible { 1 } else { 4 }
     }
 
+    #[inline]
+    fn equals_default(&self, default: &Self) -> bool {
+        assert!(default.as_ref().is_none_or(Array::is_empty), "the default of an array has no elements");
+        self.as_ref().map(Array::len) == default.as_ref().map(Array::len)
+    }
+
     #[cfg(any(test, feature = "samples"))]
     fn sample(sampler: &mut Sampler, shape: Shape) -> Self {
         (sampler.below(4) > 0).then(|| Field::sample(sampler, shape))
@@ -218,6 +224,12 @@ impl<'a, T: Field<'a>> Field<'a> for Array<'a, T> {
     #[inline]
     fn bytes_min(shape: Shape) -> usize {
         Option::<Array<'a, T>>::bytes_min(shape)
+    }
+
+    #[inline]
+    fn equals_default(&self, default: &Self) -> bool {
+        assert!(default.is_empty(), "the default of an array has no elements");
+        self.is_empty()
     }
 
     #[cfg(any(test, feature = "samples"))]

@@ -26,6 +26,16 @@ pub trait Field<'a>: Clone + Sized {
     /// Returns the smallest size of an encoded value in bytes.
     fn bytes_min(shape: Shape) -> usize;
 
+    /// Returns whether the value equals `default`, the field's default in its table. Arrays only compare their lengths,
+    /// because their defaults have no elements, and `==` would compile a comparison for every structure.
+    #[inline]
+    fn equals_default(&self, default: &Self) -> bool
+    where
+        Self: PartialEq,
+    {
+        self == default
+    }
+
     /// Returns a random value.
     #[cfg(any(test, feature = "samples"))]
     #[doc(hidden)]

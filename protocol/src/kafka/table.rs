@@ -90,11 +90,11 @@ macro_rules! structures {
                             self.$field.write(writer, stringify!($field))?;
                         }}
                         $crate::kafka::table::tagged! { [$($tag)?] {
-                            tag_count += u32::from(self.$field != default.$field);
+                            tag_count += u32::from(!self.$field.equals_default(&default.$field));
                         }}
                     } else {
                         $crate::kafka::table::untagged! { [$($ignorable)?] {
-                            if self.$field != default.$field {
+                            if !self.$field.equals_default(&default.$field) {
                                 return Err(writer.absent(stringify!($field)));
                             }
                         }}
@@ -103,7 +103,7 @@ macro_rules! structures {
                 if writer.shape().flexible {
                     writer.uvarint(tag_count);
                     $($crate::kafka::table::tagged! { [$($tag)?] {
-                        if ($versions).contains(&version) && self.$field != default.$field {
+                        if ($versions).contains(&version) && !self.$field.equals_default(&default.$field) {
                             $(writer.tagged($tag, |writer| self.$field.write(writer, stringify!($field)))?;)?
                         }
                     }})*
