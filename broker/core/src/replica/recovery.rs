@@ -128,6 +128,7 @@ impl Replica {
         blank.writes = std::mem::take(&mut self.writes);
         blank.elections.is_retired = self.elections.is_retired;
         blank.promises.is_enabled = self.promises.is_enabled;
+        blank.maintenance_count = self.maintenance_count;
         blank.crash = self.crash.take();
         *self = blank;
     }

@@ -46,3 +46,20 @@ fn a_voter_in_maintenance_leads_while_only_it_has_all_entries_and_again_after_th
     set.tick(STEADY_TICKS);
     assert_eq!(set.leader(), Some(A));
 }
+
+#[test]
+fn a_voter_that_has_started_over_still_knows_that_it_is_in_maintenance() {
+    let mut set = Set::of_three();
+    set.set_maintenance(&[A]);
+    set.start_over(A);
+    set.tick(STEADY_TICKS);
+    set.isolate(C);
+    set.propose(B).unwrap();
+
+    set.heal();
+    set.kill(B);
+    set.tick(5);
+    assert_eq!(set.leader(), Some(A));
+    set.tick(STEADY_TICKS);
+    assert_eq!(set.leader(), Some(C));
+}

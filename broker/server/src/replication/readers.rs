@@ -47,11 +47,9 @@ impl LocalReplica {
 
     /// Handles a follower's reminder that it has readers, by broadcasting commits for a while.
     pub(crate) fn hear_of_readers(&self) {
-        let was_broadcasting = self.readers.until_ms.get().is_some();
         self.readers.until_ms.set(Some(self.now_ms() + EXPIRY_MS));
-        if !was_broadcasting {
-            self.event(|replica| replica.set_followers_read(true));
-        }
+        // Every reminder sets this again, because a replica forgets it when it starts over.
+        self.event(|replica| replica.set_followers_read(true));
     }
 
     /// Returns to lazy commits once no follower has had a reader for a while.
