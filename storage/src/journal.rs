@@ -107,7 +107,7 @@ pub(crate) struct EntryEffect {
     pub(crate) batches: usize,
     pub(crate) first_sequence: u64,
     pub(crate) first_file: u64,
-    /// The deadline for the fdatasync, or `None` if a producer is waiting for it.
+    /// The deadline for the fdatasync, or `None` if the commit is synced immediately.
     pub(crate) sync_by: Option<Instant>,
     pub(crate) done: Option<oneshot::Sender<()>>,
 }

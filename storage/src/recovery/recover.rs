@@ -26,7 +26,8 @@
 //! | 8 | valid | may have been in the missing part of a file | `D < N` | as 2b or 2c, before rows 3 to 6 | the evidence is gone with that part (`format/size_mark.rs`) |
 //!
 //! A cluster node treats rows 2b and 8 like 2c. In row 1, and wherever the next table says "refuse", it gives up the
-//! whole journal instead (`LossPolicy::SetAside`). The broker then decides whether the node can start.
+//! whole journal instead (`LossPolicy::SetAside`), except in row o, where it only reports the loss. The broker then
+//! decides whether the node can start.
 //!
 //! We recognize a damaged commit as `N` if two of its magic, journal id and incarnation match, and so does either its
 //! sequence or its previous checksum. A single flipped bit always leaves enough of these intact. Its other fields are

@@ -427,7 +427,7 @@ fn note_synced(core: &Rc<Core>, unsynced: &mut UnsyncedEntries, issued: Instant)
 }
 
 /// Updates the partition or replica set of an entry that has become durable. For batches, this advances the durable
-/// end, which makes them visible to consumers and eligible for write-back.
+/// end, which makes them eligible for write-back, and visible to consumers if the partition is not replicated.
 fn apply(core: &Rc<Core>, effect: EntryEffect) {
     // Only the entries of replica sets have no partition.
     let Some(partition) = &effect.partition else { return core.sets.note_durable(effect.first_file, effect.index) };

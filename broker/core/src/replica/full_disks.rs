@@ -19,7 +19,8 @@ pub(super) struct FullDisks {
 }
 
 impl FullDisks {
-    /// Notes what a message says about its sender's disk. Hearing from a leader means that we no longer have followers.
+    /// Notes what a message says about its sender's disk. A message from any leader clears our list of followers,
+    /// and if that leader was stale, their next responses fill it again.
     pub(super) fn note_message(&mut self, message: &RaftMessage) {
         match message.kind {
             RaftKind::AppendResponse | RaftKind::HeartbeatResponse => {

@@ -69,7 +69,7 @@ struct Transfer {
 pub(super) struct FollowerResponse {
     pub(super) from: ReplicaId,
     pub(super) echoed_ms: u64,
-    /// Whether its last response said that it wants neither a snapshot nor the leadership.
+    /// Whether the follower wants neither a snapshot nor the leadership.
     pub(super) is_busy: bool,
 }
 
@@ -102,6 +102,7 @@ struct Follower {
     in_sync_since_ms: u64,
     /// When we last sent it a snapshot.
     snapshot_sent_ms: u64,
+    /// Whether its last response said that it wants neither a snapshot nor the leadership.
     is_busy: bool,
     records_differ: bool,
     catch_up: CatchUp,
@@ -395,8 +396,8 @@ impl Leadership {
     }
 
     /// Gives up on an overdue leadership transfer, and starts one to the first of `successors` that can take over.
-    /// Unless this leader `must_leave`, it is in no hurry, so it backs off after a failure and wants a successor that
-    /// has been in sync for a while.
+    /// Unless this leader `must_leave`, it is in no hurry, so it backs off for longer after a failure and wants a
+    /// successor that has been in sync for a while.
     pub(super) fn consider_leadership_transfer(
         &mut self,
         raw_node: &mut RawNode<Log>,

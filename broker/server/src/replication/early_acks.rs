@@ -1,6 +1,6 @@
 //! Acknowledges batches before they are committed, at the durability level `replicated` (rule G33). This file also
-//! deals
-//! with the two consequences: reads have to wait for such batches (rule G22), and so does a node that stops (rule G34).
+//! deals with the two consequences: reads have to wait for such batches (rule G22), and so does a node that stops
+//! (rule G34).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

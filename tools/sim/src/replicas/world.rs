@@ -287,12 +287,13 @@ impl World {
             return self.at(self.links[from][to].cut_until, to, Event::Receive(from));
         }
         let Some((_, message)) = link.queue.pop_front_if(|(arrival, _)| *arrival <= now) else { return };
-        let RaftMessage { kind, term, index, commit, reject, .. } = message;
+        let RaftMessage { kind, term, index, commit, reject, is_recovering, .. } = message;
         let entries = message.entries.len();
         self.log(
             to,
             format_args!(
-                "{kind:?} from {from}: term {term}, index {index}+{entries}, commit {commit}, reject {reject}"
+                "{kind:?} from {from}: term {term}, index {index}+{entries}, commit {commit}, reject {reject}, \
+                 recovering {is_recovering}"
             ),
         );
         let now_ms = self.process(to).clock_ms(now);
