@@ -145,6 +145,7 @@ pub use transaction::{CommitError, PendingCommit, PreparedTransaction, Transacti
 pub use transaction_admin::{TransactionDescription, TransactionListing};
 
 pub use bytes::Bytes;
+pub use ouzel_protocol::native::TopicState;
 #[cfg(feature = "tls")]
 pub use ouzel_protocol::security::{Secret, SecurityError, rustls, sasl::Mechanism};
 pub use ouzel_protocol::{

@@ -1,6 +1,6 @@
 //! The description of a topic as programs see it. It does not change with the layout of the response.
 
-use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier, RestoreStatus};
+use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier, RestoreStatus, TopicState};
 use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardIndex, TopicId};
 
 /// The settings and the partitions of a topic.
@@ -11,6 +11,8 @@ pub struct TopicDescription {
     pub name: String,
     /// The id, which no later topic of the same name has.
     pub topic_id: TopicId,
+    /// The state of the topic as a whole. A newer broker may report an [unknown](TopicState::Unknown) one.
+    pub state: TopicState,
     /// Key, value, and whether the value is the default.
     pub configs: Vec<(String, String, bool)>,
     /// The partitions, by index.
@@ -62,13 +64,13 @@ impl TopicDescription {
     }
 
     pub(crate) fn of(response: DescribeTopicResponse) -> TopicDescription {
-        let DescribeTopicResponse { name, topic_id, configs, partitions, restore, tiers, .. } = response;
+        let DescribeTopicResponse { name, topic_id, topic_state, configs, partitions, restore, tiers, .. } = response;
         let mut tiers = tiers.0.iter().peekable();
         let partitions = partitions.into_iter().map(|partition| {
             let tier = tiers.next_if(|tier| tier.index == partition.index);
             PartitionDescription::of(partition, tier)
         });
-        TopicDescription { name, topic_id, configs, partitions: partitions.collect(), restore }
+        TopicDescription { name, topic_id, state: topic_state, configs, partitions: partitions.collect(), restore }
     }
 }
 
@@ -90,5 +92,29 @@ impl PartitionDescription {
             uncompacted_bytes: described.uncompacted_bytes,
             state: described.state,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ouzel_protocol::ErrorCode;
+    use ouzel_protocol::native::DescribedTiers;
+
+    use super::*;
+
+    #[test]
+    fn a_state_from_a_later_version_reaches_the_caller() {
+        let description = TopicDescription::of(DescribeTopicResponse {
+            error: ErrorCode::None,
+            message: String::new(),
+            name: "orders".into(),
+            topic_id: TopicId(1),
+            topic_state: TopicState::Unknown(7),
+            configs: Vec::new(),
+            partitions: Vec::new(),
+            restore: None,
+            tiers: DescribedTiers::default(),
+        });
+        assert_eq!(description.state, TopicState::Unknown(7));
     }
 }

@@ -2,6 +2,7 @@
 //! the layouts. Any core.
 
 use super::field::Field;
+use super::health::TopicState;
 use super::limits::CONFIGS_MAX;
 use super::reader::Reader;
 use super::restore::RestoreStatus;
@@ -25,6 +26,8 @@ structures! {
         name: String;
         /// Permanent id of the topic; zero after an error.
         topic_id: TopicId;
+        /// The state of the topic as a whole. It is `Active` after an error.
+        topic_state: TopicState;
         /// Key, value, and whether the value is the default.
         configs: Vec<(String, String, bool)>;
         /// Partitions of the topic, by index.
@@ -126,6 +129,7 @@ mod tests {
             message: String::new(),
             name: "t".into(),
             topic_id: TopicId(1),
+            topic_state: TopicState::Active,
             configs: vec![("k".into(), "v".into(), true)],
             partitions: vec![DescribedPartition {
                 index: PartitionIndex(2),
@@ -144,11 +148,16 @@ mod tests {
             restore: None,
             tiers: DescribedTiers::default(),
         };
-        let golden = "0000 0000 0100 74 01000000000000000000000000000000
+        let golden = "0000 0000 0100 74 01000000000000000000000000000000 00
             01000000 0100 6b 0100 76 01
             01000000 02000000 0300 01 04000000 05000000 0600000000000000 0700000000000000 0800000000000000
             09000000 01 0a00000000000000 00 0b00000000000000 0200 6f6e 00";
         check_golden(&response, golden, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
+
+        // A later version may report a state that this one does not know.
+        let newer = DescribeTopicResponse { topic_state: TopicState::Unknown(0x7f), ..response.clone() };
+        let newer_golden = golden.replacen(" 00\n", " 7f\n", 1);
+        check_golden(&newer, &newer_golden, DescribeTopicResponse::encode, DescribeTopicResponse::decode);
 
         let tiers = DescribedTiers(vec![DescribedTier { index: PartitionIndex(2), end: Offset(7), bytes: 12 }]);
         let tiered = DescribeTopicResponse { tiers, ..response };
@@ -173,6 +182,7 @@ mod tests {
                 message: name.clone(),
                 name,
                 topic_id: TopicId(7),
+                topic_state: TopicState::Restoring,
                 configs,
                 partitions: entries
                     .into_iter()

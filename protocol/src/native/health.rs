@@ -71,6 +71,7 @@ structures! {
 
 /// The state of a topic as a whole, regardless of the health of its partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum TopicState {
     /// Clients can use the topic as usual.
     Active,

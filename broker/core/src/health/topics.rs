@@ -141,7 +141,7 @@ impl<'a> Facts<'a> {
         TopicHealth {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            topic_state: if topic.is_restoring() { TopicState::Restoring } else { TopicState::Active },
+            topic_state: topic.state(),
             replicas: topic.partitions.iter().map(replicas).min().unwrap_or(topic.replication_factor),
             partitions: topic.partitions.len() as u32,
             leaderless: count(&|partition| !self.has_leader(partition)),

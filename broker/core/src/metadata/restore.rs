@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ouzel_protocol::access::{AclBinding, Operation, Permission, ResourceType, USER_PREFIX, WILDCARD};
-use ouzel_protocol::native::{OffsetGap, ReplacedTopic, RestorePlan, RestoreStatus};
+use ouzel_protocol::native::{OffsetGap, ReplacedTopic, RestorePlan, RestoreStatus, TopicState};
 use ouzel_protocol::{LeaderEpoch, Offset, PartitionIndex, TopicId, check_topic_name};
 
 use super::{MetadataImage, Record, Restore, RestoreStart, Topic, internal};
@@ -18,6 +18,11 @@ impl Topic {
     /// Returns whether the topic is being restored, so that only imports may touch its partitions.
     pub fn is_restoring(&self) -> bool {
         self.restore.as_ref().is_some_and(|restore| !restore.status.is_finished)
+    }
+
+    /// Returns the state that is reported to clients.
+    pub fn state(&self) -> TopicState {
+        if self.is_restoring() { TopicState::Restoring } else { TopicState::Active }
     }
 
     /// Returns the offsets of a partition that restores have skipped, in ascending order.

@@ -14,7 +14,7 @@ use ouzel_admin::retention_check::Scope;
 use ouzel_broker_core::metadata::internal::{OFFSETS_TOPIC, is_internal};
 use ouzel_client::{
     Admin, ClientError, ErrorCode, NewTopic, Offset, OffsetSpec, PartitionDescription, Replicas, TopicChange,
-    TopicDescription,
+    TopicDescription, TopicState,
 };
 use ouzel_protocol::native::TopicHealth;
 use ouzel_protocol::units::counted;
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use self::args::{TopicAlterArgs, TopicCommand, TopicCreateArgs, TopicDeleteArgs};
 use crate::connect::{BrokerArgs, block_on, connect};
-use crate::output::{listed, print_json, print_line, print_note, table};
+use crate::output::{listed, print_json, print_line, print_note, table, warn};
 use crate::refusal::{explained, is_broken_pipe};
 use crate::selection::{Selection, is_pattern};
 use crate::units::{human_age, human_bytes};
@@ -247,6 +247,10 @@ async fn describe_all(admin: &Admin, words: &[String], json: bool) -> Result<()>
 
 async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     let topic = admin.describe_topic(name).await?;
+    if let Some(warning) = unknown_state_warning(name, topic.state) {
+        warn(&warning, json);
+    }
+
     let replicas = admin.replicas(topic.topic_id).await?;
     let warnings = permitted_warnings(admin, name).await?;
     let stable = if topic.is_restoring() { BTreeMap::new() } else { stable_offsets(admin, &topic).await };
@@ -279,6 +283,12 @@ async fn describe(admin: &Admin, name: &str, json: bool) -> Result<()> {
     print_line(&format!("\n{left_out} more settings are at their defaults; use --json to see them"))?;
     print_warnings(name, &warnings);
     Ok(())
+}
+
+/// Returns a warning if a newer broker has reported a topic state that this version does not know.
+fn unknown_state_warning(name: &str, state: TopicState) -> Option<String> {
+    let TopicState::Unknown(number) = state else { return None };
+    Some(format!("topic {name} is in a state that this version of ouzel does not know ({number}); upgrade the CLI"))
 }
 
 fn partitions_table(
@@ -464,4 +474,19 @@ async fn delete(admin: &Admin, name: &str, json: bool) -> Result<()> {
         return print_json(&json!({ "topic": name, "deleted": true }));
     }
     print_line(&format!("deleted topic {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describe_only_warns_about_a_state_that_it_does_not_know() {
+        assert_eq!(unknown_state_warning("orders", TopicState::Active), None);
+        assert_eq!(unknown_state_warning("orders", TopicState::Restoring), None);
+        assert_eq!(
+            unknown_state_warning("orders", TopicState::Unknown(7)).as_deref(),
+            Some("topic orders is in a state that this version of ouzel does not know (7); upgrade the CLI")
+        );
+    }
 }

@@ -193,6 +193,7 @@ fn responses_of_topics(target: &str) -> Option<Vec<Vec<u8>>> {
                 message: String::new(),
                 name: "orders".into(),
                 topic_id: TOPIC,
+                topic_state: TopicState::Active,
                 configs: vec![("segment.bytes".into(), "1048576".into(), true)],
                 partitions: vec![partition(Some(NodeId(1))), partition(None)],
                 restore: Some(RestoreStatus { source: "7".into(), accepts_loss: false, is_finished: true }),

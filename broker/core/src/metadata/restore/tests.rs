@@ -63,6 +63,7 @@ fn only_finishing_a_restore_makes_its_topic_visible() {
     let configs = vec![("retention.ms".to_owned(), None)];
     change(&mut image, Command::AlterTopic { name: "orders".to_owned(), partitions: None, configs }).unwrap();
     assert!(image.topic(RESTORED).unwrap().is_restoring());
+    assert_eq!(image.topic(RESTORED).unwrap().state(), TopicState::Restoring);
 
     for gaps in [vec![gap(2, 0, 0)], vec![gap(0, 5, 4)], vec![gap(0, 1, 5), gap(0, 4, 6)]] {
         assert!(change(&mut image, Command::FinishRestore { topic_id: RESTORED, gaps }).is_err());
@@ -75,6 +76,7 @@ fn only_finishing_a_restore_makes_its_topic_visible() {
     let first_epoch = topic.partitions[0].leader_epoch;
     let end = |partition, epoch| topic.end_of_earlier_epoch(PartitionIndex(partition), epoch);
     assert!(!topic.is_restoring());
+    assert_eq!(topic.state(), TopicState::Active);
     assert_eq!([end(0, LeaderEpoch(0)), end(1, LeaderEpoch(0))], [Some(Offset(9)), Some(Offset(3))]);
     assert_eq!(end(0, first_epoch), None);
 }

@@ -7,7 +7,8 @@ use ouzel_broker_core::access::Resource;
 use ouzel_broker_core::{ConfigOrigin, MetadataError, Topic};
 use ouzel_protocol::access::Operation;
 use ouzel_protocol::native::{
-    Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, DescribedTier, DescribedTiers, response_frame,
+    Api, DescribeTopicRequest, DescribeTopicResponse, DescribedPartition, DescribedTier, DescribedTiers, TopicState,
+    response_frame,
 };
 use ouzel_protocol::{ErrorCode, TopicId};
 
@@ -49,6 +50,7 @@ pub(crate) async fn handle(connection: &Rc<NativeConnection>, mut request: Reque
                 message,
                 name,
                 topic_id: TopicId(0),
+                topic_state: TopicState::Active,
                 configs: Vec::new(),
                 partitions: Vec::new(),
                 restore: None,
@@ -101,6 +103,7 @@ async fn described(state: &ShardState, topic: &Topic) -> DescribeTopicResponse {
         message: String::new(),
         name: topic.name.clone(),
         topic_id: topic.topic_id,
+        topic_state: topic.state(),
         configs: configs.collect(),
         partitions: partitions.collect(),
         restore: topic.restore.as_ref().map(|restore| restore.status.clone()),
