@@ -18,11 +18,11 @@ async fn main() -> Result<(), ClientError> {
     let ends = consumer.statistics().partitions;
     consumer.seek_all(&topic, StartAt::time(SystemTime::now() - Duration::from_secs(3600))).await?;
     for end in &ends {
-        consumer.pause(&end.at)?;
+        consumer.pause(&end.topic_partition)?;
     }
     for end in &ends {
-        consumer.resume(&end.at)?;
-        consumer.stop_at(&end.at, end.position)?;
+        consumer.resume(&end.topic_partition)?;
+        consumer.stop_at(&end.topic_partition, end.position)?;
         while let Some(record) = consumer.recv_before_stop().await? {
             println!("{} {} at {} ms", record.partition, record.offset, record.timestamp);
         }

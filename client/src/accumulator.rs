@@ -471,7 +471,7 @@ impl Accumulator {
     fn delivery_timeout(&self, key: QueueKey, batch: &Batch) -> ClientError {
         let opened = batch.deadline - self.config.delivery_timeout;
         let queue = &self.topics[key.topic].queues[key.partition.0 as usize];
-        let last = match (&queue.last_error, &self.statistics.last_error) {
+        let last_error = match (&queue.last_error, &self.statistics.last_error) {
             (Some(last), _) if last.at >= opened => last.to_string(),
             (_, Some(error)) if self.identities.is_missing() => format!("cannot get a producer id: {error}"),
             _ => "the batch expired before it could be sent".to_owned(),
@@ -480,7 +480,7 @@ impl Accumulator {
             topic: self.topics[key.topic].name.to_string(),
             partition: key.partition,
             after: self.config.delivery_timeout,
-            last,
+            last_error,
         }
     }
 

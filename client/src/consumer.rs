@@ -119,13 +119,13 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned.
-    pub fn stop_at(&mut self, at: &TopicPartition, stop: Offset) -> Result<(), ClientError> {
-        let slot = self.slot(at)?;
+    pub fn stop_at(&mut self, topic_partition: &TopicPartition, stop: Offset) -> Result<(), ClientError> {
+        let slot = self.slot(topic_partition)?;
         self.stops.insert(slot, stop);
         if self.positions[slot] >= stop {
-            self.release(at);
+            self.release(topic_partition);
         } else if self.decoded_slot.is_some_and(|(decoded, _)| decoded == slot) {
-            self.cut_decoded(&at.topic, at.partition);
+            self.cut_decoded(&topic_partition.topic, topic_partition.partition);
         }
         Ok(())
     }
@@ -141,9 +141,9 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned, or no leader responded within the operation timeout.
-    pub async fn seek(&mut self, at: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
-        self.slot(at)?;
-        self.start_at(&at.topic, None, &[at.partition], to).await
+    pub async fn seek(&mut self, topic_partition: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
+        self.slot(topic_partition)?;
+        self.start_at(&topic_partition.topic, None, &[topic_partition.partition], to).await
     }
 
     /// Seeks in all assigned partitions of a topic, like [`seek`](Self::seek).
@@ -160,14 +160,14 @@ impl Consumer {
 
     /// Returns the position of an assigned partition. The next record has this offset or a higher one.
     #[must_use]
-    pub fn position(&self, at: &TopicPartition) -> Option<Offset> {
-        self.positions.get(self.slot(at).ok()?).copied()
+    pub fn position(&self, topic_partition: &TopicPartition) -> Option<Offset> {
+        self.positions.get(self.slot(topic_partition).ok()?).copied()
     }
 
     /// Returns the partitions that are read now, paused ones included.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
-        self.statistics().partitions.into_iter().map(|partition| partition.at).collect()
+        self.statistics().partitions.into_iter().map(|partition| partition.topic_partition).collect()
     }
 
     /// Pauses a partition until you call [`resume`](Self::resume), even if you seek in the meantime. Its prefetched
@@ -175,8 +175,8 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned.
-    pub fn pause(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
-        let slot = self.slot(at)?;
+    pub fn pause(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
+        let slot = self.slot(topic_partition)?;
         let mut state = self.shared.state.lock();
         let mut unread = None;
         if let Some((_, end)) = self.decoded_slot.take_if(|(decoded, _)| *decoded == slot) {
@@ -196,8 +196,8 @@ impl Consumer {
     ///
     /// # Errors
     /// Fails if the partition is not assigned.
-    pub fn resume(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
-        let slot = self.slot(at)?;
+    pub fn resume(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
+        let slot = self.slot(topic_partition)?;
         self.shared.state.lock().resume(slot);
         self.shared.wake.notify_one();
         Ok(())

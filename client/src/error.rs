@@ -117,10 +117,10 @@ pub enum ClientError {
         "topic {topic} partition {partition}: offset {offset} is not in the log; call `seek`, or set `out_of_range`"
     )]
     OffsetOutOfRange { topic: String, partition: PartitionIndex, offset: Offset },
-    /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last` is the
+    /// A record was not acknowledged within the delivery timeout. It may or may not be in the log. `last_error` is the
     /// partition's most recent error, except that an attempt without a response does not replace an earlier error.
-    #[error("topic {topic} partition {partition}: not delivered within {after:?}; last error: {last}")]
-    DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last: String },
+    #[error("topic {topic} partition {partition}: not delivered within {after:?}; last error: {last_error}")]
+    DeliveryTimeout { topic: String, partition: PartitionIndex, after: Duration, last_error: String },
     /// The broker has lost records that it had acknowledged to this producer, which a crash can cause at the durability
     /// levels `replicated` and `written`. They were the producer's last ones before the offset `end`, but it cannot
     /// tell how many, and it does not send them again. The producer can continue.

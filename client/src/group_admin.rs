@@ -59,7 +59,7 @@ pub enum ResetTo {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetReset {
     /// The partition.
-    pub at: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The offset that is committed now.
     pub from: Option<Offset>,
     /// The offset to commit.
@@ -293,7 +293,7 @@ impl Admin {
                 ResetTo::Latest | ResetTo::Timestamp(_) => wanted.get(index).copied().unwrap_or(*end),
                 ResetTo::Shift(by) => Offset(from.unwrap_or(*start).0.saturating_add_signed(by)),
             };
-            OffsetReset { at, from, to: to.clamp(*start, (*end).max(*start)) }
+            OffsetReset { topic_partition: at, from, to: to.clamp(*start, (*end).max(*start)) }
         };
         Ok(starts.iter().zip(&ends).enumerate().map(|(index, bounds)| reset(index, bounds)).collect())
     }
@@ -308,7 +308,7 @@ impl Admin {
     /// Fails if the group has members, a topic or partition does not exist, or the broker cannot be reached.
     pub async fn reset_offsets(&self, group: &str, resets: &[OffsetReset]) -> Result<(), ClientError> {
         check_group_id(group)?;
-        let offsets: Vec<_> = resets.iter().map(|reset| (reset.at.clone(), reset.to)).collect();
+        let offsets: Vec<_> = resets.iter().map(|reset| (reset.topic_partition.clone(), reset.to)).collect();
         if self.is_queue(group).await? {
             return self.reset_queue(group, &offsets).await;
         }

@@ -140,8 +140,8 @@ impl GroupConsumer {
 
     /// Returns the position of a partition. The next record has this offset or a higher one.
     #[must_use]
-    pub fn position(&self, at: &TopicPartition) -> Option<Offset> {
-        self.owned.contains_key(at).then(|| self.consumer.position(at)).flatten()
+    pub fn position(&self, topic_partition: &TopicPartition) -> Option<Offset> {
+        self.owned.contains_key(topic_partition).then(|| self.consumer.position(topic_partition)).flatten()
     }
 
     /// Changes the subscription. The assignment changes later.
@@ -162,9 +162,9 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// Fails if the member does not read the partition, or no leader responded within the operation timeout.
-    pub async fn seek(&mut self, at: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
-        self.check_owned(at)?;
-        self.consumer.seek(at, to).await
+    pub async fn seek(&mut self, topic_partition: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
+        self.check_owned(topic_partition)?;
+        self.consumer.seek(topic_partition, to).await
     }
 
     /// Seeks in all partitions of a topic that the member reads now, like [`seek`](Self::seek). A new member has none
@@ -185,18 +185,18 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// Fails if the member does not read the partition.
-    pub fn pause(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
-        self.check_owned(at)?;
-        self.consumer.pause(at)
+    pub fn pause(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
+        self.check_owned(topic_partition)?;
+        self.consumer.pause(topic_partition)
     }
 
     /// Resumes a paused partition at its position.
     ///
     /// # Errors
     /// Fails if the member does not read the partition.
-    pub fn resume(&mut self, at: &TopicPartition) -> Result<(), ClientError> {
-        self.check_owned(at)?;
-        self.consumer.resume(at)
+    pub fn resume(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
+        self.check_owned(topic_partition)?;
+        self.consumer.resume(topic_partition)
     }
 
     /// Returns the counts of records and bytes, the lag of each partition, and the error that is being retried, if any.

@@ -57,7 +57,7 @@ impl ConsumerStatistics {
 #[non_exhaustive]
 pub struct PartitionStatistics {
     /// The partition.
-    pub at: TopicPartition,
+    pub topic_partition: TopicPartition,
     /// The position. The next record has this offset or a higher one.
     pub position: Offset,
     /// The end of the partition at its last fetch. `None` before the first one. A paused partition is not fetched.

@@ -155,8 +155,8 @@ pub(super) async fn reset_group(
     let remote = RemoteClient::new(&admin, limits::ADMIN_TASK_MS_MAX).on_behalf_of(&client);
     let not_reset = |failure| failed(&format!("group {group}"), "reset", failure);
     let mut plan = remote.ask(|remote| plan_reset(remote, &group, &reset)).await.map_err(not_reset)?;
-    plan.retain(|change| client.authorizer.sees_topic(&change.at.topic));
-    let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.at.topic));
+    plan.retain(|change| client.authorizer.sees_topic(&change.topic_partition.topic));
+    let topics = BTreeSet::from_iter(plan.iter().map(|change| &*change.topic_partition.topic));
     topics.iter().copied().try_for_each(may_read)?;
     if !reset.dry_run && !plan.is_empty() {
         remote.ask(|remote| async { remote.admin().reset_offsets(&group, &plan).await }).await.map_err(not_reset)?;
@@ -166,8 +166,8 @@ pub(super) async fn reset_group(
         );
     }
     let moved = plan.iter().map(|change| api::MovedOffset {
-        topic: change.at.topic.to_string(),
-        partition: change.at.partition.0,
+        topic: change.topic_partition.topic.to_string(),
+        partition: change.topic_partition.partition.0,
         from: change.from.map(|offset| offset.0),
         to: change.to.0,
     });

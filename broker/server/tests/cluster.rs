@@ -242,7 +242,8 @@ async fn the_native_client_follows_leaders_and_coordinators_when_its_bootstrap_n
     }
     let described = in_time(admin.describe_topic("single")).await.partitions;
     assert_eq!(described.iter().map(|partition| partition.end_offset.0).collect::<Vec<_>>(), [1; 3]);
-    let reset = [OffsetReset { at: TopicPartition::new("t", PartitionIndex(0)), from: None, to: Offset(0) }];
+    let reset =
+        [OffsetReset { topic_partition: TopicPartition::new("t", PartitionIndex(0)), from: None, to: Offset(0) }];
     for group in ["a", "b", "c"] {
         in_time(admin.reset_offsets(group, &reset)).await;
     }
@@ -370,7 +371,8 @@ async fn the_offsets_of_a_topic_that_is_deleted_while_their_group_has_no_coordin
     let at = |topic| TopicPartition::new(topic, PartitionIndex(0));
     for topic in ["deleted", "kept"] {
         nodes.create(topic, 1, &[]);
-        in_time(admin.reset_offsets("g", &[OffsetReset { at: at(topic), from: None, to: Offset(0) }])).await;
+        in_time(admin.reset_offsets("g", &[OffsetReset { topic_partition: at(topic), from: None, to: Offset(0) }]))
+            .await;
     }
     let coordinator = until("node 0 knows the coordinator", || {
         let found = nodes.kafka(0).ask(3, &FindCoordinatorRequest { key: "g", ..Default::default() });

@@ -473,7 +473,7 @@ fn fail_attempt(accumulator: &mut Accumulator, sent: Instant, failed: Instant, e
 
 fn timeout_reason(accumulator: &mut Accumulator) -> String {
     match accumulator.take_error() {
-        Some(ClientError::DeliveryTimeout { last, .. }) => last,
+        Some(ClientError::DeliveryTimeout { last_error, .. }) => last_error,
         other => panic!("expected a delivery timeout, got {other:?}"),
     }
 }

@@ -42,10 +42,10 @@ impl FetchState {
             let at = TopicPartition::new(Arc::clone(topic), *partition);
             let was_reset = *last_reset == Some((positions[slot], *fetch_at));
             let position = if was_reset { *fetch_at } else { positions[slot] };
-            PartitionStatistics { at, position, end: *end, is_paused: *is_paused }
+            PartitionStatistics { topic_partition: at, position, end: *end, is_paused: *is_paused }
         };
         let mut partitions: Vec<_> = self.assigned_slots().map(of_slot).collect();
-        partitions.sort_unstable_by(|one, other| one.at.cmp(&other.at));
+        partitions.sort_unstable_by(|one, other| one.topic_partition.cmp(&other.topic_partition));
         ConsumerStatistics {
             records,
             bytes: self.fetched_bytes,

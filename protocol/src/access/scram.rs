@@ -54,7 +54,7 @@ impl ScramCredential {
 
     /// Returns whether the iterations and all lengths are legal.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         Self::ITERATIONS.contains(&self.iterations)
             && (1..=Self::SALT_BYTES_MAX).contains(&self.salt.len())
             && [&self.stored_key, &self.server_key].iter().all(|key| key.len() == self.mechanism.key_bytes())

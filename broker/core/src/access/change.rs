@@ -58,8 +58,8 @@ impl AccessChange {
                 check_user(user, credentials.len())?;
                 let detail = "the iteration count must be 4096 to 16384, and the salt and keys must have valid lengths"
                     .to_owned();
-                let is_sound = credentials.iter().all(ScramCredential::is_sound);
-                if is_sound { Ok(()) } else { Err(MetadataError::InvalidUser { detail }) }
+                let is_valid = credentials.iter().all(ScramCredential::is_valid);
+                if is_valid { Ok(()) } else { Err(MetadataError::InvalidUser { detail }) }
             }
             Self::DeleteCredentials { user, mechanisms } => check_user(user, mechanisms.len()),
             Self::AddAcl { acl } | Self::DeleteAcl { acl } => check_acl(acl).map_err(invalid),

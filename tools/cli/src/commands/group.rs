@@ -330,7 +330,7 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
     if json {
         let offsets: Vec<Value> = resets
             .iter()
-            .map(|OffsetReset { at, from, to }| {
+            .map(|OffsetReset { topic_partition: at, from, to }| {
                 json!({
                     "topic": &*at.topic,
                     "partition": at.partition.0,
@@ -341,7 +341,7 @@ async fn reset(admin: &Admin, args: &GroupResetArgs, json: bool) -> Result<()> {
             .collect();
         return print_json(&json!({ "group": args.group, "executed": args.execute, "offsets": offsets }));
     }
-    let rows = resets.iter().map(|OffsetReset { at, from, to }| {
+    let rows = resets.iter().map(|OffsetReset { topic_partition: at, from, to }| {
         let from = from.map_or_else(|| "-".to_string(), |offset| offset.to_string());
         vec![at.topic.to_string(), at.partition.to_string(), from, to.to_string()]
     });
