@@ -50,7 +50,7 @@ macro_rules! codes {
 
             /// Returns one sentence for people.
             #[must_use]
-            pub const fn sentence(self) -> &'static str {
+            pub const fn message(self) -> &'static str {
                 match self {
                     $(ErrorCode::$name => $sentence,)*
                 }
@@ -192,7 +192,7 @@ impl ErrorCode {
 
 impl fmt::Display for ErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.sentence())
+        f.pad(self.message())
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
     fn every_code_is_read_from_its_number() {
         for &code in ErrorCode::ALL {
             assert_eq!(ErrorCode::from_wire(code.to_wire()), code);
-            assert!(!code.sentence().is_empty() && !code.name().is_empty());
+            assert!(!code.message().is_empty() && !code.name().is_empty());
         }
         assert_eq!(ErrorCode::from_wire(4), ErrorCode::Unknown);
     }

@@ -108,7 +108,7 @@ fn access(admin: &Admin) -> Result<Arc<Access>, HttpError> {
     let security = admin.broker.security();
     let code = ErrorCode::SecurityDisabled;
     let access = security.access().filter(|_| security.mode() != SecurityMode::Open);
-    access.ok_or_else(|| HttpError::of_code(code, "security is off", code.sentence()))
+    access.ok_or_else(|| HttpError::of_code(code, "security is off", code.message()))
 }
 
 fn mechanisms_of(admin: &Admin, user: &str) -> Result<Vec<ScramMechanism>, HttpError> {

@@ -66,7 +66,7 @@ impl<'a> Sources<'a> {
         let response = self.admin.calls().one(shard, |shard| shard.group(group_id.to_owned())).await;
         let looked = response.map_err(|why| HttpError::by_shard(shard, why))?;
         let unread = |why: CoordinatorError| {
-            HttpError::unavailable(format!("group {group_id} is unavailable right now"), why.sentence())
+            HttpError::unavailable(format!("group {group_id} is unavailable right now"), why.message())
         };
         Ok(*looked.map_err(unread)?.ok_or_else(unknown)?)
     }

@@ -94,7 +94,7 @@ pub(super) fn read_failure(error: ErrorCode) -> String {
     let cause = match error {
         // The code's own text describes a batch that a producer sent.
         ErrorCode::CorruptMessage => "the records are damaged on the broker's disk",
-        _ if error.is_storage_error() => error.sentence(),
+        _ if error.is_storage_error() => error.message(),
         _ => return error.to_string(),
     };
     format!("{cause}; see the cluster status for details")

@@ -33,7 +33,7 @@ macro_rules! numbers {
 
             /// Returns one sentence for people.
             #[must_use]
-            pub const fn sentence(self) -> &'static str {
+            pub const fn message(self) -> &'static str {
                 match self.0 {
                     $($number => $sentence,)*
                     _ => "an unknown error code",
@@ -161,7 +161,7 @@ impl KafkaError {
 
 impl fmt::Display for KafkaError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.sentence())
+        f.pad(self.message())
     }
 }
 

@@ -63,7 +63,7 @@ pub enum RecordFault {
 impl RecordFault {
     /// Returns one sentence for the producer.
     #[must_use]
-    pub fn sentence(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             Self::MissingKey => "a compacted topic needs a key in every record",
             Self::TooOld => "the timestamp is older than message.timestamp.before.max.ms allows",

@@ -95,7 +95,7 @@ impl Channel<'_, '_> {
                 (KafkaError::SASL_AUTHENTICATION_FAILED, None) => {
                     return Err(self.failed("the broker rejected the bearer token; see its log for the reason"));
                 }
-                (other, _) => return Err(self.failed(other.sentence())),
+                (other, _) => return Err(self.failed(other.message())),
             }
             let Some(next) = exchange.step(response.auth_bytes).map_err(|error| self.failed(error))? else {
                 let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);

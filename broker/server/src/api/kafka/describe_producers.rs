@@ -98,7 +98,7 @@ fn partition(partition_index: i32, outcome: &Result<Vec<KnownProducer>, ErrorCod
     ProducersPartition {
         partition_index,
         error_code: outcome.as_ref().err().map_or(KafkaError::NONE, |error| error_map::of_partition(*error)),
-        error_message: outcome.as_ref().err().map(|error| error_map::of_partition(*error).sentence()),
+        error_message: outcome.as_ref().err().map(|error| error_map::of_partition(*error).message()),
         active_producers: outcome.iter().flatten().map(to_active).collect(),
     }
 }

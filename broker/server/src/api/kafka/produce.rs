@@ -380,14 +380,14 @@ fn partition_responses<'a>(
             current_leader: hints.of(connection, error_code, || append.at),
             base_offset: -1,
             record_errors: append.invalid_records.iter().map(record_error).collect(),
-            error_message: refusals.next().or(Some(outcome.error.sentence())),
+            error_message: refusals.next().or(Some(outcome.error.message())),
             ..ProducePartitionResponse::default()
         }
     })
 }
 
 fn record_error(invalid: &InvalidRecord) -> RecordError<'static> {
-    RecordError { batch_index: invalid.index.cast_signed(), batch_index_error_message: Some(invalid.fault.sentence()) }
+    RecordError { batch_index: invalid.index.cast_signed(), batch_index_error_message: Some(invalid.fault.message()) }
 }
 
 fn signed(offset: u64) -> i64 {

@@ -93,7 +93,7 @@ fn describe<'a>(state: &ShardState, voters: &[NodeId]) -> QuorumPartitionRespons
 }
 
 fn refused<'a>(partition_index: i32, error_code: KafkaError) -> QuorumPartitionResponse<'a> {
-    let error_message = Some(error_code.sentence());
+    let error_message = Some(error_code.message());
     QuorumPartitionResponse {
         partition_index,
         error_code,

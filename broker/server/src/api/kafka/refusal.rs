@@ -44,7 +44,7 @@ impl ApiError {
 
 impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
-        Self::new(error_map::kafka(code), code.sentence())
+        Self::new(error_map::kafka(code), code.message())
     }
 }
 

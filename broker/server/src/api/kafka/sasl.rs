@@ -70,7 +70,7 @@ pub(super) async fn authenticate(
         },
         Err(error_code) => {
             let text = "Authentication failed: wrong user, password or token. The broker's log has the reason.";
-            let message = if *error_code == KafkaError::ILLEGAL_SASL_STATE { error_code.sentence() } else { text };
+            let message = if *error_code == KafkaError::ILLEGAL_SASL_STATE { error_code.message() } else { text };
             SaslAuthenticateResponse { error_code: *error_code, error_message: Some(message), ..Default::default() }
         }
     };

@@ -47,7 +47,7 @@ pub(super) async fn describe(
             mechanism: one.mechanism as i8,
             iterations: one.iterations.cast_signed(),
         };
-        let error_message = (!error_code.is_none()).then(|| error_code.sentence());
+        let error_message = (!error_code.is_none()).then(|| error_code.message());
         if !response
             .push(DescribedUser {
                 user,

@@ -27,7 +27,7 @@ impl From<CoordinatorError> for ErrorCode {
 
 impl CoordinatorError {
     /// Returns the reason in a form that can be shown to users.
-    pub fn sentence(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         match self {
             Self::NotHere => "its coordinator has moved or is moving to another shard",
             Self::Loading => "its coordinator is still loading",

@@ -37,7 +37,7 @@ pub(crate) enum Unconfirmed {
     #[error("the group has no locks in this partition; unfinished records will be redelivered")]
     NoLocks,
     /// If the error is transient, the acknowledgements may still have been stored.
-    #[error("{}", .0.sentence())]
+    #[error("{}", .0.message())]
     Failed(ErrorCode),
 }
 

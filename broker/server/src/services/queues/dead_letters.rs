@@ -47,9 +47,9 @@ enum WriteError {
     NoRoom,
     #[error("their records are waiting for the bucket or for memory")]
     NotLoaded,
-    #[error("their records cannot be read: {}", .0.sentence())]
+    #[error("their records cannot be read: {}", .0.message())]
     Read(ErrorCode),
-    #[error("the dead-letter topic rejected them: {}", .0.sentence())]
+    #[error("the dead-letter topic rejected them: {}", .0.message())]
     Append(ErrorCode),
 }
 

@@ -318,7 +318,7 @@ impl Keeper {
     }
 
     fn record_stall(&self, verb: &str, error: ErrorCode) {
-        let reason = format!("its state cannot be {verb}: {}", error.sentence());
+        let reason = format!("its state cannot be {verb}: {}", error.message());
         self.queues.shares.record_stall(&self.share, &self.share.state_stall, &reason, self.state().shard.now());
     }
 

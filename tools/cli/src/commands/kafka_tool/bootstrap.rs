@@ -128,14 +128,14 @@ pub(super) async fn request_topic(connection: &mut Connection, name: &str, may_c
     let response = connection.call(&request).await?;
     let metadata: MetadataResponse<'_> = response.decode()?;
     let code = metadata.topics.iter().next().map_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION, |topic| topic.error_code);
-    RunError::check(ApiKey::Metadata, code, Some(&format!("topic {name}: {}", code.sentence())))
+    RunError::check(ApiKey::Metadata, code, Some(&format!("topic {name}: {}", code.message())))
 }
 
 /// Words an error with the options of Kafka's tools.
 pub(super) fn explain(error: RunError) -> anyhow::Error {
     let remedy = "check --bootstrap-server, and security.protocol and the credentials in --command-config";
     match error {
-        RunError::Refused { code, message, .. } if message.is_empty() => anyhow!("{}", code.sentence()),
+        RunError::Refused { code, message, .. } if message.is_empty() => anyhow!("{}", code.message()),
         RunError::Refused { message, .. } => anyhow!(message),
         RunError::Opening(error) => anyhow!("{error}; {remedy}"),
         RunError::Silent { address, seconds } => anyhow!("{address} has not responded for {seconds} s"),

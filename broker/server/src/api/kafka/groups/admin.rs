@@ -211,7 +211,7 @@ pub(in crate::api::kafka) async fn delete(
             }
             Err(error) => errors::of_unavailable(error),
         };
-        let error_message = (!error_code.is_none()).then(|| error_code.sentence());
+        let error_message = (!error_code.is_none()).then(|| error_code.message());
         results.push(DeletedGroup { group_id, error_code, error_message });
     }
     permit

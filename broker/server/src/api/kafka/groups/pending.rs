@@ -54,7 +54,7 @@ pub(in crate::api::kafka) async fn commit(
     };
     let producer = match allowed.await {
         Ok(producer) => producer,
-        Err(error) => return refuse_with(connection, request, permit, error, error.sentence()).await,
+        Err(error) => return refuse_with(connection, request, permit, error, error.message()).await,
     };
     let topics_by = TopicNaming::of(request.version, IDS_FROM);
     let topics = body.topics.iter().map(|row| topics_by.topic(row.name, row.topic_id));

@@ -213,7 +213,7 @@ async fn change<R>(
 ) -> Result<R, ApiError> {
     match coordinator.commit(event).await {
         Ok(outcome) => outcome.map_err(|error| ApiError::new(errors::of_share_offsets(&error), error.to_string())),
-        Err(error) => Err(ApiError::new(errors::of_unavailable(error), error.sentence())),
+        Err(error) => Err(ApiError::new(errors::of_unavailable(error), error.message())),
     }
 }
 

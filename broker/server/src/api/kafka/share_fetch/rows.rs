@@ -231,7 +231,7 @@ impl Row {
         ShareFetchPartitionResponse {
             partition_index,
             error_code: self.fetch_error,
-            error_message: self.fetch_cause.map(ErrorCode::sentence),
+            error_message: self.fetch_cause.map(ErrorCode::message),
             acknowledge_error_code: self.acknowledge_code(),
             acknowledge_error_message: self.acknowledge_message(),
             current_leader,
