@@ -12,13 +12,13 @@ pub use acl::{
 pub use quota::{QuotaEntity, QuotaKey, QuotaName};
 pub use scram::{ScramCredential, ScramMechanism};
 
-/// The beginning of every principal. The name of a user follows.
+/// The prefix of every principal, which is followed by the user's name.
 pub const USER_PREFIX: &str = "User:";
-/// The superuser for people. Its first password follows from the cluster token.
+/// The superuser for operators. Its initial password is derived from the cluster token.
 pub const ADMIN_USER: &str = "admin";
-/// The superuser for programs that have the cluster token. Its password always follows from that token.
+/// The superuser for programs that have the cluster token. Its password is always derived from that token.
 pub const TOKEN_USER: &str = "ouzel-node";
-/// The user of a client that has not logged in.
+/// The user name of an unauthenticated client.
 pub const ANONYMOUS_USER: &str = "ANONYMOUS";
 
 /// Encodes enums as the byte of their number.

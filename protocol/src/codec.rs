@@ -24,8 +24,7 @@ use crate::limits::DECOMPRESSED_RATIO_FREE_BYTES;
 pub use compressor::Compressor;
 pub use pieces::Decompressor;
 
-/// A codec for records. The numbers are those in the attributes of a batch, and the names those of Kafka's
-/// `compression.type`.
+/// A compression codec. The numbers match a batch's attributes, and the names match Kafka's `compression.type`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, strum::Display, strum::EnumString, strum::FromRepr)]
 #[strum(serialize_all = "lowercase", parse_err_ty = CodecNameError, parse_err_fn = no_codec)]
 #[repr(u8)]
@@ -71,13 +70,13 @@ impl Codec {
     /// Every codec.
     pub const ALL: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-    /// Returns the number for the attributes of a batch.
+    /// Returns the codec's number in a batch's attributes.
     #[must_use]
     pub const fn to_wire(self) -> u8 {
         self as u8
     }
 
-    /// Returns whether the cargo feature of the codec is on.
+    /// Returns whether the codec's Cargo feature is enabled.
     #[must_use]
     pub const fn is_built_in(self) -> bool {
         match self {
@@ -95,8 +94,8 @@ impl Codec {
     /// levels and ignore it.
     ///
     /// # Errors
-    /// The encoder refused its input; the caller is at fault. `out` may then hold a part of the result and must be
-    /// dropped.
+    /// Fails if the encoder rejects its input, for example because of an invalid level. `out` may then contain a
+    /// partial result, and must be discarded.
     pub fn compress_into(self, bytes: &[u8], level: Option<i32>, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match self {
             Codec::None => out.extend_from_slice(bytes),
@@ -117,7 +116,7 @@ impl Codec {
     /// Decompresses `bytes` to at most `bytes_max` bytes.
     ///
     /// # Errors
-    /// The bytes are malformed or decompress to more; the sender is at fault.
+    /// Fails if the bytes are malformed or decompress to more than `bytes_max`, or if the codec is not enabled.
     pub fn decompress(self, bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, CodecError> {
         let out = match self {
             Codec::None if bytes.len() <= bytes_max => bytes.to_vec(),

@@ -2,16 +2,16 @@
 //!
 //! This file only has their names and numbers. The store and the replicas decide when a level is reached.
 
-/// The durability of a batch when it is acknowledged. The numbers are those on the wire, and the names those of the
-/// topic setting.
+/// How durable a batch is when it is acknowledged. The numbers are used on the wire, and the names in the
+/// `ouzel.durability` topic setting.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, strum::Display, strum::EnumString, strum::FromRepr)]
 #[strum(serialize_all = "lowercase")]
 #[repr(u8)]
 pub enum Durability {
-    /// The batch is on the device: it survives a loss of power.
+    /// The batch has been fsynced, so it survives a power loss.
     #[default]
     Disk = 0,
-    /// The kernel has the batch: it survives the end of the process, but not a loss of power.
+    /// The batch has been handed to the kernel, so it survives a process crash, but not a power loss.
     Written = 1,
     /// Every replica has the batch in memory and is writing it. It survives the crash or power loss of any minority of
     /// the replicas, but not a majority of them crashing before their writes finish.

@@ -20,10 +20,10 @@ macro_rules! codes {
         }
 
         impl ErrorCode {
-            /// Every code, by number.
+            /// All codes, sorted by number.
             pub const ALL: &'static [ErrorCode] = &[$(ErrorCode::$name),*];
 
-            /// Returns the code of a wire number; [`ErrorCode::Unknown`] for an unknown number.
+            /// Converts a wire number to its code, or to [`ErrorCode::Unknown`] if this version does not know it.
             #[must_use]
             pub const fn from_wire(number: u16) -> ErrorCode {
                 match number {
@@ -40,7 +40,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Returns whether the same request may succeed later without a person's help.
+            /// Returns whether the error is transient, so that the same request may succeed later.
             #[must_use]
             pub const fn is_retriable(self) -> bool {
                 match self {
@@ -48,7 +48,7 @@ macro_rules! codes {
                 }
             }
 
-            /// Returns one sentence for people.
+            /// Returns a human-readable description of the error.
             #[must_use]
             pub const fn message(self) -> &'static str {
                 match self {

@@ -3,59 +3,60 @@
 
 use crate::ids::{MemberEpoch, PartitionIndex};
 
-/// The description of one group.
+/// A group's state and members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of most fields need no comment")]
 pub struct GroupDescription {
-    /// `Classic` if its members assign the partitions, `Consumer` if the broker does.
+    /// The group type: `Classic` if the members assign the partitions, `Consumer` if the broker does, or `Share` for a
+    /// share group.
     pub kind: String,
-    /// State, by Kafka's name.
+    /// The state as Kafka names it, such as `Stable` or `Empty`.
     pub state: String,
-    /// Protocol type, such as `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: String,
     pub assignor: String,
-    /// Epoch of the group. `None` for a classic group that was described over the network: Kafka's response has no
+    /// The group epoch. A client gets `None` for a classic group, because Kafka's response does not include the
     /// generation.
     pub epoch: Option<MemberEpoch>,
-    /// Epoch for which the assignment was made.
+    /// The group epoch that the current assignment was computed for.
     pub assignment_epoch: Option<MemberEpoch>,
     pub members: Vec<MemberDescription>,
 }
 
-/// The description of one member.
+/// A group member, with its subscription and assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names of most fields need no comment")]
 pub struct MemberDescription {
     pub member_id: String,
-    /// Group instance id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// Name that the client gave itself.
+    /// The name that the client gave itself.
     pub client_id: String,
-    /// Address of the client, as `/127.0.0.1`.
+    /// The client's address, in the form `/127.0.0.1`.
     pub host: String,
-    /// Epoch of the member, as [`GroupDescription::epoch`].
+    /// The member epoch, which is `None` in the same cases as [`GroupDescription::epoch`].
     pub epoch: Option<MemberEpoch>,
     pub topics: Vec<String>,
-    /// Regular expression for the names of topics that the member subscribes to.
+    /// The regular expression that the member subscribes to, if any.
     pub pattern: Option<String>,
-    /// Partitions that the member reads.
+    /// The partitions that the member currently owns.
     pub assignment: Vec<AssignedTopic>,
-    /// Partitions that the member should read.
+    /// The partitions that the member will own once the rebalance has finished.
     pub target: Vec<AssignedTopic>,
 }
 
-/// Partitions of one topic.
+/// The partitions of one topic in an assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AssignedTopic {
-    /// Name of the topic.
+    /// The topic's name.
     pub name: String,
-    /// Partitions in ascending order.
+    /// The partitions, in ascending order.
     pub partitions: Vec<PartitionIndex>,
 }
 
 impl AssignedTopic {
-    /// Returns the partitions with these indexes in Kafka's messages. Leaves out repeated and negative ones, which the
-    /// leader of a classic group may send.
+    /// Creates an assignment from the partition indexes in a Kafka message. Drops duplicate and negative indexes, which
+    /// the leader of a classic group may send.
     pub fn new(name: impl Into<String>, indexes: impl IntoIterator<Item = i32>) -> AssignedTopic {
         let mut partitions: Vec<PartitionIndex> =
             indexes.into_iter().filter_map(|index| u32::try_from(index).ok()).map(PartitionIndex).collect();

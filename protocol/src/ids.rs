@@ -28,28 +28,30 @@ macro_rules! ids {
 }
 
 ids! {
-    /// Index of a partition in its topic, from 0.
+    /// A partition's index within its topic, starting at 0.
     PartitionIndex(u32);
     /// Number of a partition in storage. It is unique in the cluster and never reused after a deletion.
     PartitionId(u64);
-    /// Number of a record in its partition, from 0. On Kafka's wire it is an `i64`; here it is never above `i64::MAX`.
+    /// A record's position in its partition, starting at 0. Kafka's protocol uses an `i64`, so a valid offset never
+    /// exceeds `i64::MAX`.
     Offset(u64);
-    /// Number of a partition's leadership. On Kafka's wire it is an `i32`, where -1 means "not known".
+    /// A number that increases whenever a partition gets a new leader. Kafka's protocol uses an `i32`, with -1 for
+    /// unknown.
     LeaderEpoch(u32);
     /// Number of a group's changes. For a member, it counts the changes that the member knows. In a classic group it is
     /// the generation. A member can also send an intent instead: [`MemberEpoch::JOIN`] or a negative value.
     MemberEpoch(i32);
-    /// Number of a producer, assigned by the metadata and never reused. On Kafka's wire it is an `i64`; here it is
-    /// never above `i64::MAX`.
+    /// A producer's id, which the cluster assigns and never reuses. Kafka's protocol uses an `i64`, so it never exceeds
+    /// `i64::MAX`.
     ProducerId(u64);
-    /// Number of a producer's incarnation. A higher epoch starts again at sequence 0 and fences every lower one. On
-    /// Kafka's wire it is an `i16`; here it is never above `i16::MAX`.
+    /// The generation of a producer id. A higher epoch fences all lower ones, and starts again at sequence 0. Kafka's
+    /// protocol uses an `i16`, so it never exceeds `i16::MAX`.
     ProducerEpoch(u16);
     /// Number of a node's start. It names the journals that this start wrote.
     Incarnation(u64);
-    /// Id of a node in the cluster.
+    /// A node's id in the cluster, which Kafka calls the broker id.
     NodeId(u32);
-    /// Index of a shard in its node, from 0.
+    /// A shard's index within its node, starting at 0.
     ShardIndex(u16);
     /// Number that pairs a response with its request on one connection.
     CorrelationId(u64);
@@ -132,7 +134,7 @@ impl fmt::Display for DirectoryId {
 impl Offset {
     /// The first offset of every partition.
     pub const ZERO: Offset = Offset(0);
-    /// The highest offset that Kafka's wire can carry.
+    /// The highest offset that Kafka's protocol can represent.
     pub const MAX: Offset = Offset(i64::MAX as u64);
 
     /// Returns the offset after this one.
@@ -157,7 +159,7 @@ impl AddAssign<u64> for Offset {
 }
 
 impl LeaderEpoch {
-    /// The epoch that a client sends if it knows none: -1 on Kafka's wire.
+    /// An unknown epoch, which is -1 in Kafka's protocol.
     pub const NONE: LeaderEpoch = LeaderEpoch(u32::MAX);
 }
 
@@ -174,14 +176,15 @@ impl ProducerEpoch {
     /// The highest epoch. After it, a producer needs another id.
     pub const MAX: ProducerEpoch = ProducerEpoch(i16::MAX as u16);
 
-    /// Returns the next epoch; `None` after the highest.
+    /// Returns the next epoch, or `None` if this is the highest.
     #[must_use]
     pub fn next(self) -> Option<ProducerEpoch> {
         (self < ProducerEpoch::MAX).then(|| ProducerEpoch(self.0 + 1))
     }
 }
 
-/// The permanent id of a topic: 16 bytes, little-endian in native messages, shown as 32 hexadecimal digits.
+/// A topic's permanent id. It is displayed as 32 hexadecimal digits, and sent as 16 little-endian bytes in native
+/// messages.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct TopicId(pub u128);
 

@@ -1,13 +1,13 @@
 //! The position of an offset that a request looks up. A plain value, any core.
 
-/// The offset of a partition to look up.
+/// The offset to look up in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The log start of the partition.
+    /// The log start offset.
     Earliest,
     /// The high watermark: the next offset that consumers will read.
     Latest,
-    /// The first record with this timestamp or a later one, in milliseconds since 1970.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
     /// The first record with the highest timestamp.
     MaxTimestamp,

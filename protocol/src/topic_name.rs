@@ -4,7 +4,7 @@
 
 use crate::limits::TOPIC_NAME_BYTES_MAX;
 
-/// Reason why a topic name is not legal. The user who chose the name is at fault.
+/// The reason why a topic name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages explain the variants and their fields")]
 #[non_exhaustive]

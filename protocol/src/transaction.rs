@@ -19,18 +19,18 @@ const TRANSACTIONAL_ID_BIT: u64 = 1 << 52;
 /// The lowest bits of a transactional producer id name the partition of its coordinator.
 const COORDINATOR_BITS: u32 = 6;
 
-/// The records that a consumer gets.
+/// The choice of whether a consumer sees uncommitted records, like Kafka's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
 #[strum(serialize_all = "snake_case")]
 pub enum IsolationLevel {
-    /// All records, also those of open and of aborted transactions.
+    /// All records, including those of open and aborted transactions.
     ReadUncommitted,
-    /// The records before the first open transaction, without those of aborted transactions.
+    /// Only the records before the oldest open transaction, excluding those of aborted transactions.
     ReadCommitted,
 }
 
 impl IsolationLevel {
-    /// Returns the level of a number in Kafka's requests. Any number but 0 hides uncommitted records.
+    /// Converts the number in a Kafka request to a level. Anything but 0 means `ReadCommitted`.
     #[must_use]
     pub const fn from_kafka(number: i8) -> Self {
         if number == 0 { Self::ReadUncommitted } else { Self::ReadCommitted }
@@ -54,7 +54,7 @@ pub enum Outcome {
 /// The state of a transactional id's latest transaction, with Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::EnumString)]
 pub enum TransactionPhase {
-    /// The producer has had no transaction yet.
+    /// The producer has not started a transaction yet.
     Empty,
     /// A transaction is open.
     Ongoing,
@@ -138,11 +138,11 @@ impl ProducerId {
         Self(number % TRANSACTIONAL_ID_BIT)
     }
 
-    /// Returns the id of a transactional producer, from the lowest 46 bits of `allocated`. It names the partition of
-    /// its coordinator, so the leader of any partition finds the coordinator from the header of a batch.
+    /// Builds a transactional producer id from the lowest 46 bits of `allocated`. The id includes its coordinator's
+    /// partition, so that any partition leader can find the coordinator from a batch header.
     ///
     /// # Panics
-    /// The index of the coordinator does not fit into its bits.
+    /// Panics if the coordinator's index does not fit in the bits reserved for it.
     #[must_use]
     pub fn transactional(allocated: ProducerId, coordinator: PartitionIndex) -> Self {
         assert!(coordinator.0 < 1 << COORDINATOR_BITS);
@@ -150,7 +150,7 @@ impl ProducerId {
         Self(TRANSACTIONAL_ID_BIT | number << COORDINATOR_BITS | u64::from(coordinator.0))
     }
 
-    /// Returns the partition of `__transaction_state` that coordinates this producer; `None` if it is not
+    /// Returns the `__transaction_state` partition that coordinates this producer, or `None` if it is not
     /// transactional.
     #[must_use]
     pub fn coordinator(self) -> Option<PartitionIndex> {

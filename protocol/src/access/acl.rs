@@ -9,7 +9,7 @@ use crate::native::table::structures;
 
 /// The name that stands for every resource, every host, or every user.
 pub const WILDCARD: &str = "*";
-/// The name of the only resource of the type [`ResourceType::Cluster`].
+/// The name of the only [`ResourceType::Cluster`] resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
 /// An action on a resource.
@@ -34,12 +34,12 @@ pub enum Operation {
     TwoPhaseCommit,
 }
 
-/// A set of operations, with the bits of Kafka's fields `authorized_operations`.
+/// A set of operations, encoded like Kafka's `authorized_operations` bit field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations(pub i32);
 
 impl Operations {
-    /// Returns whether the set has this operation.
+    /// Returns whether the set contains `operation`.
     #[must_use]
     pub fn contains(self, operation: Operation) -> bool {
         self.0 & 1 << operation as i8 != 0
@@ -67,7 +67,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// Returns the operations that have a meaning for this kind of resource.
+    /// Returns the operations that apply to this resource type.
     #[must_use]
     pub fn operations(self) -> &'static [Operation] {
         use Operation::*;
@@ -82,7 +82,7 @@ impl ResourceType {
     }
 }
 
-/// The way in which the name of an ACL selects resources.
+/// The way an ACL's name is matched against resource names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString, FromRepr)]
 #[strum(serialize_all = "lowercase", ascii_case_insensitive)]
 #[repr(i8)]
@@ -106,15 +106,15 @@ pub enum Permission {
 numbered!(Operation, ResourceType, PatternType, Permission);
 
 structures! {
-    /// One rule: it allows or denies an operation on some resources to a principal.
+    /// An ACL, which allows or denies a principal an operation on some resources.
     #[derive(PartialOrd, Ord)]
     AclBinding {
         resource_type: ResourceType;
         pattern_type: PatternType;
         name: String;
-        /// `User:` and a name, or `User:*` for all.
+        /// The principal, as `User:NAME`, or `User:*` for everyone.
         principal: String;
-        /// The IP address of the client, or [`WILDCARD`].
+        /// The client's IP address, or [`WILDCARD`].
         host: String;
         operation: Operation;
         permission: Permission;
@@ -122,7 +122,7 @@ structures! {
 }
 
 impl AclBinding {
-    /// Returns the rule that allows a principal one operation on the resource with this name, from every host.
+    /// Creates an ACL that allows a principal one operation on the named resource, from any host.
     #[must_use]
     pub fn allow(principal: &str, operation: Operation, resource_type: ResourceType, name: &str) -> Self {
         Self {
@@ -136,7 +136,7 @@ impl AclBinding {
         }
     }
 
-    /// Returns whether the rule applies to the resource of its type that has this name.
+    /// Returns whether the ACL applies to the resource called `name`, assuming that the resource types match.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
@@ -159,22 +159,22 @@ impl fmt::Display for AclBinding {
     }
 }
 
-/// The way in which the name of a filter selects rules.
+/// The way a filter's name is matched against ACLs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, FromRepr)]
 #[repr(i8)]
 pub enum PatternFilter {
-    /// The rules with this name, of both pattern types.
+    /// The ACLs with this name, whether they are literal or prefixed.
     #[default]
     Any = 1,
-    /// The rules that apply to the resource with this name.
+    /// The ACLs that apply to the resource with this name.
     Match,
-    /// The literal rules with this name.
+    /// The literal ACLs with this name.
     Literal,
-    /// The prefixed rules with this name.
+    /// The prefixed ACLs with this name.
     Prefixed,
 }
 
-/// A selection of rules. `None` selects all, and so does the default.
+/// A filter for ACLs. A field that is `None` matches anything, so the default filter matches every ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields are those of `AclBinding`")]
 pub struct AclBindingFilter {
@@ -188,7 +188,7 @@ pub struct AclBindingFilter {
 }
 
 impl AclBindingFilter {
-    /// Returns the only rule that the filter can select, if it names all fields.
+    /// Returns the only ACL that the filter can match, if all of its fields are set.
     #[must_use]
     pub fn exact(&self) -> Option<AclBinding> {
         Some(AclBinding {
@@ -202,7 +202,7 @@ impl AclBindingFilter {
         })
     }
 
-    /// Returns whether the filter selects a rule.
+    /// Returns whether the filter matches an ACL.
     #[must_use]
     pub fn matches(&self, acl: &AclBinding) -> bool {
         let has_name = self.name.as_ref().is_none_or(|name| *name == acl.name);

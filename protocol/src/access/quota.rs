@@ -9,7 +9,7 @@ use crate::kafka::DecodeError;
 use crate::native::table::structures;
 use crate::native::{Field, Reader};
 
-/// The traffic that a quota limits, in bytes per second and for each node.
+/// The traffic that a quota limits. Rates are in bytes per second, and apply to each node separately.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString, FromRepr, IntoStaticStr, VariantArray,
 )]
@@ -24,17 +24,17 @@ pub enum QuotaKey {
 
 numbered!(QuotaKey);
 
-/// The users or client ids of a quota.
+/// The user, client id or address that a quota applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum QuotaName {
-    /// Each one that has no quota of its own.
+    /// Each one that does not have its own quota.
     Default,
     /// The one with this name.
     Named(String),
 }
 
 impl QuotaName {
-    /// Returns the name as Kafka's messages have it: null for the default.
+    /// Returns the name as it appears in Kafka's messages, where `None` means the default.
     #[must_use]
     pub fn as_option(&self) -> Option<&str> {
         match self {
@@ -64,7 +64,7 @@ impl Field for QuotaName {
 }
 
 structures! {
-    /// The clients of a quota. All connections that agree in the parts which are present share it.
+    /// The clients that a quota applies to. Connections share the quota if they match in all of the parts that are set.
     #[derive(Default, PartialOrd, Ord)]
     QuotaEntity {
         user: Option<QuotaName>;
@@ -75,20 +75,20 @@ structures! {
 }
 
 impl QuotaEntity {
-    /// Kafka's type of the part `user`.
+    /// Kafka's entity type for `user`.
     pub const USER: &str = "user";
-    /// Kafka's type of the part `client_id`.
+    /// Kafka's entity type for `client_id`.
     pub const CLIENT_ID: &str = "client-id";
-    /// Kafka's type of the part `ip`.
+    /// Kafka's entity type for `ip`.
     pub const IP: &str = "ip";
 
-    /// Returns the parts that are present, with their types.
+    /// Returns the parts that are set, with their entity types.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &QuotaName)> {
         let parts = [(Self::USER, &self.user), (Self::CLIENT_ID, &self.client_id), (Self::IP, &self.ip)];
         parts.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?)))
     }
 
-    /// Returns the entity with these parts; `None` if a type is unknown or repeated, or if there is no part.
+    /// Builds an entity from its parts. Returns `None` if there are none, or if an entity type is unknown or repeated.
     pub fn from_parts<'a>(parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>) -> Option<Self> {
         let mut entity = Self::default();
         for (kind, name) in parts {

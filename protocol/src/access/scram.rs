@@ -9,7 +9,7 @@ use super::numbered;
 use crate::kafka::DecodeError;
 use crate::native::{Field, Reader};
 
-/// The hash function of SCRAM, with Kafka's number.
+/// A SCRAM hash function, numbered as in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display, EnumString, FromRepr, VariantArray)]
 #[repr(i8)]
 pub enum ScramMechanism {
@@ -34,8 +34,8 @@ impl ScramMechanism {
     }
 }
 
-/// The keys with which a broker checks a password. They do not suffice for a login, but they permit guessing, so
-/// `Debug` leaves them out.
+/// The keys that a broker uses to check a password. They are not enough to authenticate, but they allow offline
+/// guessing, so `Debug` hides them.
 #[derive(Clone, PartialEq, Eq)]
 #[expect(missing_docs, reason = "these are the names of RFC 5802")]
 pub struct ScramCredential {
@@ -47,12 +47,12 @@ pub struct ScramCredential {
 }
 
 impl ScramCredential {
-    /// The iterations that Kafka accepts.
+    /// The iteration counts that Kafka accepts.
     pub const ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
-    /// The longest salt in bytes.
+    /// The maximum salt length, in bytes.
     pub const SALT_BYTES_MAX: usize = 128;
 
-    /// Returns whether the iterations and all lengths are legal.
+    /// Returns whether the iteration count and the salt and key lengths are valid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         Self::ITERATIONS.contains(&self.iterations)

@@ -27,12 +27,12 @@ pub use payload::Payload;
 pub use rewriter::BatchRewriter;
 pub use rules::{InvalidRecord, RecordFault, RecordRules};
 
-/// The dialect of a batch.
+/// The format of the records in a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Dialect {
-    /// Magic 2, which Kafka's clients read.
+    /// Kafka's record format (magic 2).
     Kafka2,
-    /// Magic 79, in columns.
+    /// ouzel's native columnar format (magic 79).
     Native,
 }
 

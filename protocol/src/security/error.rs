@@ -20,13 +20,13 @@ pub enum SecurityError {
     Issue(String),
     #[error("the key set {0}")]
     KeySet(&'static str),
-    /// The broker's message in a login is wrong.
+    /// The broker sent an invalid message during authentication.
     #[error("the broker {0}")]
     Broker(&'static str),
 }
 
 impl SecurityError {
-    /// Creates the error of a file that was read, but cannot be used.
+    /// Creates an error for a file that could be read, but whose contents are unusable.
     pub fn file(path: &Path, problem: impl Into<String>) -> Self {
         Self::File { path: path.to_owned(), problem: problem.into() }
     }

@@ -8,14 +8,14 @@ use super::scram::ScramClient;
 use super::secret::{Secret, hex, is_equal, random_bytes};
 use crate::access::ScramMechanism;
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     /// Both sides prove that they know the password (RFC 5802).
     Scram(ScramMechanism),
-    /// The client sends its password (RFC 4616). Only over TLS.
+    /// The client sends its password (RFC 4616), which requires TLS.
     Plain,
-    /// The client sends a JWT of an identity provider (RFC 7628). Only over TLS.
+    /// The client sends a JWT from an identity provider (RFC 7628), which requires TLS.
     OauthBearer,
 }
 
@@ -24,7 +24,7 @@ impl Mechanism {
     pub const ALL: [Self; 4] =
         [Self::Scram(ScramMechanism::Sha256), Self::Scram(ScramMechanism::Sha512), Self::Plain, Self::OauthBearer];
 
-    /// Returns the name in SaslHandshake.
+    /// Returns the mechanism's name in a SaslHandshake request.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -35,7 +35,7 @@ impl Mechanism {
         }
     }
 
-    /// Returns whether the client sends its secret itself.
+    /// Returns whether the mechanism requires TLS, because it sends the secret itself.
     #[must_use]
     pub fn needs_tls(self) -> bool {
         !matches!(self, Self::Scram(_))

@@ -12,16 +12,16 @@ use super::error::{SecurityError, read};
 pub struct Secret(String);
 
 impl Secret {
-    /// Draws a password of 144 bits.
+    /// Generates a random 144-bit password.
     #[must_use]
     pub fn generate() -> Self {
         Self::from_bytes(&random_bytes::<18>())
     }
 
-    /// Reads a file with one line.
+    /// Reads a secret from a file, ignoring trailing newlines.
     ///
     /// # Errors
-    /// The file cannot be read, is empty, or is no text.
+    /// Fails if the file cannot be read, is empty, or is not UTF-8.
     pub fn read(path: &Path) -> Result<Self, SecurityError> {
         let text = String::from_utf8(read(path)?).unwrap_or_default();
         match text.trim_end_matches(['\r', '\n']) {
@@ -30,7 +30,7 @@ impl Secret {
         }
     }
 
-    /// Returns the text.
+    /// Returns the secret in plain text.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
