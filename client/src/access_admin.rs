@@ -19,29 +19,36 @@ use crate::admin::Admin;
 use crate::control::{ControlResponse, version};
 use crate::error::ClientError;
 
-/// A user that has a password.
+/// A user who has a password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UserDescription {
-    /// The name, without `User:`.
+    /// The user's name, without the `User:` prefix.
     pub name: String,
-    /// The mechanisms for which the user has a password, each with its iterations.
+    /// The SCRAM mechanisms that the user has a password for, each with its iteration count.
     pub mechanisms: Vec<(ScramMechanism, u32)>,
 }
 
 impl Admin {
-    /// Returns the users that have a stored password, ordered by name.
+    /// Returns the users who have a stored password, sorted by name. The list is empty if security is disabled.
     ///
     /// # Errors
-    /// Fails if the broker rejects the request, or cannot be reached within the operation timeout.
+    /// Fails if you are not authorized, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn users(&self) -> Result<Vec<UserDescription>, ClientError> {
         self.cluster().retried(|| self.ask_for_users(None)).await
     }
 
-    /// Creates a user or changes its password, for both mechanisms of SCRAM. The broker gets only salted hashes. It
-    /// closes the connections that have authenticated with the old password.
+    /// Creates a user or changes their password, for both SCRAM mechanisms. Only salted hashes are sent to the broker,
+    /// which closes any connection that authenticated with the old password.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users).
+    /// Fails if security is disabled, you are not authorized, the name is invalid, or the retries exceed the operation
+    /// timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the password may or may not change. It is safe to call this again.
     #[cfg(feature = "tls")]
     pub async fn set_password(&self, user: &str, password: &Secret) -> Result<(), ClientError> {
         use ouzel_protocol::kafka::CredentialUpsertion;
@@ -62,10 +69,14 @@ impl Admin {
         self.cluster().retried(alter).await
     }
 
-    /// Deletes the passwords of a user. The broker closes the user's connections. Its ACLs and quotas remain.
+    /// Deletes a user's passwords and closes their connections. The user's ACLs and quotas remain.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users). The code is [`ErrorCode::ResourceNotFound`] if there is no such user.
+    /// Fails with [`ErrorCode::ResourceNotFound`] if there is no such user. Also fails if you are not authorized, or
+    /// the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the user may or may not be deleted.
     pub async fn delete_user(&self, user: &str) -> Result<(), ClientError> {
         let found = self.cluster().retried(|| self.ask_for_users(Some(user))).await?;
         let alter = || async {
@@ -81,10 +92,13 @@ impl Admin {
         }
     }
 
-    /// Returns the ACLs that a filter selects, in order. The default filter selects all.
+    /// Returns the ACLs that match a filter, sorted. The default filter matches all of them.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users).
+    /// Fails if security is disabled, you are not authorized, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn acls(&self, filter: &AclBindingFilter) -> Result<Vec<AclBinding>, ClientError> {
         let describe = || async {
             let request = DescribeAclsRequest::from(AclFilter::from(filter));
@@ -112,10 +126,14 @@ impl Admin {
         self.cluster().retried(describe).await
     }
 
-    /// Adds ACLs. An ACL that exists already is not an error.
+    /// Adds ACLs, ignoring any that already exist.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users). If the broker rejects one ACL, it may have added the others.
+    /// Fails if security is disabled, you are not authorized, an ACL is invalid, or the retries exceed the operation
+    /// timeout. When the broker rejects one ACL, it may still have added the others.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the ACLs may or may not be added. It is safe to call this again.
     pub async fn create_acls(&self, acls: &[AclBinding]) -> Result<(), ClientError> {
         let create = || async {
             let request = CreateAclsRequest { creations: acls.iter().map(AclCreation::from).collect() };
@@ -126,10 +144,14 @@ impl Admin {
         self.cluster().retried(create).await
     }
 
-    /// Deletes the ACLs that one of the filters selects. Returns them, in order.
+    /// Deletes the ACLs that match any of the filters, and returns them sorted. If the request had to be retried, the
+    /// result leaves out those that an earlier attempt deleted.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users).
+    /// Fails if security is disabled, you are not authorized, or the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the ACLs may or may not be deleted. It is safe to call this again.
     pub async fn delete_acls(&self, filters: &[AclBindingFilter]) -> Result<Vec<AclBinding>, ClientError> {
         let delete = || async {
             let request = DeleteAclsRequest { filters: filters.iter().map(AclFilter::from).collect() };
@@ -158,10 +180,13 @@ impl Admin {
         self.cluster().retried(delete).await
     }
 
-    /// Returns all quotas, in bytes per second and for each node, ordered by their clients.
+    /// Returns all quotas, sorted by entity. Rates are in bytes per second, and apply to each node separately.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users).
+    /// Fails if you are not authorized, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn quotas(&self) -> Result<Vec<(QuotaEntity, BTreeMap<QuotaKey, u64>)>, ClientError> {
         let describe = || async {
             let response = self.cluster().ask(version::CLIENT_QUOTAS, &DescribeClientQuotasRequest::default()).await?;
@@ -181,10 +206,14 @@ impl Admin {
         self.cluster().retried(describe).await
     }
 
-    /// Sets one quota, in bytes per second and for each node. A rate of `None` removes the quota.
+    /// Sets a quota, or removes it if `rate` is `None`. The rate is in bytes per second, and applies to each node
+    /// separately.
     ///
     /// # Errors
-    /// Same as [`users`](Self::users).
+    /// Fails if you are not authorized, the quota is invalid, or the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the quota may or may not change. It is safe to call this again.
     pub async fn set_quota(&self, entity: &QuotaEntity, key: QuotaKey, rate: Option<u64>) -> Result<(), ClientError> {
         let alter = || async {
             let value = Float64(rate.unwrap_or(0) as f64);

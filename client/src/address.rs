@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use crate::error::ClientError;
 
-/// A host, by name or IP address, and a port. Every new connection resolves the name again.
+/// A host and a port. A host name is resolved again for every new connection.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
-    /// Name, IPv4 address, or IPv6 address without brackets.
+    /// A host name, an IPv4 address, or an IPv6 address without brackets.
     pub host: Arc<str>,
-    /// TCP port.
+    /// The TCP port.
     pub port: u16,
 }
 
@@ -23,7 +23,7 @@ impl Address {
     /// Parses `host:port`. An IPv6 address needs brackets, as in `[::1]:9192`.
     ///
     /// # Errors
-    /// [`ClientError::InvalidConfig`] if the text has another form.
+    /// Fails with [`ClientError::InvalidConfig`] if the text is not in that form.
     pub fn parse(text: &str) -> Result<Address, ClientError> {
         let invalid = || ClientError::InvalidConfig {
             field: "bootstrap",

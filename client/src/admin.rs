@@ -28,22 +28,22 @@ use crate::error::ClientError;
 use crate::setters::setters;
 use crate::topic_description::TopicDescription;
 
-/// The settings of a topic to be created.
+/// A topic to create with [`Admin::create_topic`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewTopic {
-    /// Name of the topic.
+    /// The topic's name.
     pub name: String,
-    /// Number of partitions. 0 means the broker's default.
+    /// The number of partitions, or 0 for the broker's default.
     pub partitions: u32,
-    /// Number of replicas of each partition. 0 means the broker's default.
+    /// The number of replicas per partition, or 0 for the broker's default.
     pub replication_factor: u16,
-    /// Configs that differ from the defaults.
+    /// The configs that override the defaults.
     pub configs: Vec<(String, String)>,
 }
 
 impl NewTopic {
-    /// Creates the settings of a topic with the broker's defaults.
+    /// Starts a topic definition that uses the broker's defaults.
     pub fn named(name: impl Into<String>) -> NewTopic {
         NewTopic { name: name.into(), partitions: 0, replication_factor: 0, configs: Vec::new() }
     }
@@ -68,13 +68,13 @@ impl NewTopic {
     }
 }
 
-/// Changes to a topic.
+/// The changes to make with [`Admin::alter_topic`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct TopicChange {
-    /// New number of partitions, which may only grow. `None` keeps the number.
+    /// The new partition count, which can only grow. `None` leaves it unchanged.
     pub partitions: Option<u32>,
-    /// Configs to change. A value of `None` restores the default.
+    /// The configs to change. A value of `None` restores the default.
     pub configs: Vec<(String, Option<String>)>,
 }
 
@@ -83,12 +83,11 @@ setters!(TopicChange { partitions: impl Into<Option<u32>>, configs: Vec<(String,
 /// The admin client, which manages topics, groups, transactions, users, ACLs and quotas. Get one from
 /// [`Client::admin`](crate::Client::admin).
 ///
-/// Read-only requests are retried until the [operation timeout](crate::ClientConfig#structfield.operation_timeout).
-/// Unless a method says otherwise, a change is sent only once, because after a lost connection the client cannot tell
-/// whether it was applied.
+/// A method is retried if its documentation mentions the
+/// [operation timeout](crate::ClientConfig#structfield.operation_timeout). Other changes are only sent once, because
+/// after a lost connection the client cannot tell whether they were applied.
 ///
-/// # Cancel safety
-/// Read-only calls are cancel-safe. If you drop the future of a change, it may or may not take effect.
+/// Besides the errors that it lists, a method fails if you pass an invalid name or are missing an ACL that it needs.
 #[derive(Clone)]
 pub struct Admin {
     cluster: Arc<Cluster>,
@@ -109,10 +108,14 @@ impl Admin {
         &self.cluster
     }
 
-    /// Creates a topic. When this returns, the topic can be used on every shard. Waits while the cluster forms.
+    /// Creates a topic and returns its id. The topic is usable on every shard when this returns. If the cluster is
+    /// still forming, the request waits for it.
     ///
     /// # Errors
-    /// Fails if the name, a number or a config is invalid, the topic exists, or the broker cannot be reached.
+    /// Fails if the topic already exists, its name, counts or configs are invalid, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the topic may or may not be created.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<TopicId, ClientError> {
         check_topic_name(&topic.name)?;
         let configs = topic.configs.iter().map(|(name, value)| CreatableConfig { name, value: Some(value) });
@@ -138,6 +141,9 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the topic does not exist, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the topic may or may not be deleted.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
         check_topic_name(name)?;
         let topic = DeletableTopic { name: Some(name), topic_id: TopicId(0) };
@@ -147,11 +153,14 @@ impl Admin {
         check_topic(name, result.error_code, result.error_message)
     }
 
-    /// Adds partitions to a topic and changes its configs. These are two changes: if the connection is lost between
-    /// them, only the configs are changed.
+    /// Changes a topic's configs, and then adds partitions. Nothing changes if either part is invalid, but they are
+    /// separate requests, so a lost connection can leave only the configs changed.
     ///
     /// # Errors
     /// Fails if the topic does not exist, the change is invalid, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the broker may apply both parts, only the configs, or neither.
     pub async fn alter_topic(&self, name: &str, change: TopicChange) -> Result<(), ClientError> {
         check_topic_name(name)?;
         let TopicChange { partitions, configs } = change;
@@ -168,11 +177,14 @@ impl Admin {
         }
     }
 
-    /// Sets the replication factor of a topic. An even factor keeps one extra replica. Returns once the change is
-    /// committed. The partitions then move in the background, and keep serving.
+    /// Sets a topic's replication factor. With an even factor, the cluster keeps one extra replica. This returns once
+    /// the change is committed, and the partitions then move in the background while they keep serving clients.
     ///
     /// # Errors
     /// Fails if the topic does not exist, the cluster has too few nodes, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the factor may or may not change.
     pub async fn set_replication_factor(&self, name: &str, factor: u16) -> Result<(), ClientError> {
         check_topic_name(name)?;
         self.alter_configs(name, &[("replication.factor".to_owned(), Some(factor.to_string()))]).await
@@ -210,10 +222,13 @@ impl Admin {
         self.cluster.ask(version::INCREMENTAL_ALTER_CONFIGS, &request).await
     }
 
-    /// Returns the configs and partitions of a topic, with their offsets and sizes at their leaders.
+    /// Returns a topic's state, configs and partitions. Offsets and sizes come from each partition's leader.
     ///
     /// # Errors
     /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, ClientError> {
         check_topic_name(name)?;
         self.cluster.retried(|| self.ask_to_describe(name)).await.map(TopicDescription::of)
@@ -251,11 +266,14 @@ impl Admin {
         Ok(response)
     }
 
-    /// Returns a warning for each config of a topic that the broker stores but does not obey as written, by the name of
-    /// the config. A warning is a sentence without a full stop.
+    /// Returns a warning for each topic config that the broker stores but does not apply as written, keyed by the
+    /// config's name. Each warning is a sentence without a final period.
     ///
     /// # Errors
     /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn topic_warnings(&self, name: &str) -> Result<BTreeMap<String, String>, ClientError> {
         check_topic_name(name)?;
         self.cluster.retried(|| self.ask_for_warnings(name)).await
@@ -273,21 +291,28 @@ impl Admin {
         Ok(warnings.collect())
     }
 
-    /// Returns the name, id and number of partitions of every topic.
+    /// Returns the name, id and partition count of every topic that you may describe.
     ///
     /// # Errors
     /// Fails if the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn list_topics(&self) -> Result<Vec<(String, TopicId, u32)>, ClientError> {
         let topics = self.metadata(None).await?.topics.into_iter();
         let count = |partitions: usize| u32::try_from(partitions).unwrap_or(u32::MAX);
         Ok(topics.map(|topic| (topic.name, topic.topic_id, count(topic.partitions.len()))).collect())
     }
 
-    /// Returns an offset for each of `partitions`, in their order: the earliest, the latest, or the offset at a time.
-    /// If all records are older than that time, returns the end of the partition.
+    /// Looks up the earliest offset, the latest offset or the offset at a timestamp for each of `partitions`, and
+    /// returns them in the same order. If every record is older than the timestamp, the result is the partition's end
+    /// offset.
     ///
     /// # Errors
-    /// Fails if the topic or a partition does not exist, or no leader responded within the operation timeout.
+    /// Fails if the topic or a partition does not exist, or no leader responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn list_offsets(
         &self,
         topic: &str,
@@ -296,11 +321,14 @@ impl Admin {
         self.cluster.list_offsets(topic, partitions, IsolationLevel::ReadUncommitted).await
     }
 
-    /// Returns offsets like [`list_offsets`](Self::list_offsets), as a consumer of committed records sees them: a
-    /// partition ends at its last stable offset, where its first open transaction begins.
+    /// Looks up offsets like [`list_offsets`](Self::list_offsets), but as a `read_committed` consumer sees them. A
+    /// partition then ends at its last stable offset, which is where its oldest open transaction begins.
     ///
     /// # Errors
     /// Same as [`list_offsets`](Self::list_offsets).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn stable_offsets(
         &self,
         topic: &str,
@@ -309,19 +337,25 @@ impl Admin {
         self.cluster.list_offsets(topic, partitions, IsolationLevel::ReadCommitted).await
     }
 
-    /// Returns the number of partitions of a topic.
+    /// Returns a topic's partition count.
     ///
     /// # Errors
-    /// Fails if the topic does not exist, or no broker responded within the operation timeout.
+    /// Fails if the topic does not exist, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn partition_count(&self, topic: &str) -> Result<u32, ClientError> {
         Ok(self.cluster.retried(|| self.cluster.topic_in_any_state(topic)).await?.partition_count())
     }
 
-    /// Returns the nodes with their ports, and the named topics with the leaders of their partitions. `None` returns
-    /// all topics.
+    /// Returns the nodes with their ports, and the given topics with their partition leaders. Pass `None` for all
+    /// topics.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn metadata(&self, topics: Option<Vec<String>>) -> Result<MetadataResponse, ClientError> {
         for name in topics.iter().flatten() {
@@ -335,17 +369,23 @@ impl Admin {
     /// others, which takes up to two seconds if one of them hangs.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn health(&self) -> Result<Health, ClientError> {
         self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: true })).await
     }
 
-    /// Returns all topics by name, with their replicas and their health. Unlike [`Self::health`], it causes at most one
-    /// probe of each disk and port in a minute.
+    /// Returns the replica count and health of every topic, sorted by name. Unlike [`Self::health`], this probes each
+    /// disk and port at most once a minute.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn topic_health(&self) -> Result<Vec<TopicHealth>, ClientError> {
         Ok(self.cluster.retried(|| self.ask_for_health(HealthRequest { is_thorough: false })).await?.topics)
@@ -358,11 +398,14 @@ impl Admin {
         connection.decoded(Health::decode(&body))
     }
 
-    /// Finds the groups and transactional ids of a holder on all nodes, and deletes the idle ones if the request says
-    /// so. After a retry, the response lacks the entries that an earlier attempt has deleted.
+    /// Finds a holder's groups and transactional ids on all nodes, and deletes the idle ones if the request says so.
+    /// After a retry, the response leaves out the entries that an earlier attempt deleted.
     ///
     /// # Errors
-    /// Fails if the client may not alter the cluster, or a coordinator did not respond within the operation timeout.
+    /// Fails if the client may not alter the cluster, or a coordinator does not respond within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, only some nodes may have deleted their entries. It is safe to call this again.
     #[doc(hidden)]
     pub async fn purge(&self, request: &PurgeRequest) -> Result<PurgeResponse, ClientError> {
         self.cluster.retried(|| self.ask_to_purge(request)).await
@@ -381,10 +424,13 @@ impl Admin {
         Ok(all)
     }
 
-    /// Returns the id of the cluster. All nodes return the same id, and restarts do not change it.
+    /// Returns the cluster id, which is the same on all nodes and survives restarts.
     ///
     /// # Errors
     /// Fails if the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn cluster_id(&self) -> Result<String, ClientError> {
         self.cluster.retried(|| self.ask_for_cluster_id()).await
     }

@@ -12,7 +12,7 @@ use crate::error::ClientError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AdminPorts {
-    /// The id of the cluster.
+    /// The cluster id.
     pub cluster_id: String,
     /// The node that responded.
     pub node: NodeId,
@@ -21,11 +21,14 @@ pub struct AdminPorts {
 }
 
 impl Admin {
-    /// Returns the admin ports as the nodes advertise them, which does not mean that this host can reach them. Needs
-    /// no ACL, and also works while the cluster has no majority. Cancel-safe.
+    /// Returns the admin addresses that the nodes advertise, which may not be reachable from this host. This needs no
+    /// ACL, and works even if the cluster has lost its majority.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn admin_ports(&self) -> Result<AdminPorts, ClientError> {
         self.cluster().retried(|| self.ask_for_admin_ports()).await
     }

@@ -32,11 +32,11 @@ impl<'a> Record<'a> {
 }
 
 impl ConsumedRecord {
-    /// Validates the value as an rkyv archive of a `T`, and returns a reference into it. Nothing is deserialized.
+    /// Validates the value as an rkyv archive of a `T`, and returns a reference into it without deserializing anything.
     ///
-    /// A value lies at any address of its batch. If the program turns on rkyv's feature `unaligned`, the reference
-    /// always points into the fetched bytes, without a copy. Otherwise the first call copies a misaligned value into an
-    /// aligned buffer, which the record keeps. Producers and consumers of a topic need the same features of rkyv.
+    /// A value can start at any address within its batch. If you enable rkyv's `unaligned` feature, the reference
+    /// always points straight into the fetched bytes. Otherwise, the first call copies a misaligned value into an
+    /// aligned buffer that the record keeps. A topic's producers and consumers must all use the same rkyv features.
     ///
     /// # Errors
     /// Fails if the record is a tombstone, or its value is not a valid archive of a `T`.

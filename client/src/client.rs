@@ -33,7 +33,10 @@ impl Client {
     /// addresses whenever it cannot reach a leader. Call this within a tokio runtime that has I/O and timers enabled.
     ///
     /// # Errors
-    /// Fails if no address is valid, none of the brokers responds, or TLS or the login fails.
+    /// Fails if an address or a setting is invalid, none of the brokers responds, or TLS or authentication fails.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future abandons the attempt.
     pub async fn connect(bootstrap: impl Into<Bootstrap>, config: ClientConfig) -> Result<Client, ClientError> {
         config.check()?;
         let bootstrap = bootstrap.into().parse()?;
@@ -49,12 +52,15 @@ impl Client {
         Ok(Producer::start(Arc::clone(&self.cluster), config))
     }
 
-    /// Creates a producer that writes in transactions. Fences the producer that had the transactional id `id` before,
-    /// and aborts its open transaction. Give each instance of a program an id that stays the same after a restart.
+    /// Creates a producer that writes in transactions. This fences the previous producer with the same transactional
+    /// id, and aborts its open transaction. Give each instance of your program its own id, and keep it across restarts.
     ///
     /// # Errors
-    /// Fails if a setting is invalid, you are not authorized for the id, or its coordinator did not respond within the
+    /// Fails if a setting is invalid, you are not authorized for the id, or its coordinator does not respond within the
     /// operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the previous producer may or may not be fenced. It is safe to call this again.
     pub async fn transactional_producer(
         &self,
         id: &str,
@@ -65,18 +71,21 @@ impl Client {
         TransactionalProducer::start(Arc::clone(&self.cluster), id, config).await
     }
 
-    /// Commits a transaction that any process has [prepared](crate::Transaction::prepare). The call may be repeated
-    /// until the next transaction or producer of that transactional id begins. So after a restart, call it before
-    /// [`transactional_producer`](Self::transactional_producer). If the future is dropped, the transaction may or may
-    /// not be committed.
+    /// Commits a [prepared](crate::Transaction::prepare) transaction, which may come from another process. You can
+    /// repeat the call until the transactional id gets a new transaction or a new producer, so after a restart, call
+    /// this before [`transactional_producer`](Self::transactional_producer).
     ///
     /// # Errors
-    /// See [`CommitError`].
+    /// Returns a [`CommitError`] that says whether the transaction was aborted, its producer was fenced, or the outcome
+    /// is unknown.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the transaction may or may not be committed. Call this again to find out.
     pub async fn commit_prepared(&self, prepared: &PreparedTransaction) -> Result<(), CommitError> {
         prepared.commit(&self.cluster).await
     }
 
-    /// Creates a consumer without assigned partitions.
+    /// Creates a consumer that reads the partitions you [assign](Consumer::assign) to it.
     ///
     /// # Errors
     /// Fails if a setting is invalid.
@@ -95,13 +104,17 @@ impl Client {
         Ok(GroupConsumer::start(Arc::clone(&self.cluster), config))
     }
 
-    /// Joins the share group `group` as a worker on `topics`. Waits for its first partitions, at most for the operation
-    /// timeout. The first worker creates the group, which starts at the end of each topic unless its setting
-    /// `share.auto.offset.reset` says otherwise.
+    /// Joins the share group `group` as a worker for `topics`, and waits up to the operation timeout for its first
+    /// assignment. The first worker creates the group, which starts at the end of each topic unless its
+    /// `share.auto.offset.reset` setting says otherwise.
     ///
     /// # Errors
-    /// Fails if a topic does not exist, a consumer group has that id, you are not authorized for the group, or its
-    /// coordinator did not respond within the operation timeout.
+    /// Fails if `topics` is empty, a topic does not exist, a consumer group has that id, you are not authorized, or the
+    /// coordinator does not respond within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because no job has been fetched yet. The group may still be created, and may list the worker until
+    /// its session times out.
     pub async fn queue<T: Into<String>>(
         &self,
         group: &str,
@@ -112,15 +125,19 @@ impl Client {
     }
 
     /// Looks up the dead letters of a share group, so that you can count them or move them back to the queue. Returns
-    /// `None` if the group has no dead-letter topic. Cancel-safe.
+    /// `None` if the group has no dead-letter topic.
     ///
     /// # Errors
-    /// Fails if that topic does not exist, you are not authorized, or no broker responded within the operation timeout.
+    /// Fails if the dead-letter topic does not exist, you are not authorized, or no broker responds within the
+    /// operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn dead_letters(&self, group: &str) -> Result<Option<DeadLetters>, ClientError> {
         DeadLetters::find(self, group).await
     }
 
-    /// Returns the interface to administer topics, groups, transactions, users, ACLs and quotas.
+    /// Returns an admin client, which manages topics, groups, transactions, users, ACLs and quotas.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))

@@ -9,24 +9,28 @@ use crate::admin::{Admin, warning_of};
 use crate::control::version;
 use crate::error::ClientError;
 
-/// A setting that holds on every node, and that can be changed while the cluster runs.
+/// A setting that applies to every node, and can be changed while the cluster is running.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSetting {
-    /// Name of the setting, as in the configuration of a broker.
+    /// The setting's name, as in a broker's configuration.
     pub key: String,
     /// The effective value.
     pub value: String,
-    /// Whether nobody has set the value.
+    /// Whether the value is the built-in default.
     pub is_default: bool,
-    /// The reason why the asked node does not obey this value or that of its own configuration, without a full stop.
+    /// An explanation of why the responding node ignores this value or the one in its own configuration, without a
+    /// final period.
     pub warning: Option<String>,
 }
 
 impl Admin {
-    /// Returns the settings of the cluster, ordered by key.
+    /// Returns the cluster-wide settings, sorted by key.
     ///
     /// # Errors
     /// Fails if the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn cluster_settings(&self) -> Result<Vec<ClusterSetting>, ClientError> {
         self.cluster().retried(|| self.ask_for_settings()).await
     }
@@ -50,10 +54,13 @@ impl Admin {
         Ok(settings.collect())
     }
 
-    /// Changes settings on all nodes, all of them or none. A value of `None` undoes an earlier change.
+    /// Changes cluster-wide settings atomically. A value of `None` undoes an earlier change.
     ///
     /// # Errors
     /// Fails if a key or a value is invalid, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, either all of the changes are applied or none.
     pub async fn alter_cluster(&self, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
         let response = self.ask_to_alter(resource_type::BROKER, "", settings, false).await?;
         let result = response.only(&response.decode::<IncrementalAlterConfigsResponse<'_>>()?.responses)?;

@@ -16,7 +16,7 @@ use crate::setters::setters;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ClientConfig {
-    /// The name of the client in the broker's logs.
+    /// The client's name in the broker's logs, like Kafka's `client.id`.
     pub name: String,
     /// The client's rack, like Kafka's `client.rack`. Consumers fetch from an in-sync replica in this rack if there is
     /// one, and otherwise from the leader. Not set by default.
@@ -24,21 +24,21 @@ pub struct ClientConfig {
     /// TLS and authentication. Both are off by default.
     #[cfg(feature = "tls")]
     pub security: ClientSecurity,
-    /// The timeout for connecting, TLS, the Hello and the login together. Defaults to 5 s.
+    /// How long it may take to open a connection, including the handshakes and authentication. Defaults to 5 s.
     pub connect_timeout: Duration,
-    /// The timeout for the response to one request. Defaults to 30 s.
+    /// How long to wait for the response to one request. Defaults to 30 s.
     pub request_timeout: Duration,
-    /// The timeout for the retries of an [`Admin`](crate::Admin) operation, or of a lookup for a producer or consumer.
-    /// The last error is then returned. Defaults to 60 s.
+    /// How long to keep retrying an [`Admin`](crate::Admin) operation, or a lookup for a producer or consumer, before
+    /// returning the last error. Defaults to 60 s.
     pub operation_timeout: Duration,
-    /// Interval at which metadata is refreshed. Defaults to 60 s.
+    /// How often to refresh the metadata. Defaults to 60 s.
     pub metadata_refresh_interval: Duration,
-    /// Shortest wait before a retry. It doubles up to `backoff_max`, with jitter. Defaults to 50 ms.
+    /// The initial delay before a retry, which doubles up to `backoff_max`, with jitter. Defaults to 50 ms.
     pub backoff_min: Duration,
-    /// Longest wait before a retry. Defaults to 250 ms.
+    /// The longest delay before a retry. Defaults to 250 ms.
     pub backoff_max: Duration,
-    /// Limit on the decompressed size of a batch, and on the memory for the records and headers that a consumer or a
-    /// queue decodes in one step. A batch with more records than that is decoded in several steps. Defaults to 128 MiB.
+    /// The limit on a batch's decompressed size, and on the memory for the records and headers that a consumer or queue
+    /// decodes in one step. A batch whose records need more is decoded in several steps. Defaults to 128 MiB.
     pub decoded_bytes_max: usize,
 }
 
@@ -102,7 +102,7 @@ pub enum Acks {
     Zero,
     /// The record has reached the topic's durability level. With replicas, it is on the disks of a majority.
     One,
-    /// As `One`, and at least `min.insync.replicas` replicas have the record.
+    /// The same as `One`, but at least `min.insync.replicas` replicas must also have the record.
     #[default]
     All,
 }
@@ -130,7 +130,7 @@ impl std::str::FromStr for Acks {
     }
 }
 
-/// Settings of one [`Producer`](crate::Producer).
+/// Settings for a [`Producer`](crate::Producer). Start from `default()`, and chain the setters.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ProducerConfig {
@@ -145,7 +145,7 @@ pub struct ProducerConfig {
     pub buffer_bytes: usize,
     /// The compression codec. Batches are not compressed by default.
     pub compression: Codec,
-    /// Compression level on the codec's own scale. `None` means the codec's default.
+    /// The compression level, on the codec's own scale. `None` uses the codec's default.
     pub compression_level: Option<i32>,
     /// The record format, which is ouzel's native one by default. Choose Kafka's for topics that are mostly read by
     /// Kafka clients.
@@ -153,17 +153,18 @@ pub struct ProducerConfig {
     /// The maximum number of requests in flight to one broker shard. A partition is never in more than one of them,
     /// which preserves its order. Defaults to 5.
     pub requests_in_flight: usize,
-    /// Largest number of retries of a batch. No limit by default; `delivery_timeout` ends the retries in any case.
+    /// How many times a batch may be retried. There is no limit by default, other than `delivery_timeout`.
     pub retries: u32,
-    /// Time from `enqueue` to the acknowledgement of a record, retries included. Defaults to 120 s.
+    /// How long a record may take from `enqueue` to its acknowledgement, including retries, like `delivery.timeout.ms`.
+    /// Defaults to 120 s.
     pub delivery_timeout: Duration,
     /// Whether the broker deduplicates retried batches, like `enable.idempotence`. On by default, but has no effect
     /// with [`Acks::Zero`].
     pub idempotence: bool,
-    /// Chooses the partition for records that don't specify one. Defaults to [`Partitioner::KeyOrSticky`].
+    /// How to choose the partition for records that don't specify one. Defaults to [`Partitioner::KeyOrSticky`].
     pub partitioner: Partitioner,
-    /// Time from the first write of a transaction until its coordinator aborts it. The broker's
-    /// `transaction.max.timeout.ms` is the limit. Only a transactional producer uses it. Defaults to 60 s.
+    /// How long a transaction may stay open after its first write before the coordinator aborts it. This only applies
+    /// to transactional producers, and cannot exceed the broker's `transaction.max.timeout.ms`. Defaults to 60 s.
     pub transaction_timeout: Duration,
 }
 
@@ -240,17 +241,17 @@ impl ProducerConfig {
 pub enum StartAt {
     /// The first record that the partition still has.
     Earliest,
-    /// The end of the partition now. Only later records are read.
+    /// The current end of the partition, so that only new records are read.
     #[default]
     Latest,
-    /// This offset.
+    /// The given offset.
     Offset(Offset),
-    /// The first record whose timestamp is not before this one, in milliseconds since 1970.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
 impl StartAt {
-    /// Returns the position of the first record whose timestamp is not before `time`.
+    /// Returns the position of the first record whose timestamp is at or after `time`.
     #[must_use]
     pub fn time(time: SystemTime) -> StartAt {
         StartAt::Timestamp(unix_ms(time))
@@ -266,7 +267,7 @@ pub(crate) fn unix_ms(time: SystemTime) -> i64 {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Partitions {
-    /// All partitions that the topic has now.
+    /// All of the topic's current partitions, but not those that are added later.
     All,
     /// Only these partitions.
     Only(Vec<PartitionIndex>),
@@ -276,7 +277,7 @@ pub enum Partitions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum OutOfRange {
-    /// Returns [`ClientError::OffsetOutOfRange`] once. Does not read the partition until the next seek.
+    /// Returns [`ClientError::OffsetOutOfRange`] once, and stops reading the partition until you seek.
     #[default]
     Error,
     /// Continues at the first record of the log.
@@ -285,7 +286,7 @@ pub enum OutOfRange {
     Latest,
 }
 
-/// Settings of one [`Consumer`](crate::Consumer).
+/// Settings for a [`Consumer`](crate::Consumer). Start from `default()`, and chain the setters.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerConfig {
@@ -297,8 +298,8 @@ pub struct ConsumerConfig {
     pub fetch_bytes_max: u32,
     /// The size limit for one partition in a fetch response, like `max.partition.fetch.bytes`. Defaults to 1 MiB.
     pub partition_bytes_max: u32,
-    /// Bytes of records that are fetched ahead, over all partitions. Responses in flight may exceed the limit. Defaults
-    /// to 32 MiB.
+    /// How many bytes to prefetch across all partitions. Responses that are already in flight may exceed this limit.
+    /// Defaults to 32 MiB.
     pub prefetch_bytes: usize,
     /// What to do when the position is outside the log. Defaults to [`OutOfRange::Error`].
     pub out_of_range: OutOfRange,

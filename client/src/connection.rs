@@ -168,11 +168,14 @@ fn refusal(what: &'static str, address: &Address, header: &FrameHeader, body: &[
 }
 
 impl Connection {
-    /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the connection.
+    /// Connects, sends the Hello and authenticates.
     ///
     /// # Errors
-    /// Fails if nothing listens at the address, if the peer does not respond in time or does not speak this protocol,
-    /// or if TLS or the login fails.
+    /// Fails if nothing is listening at the address, the broker does not respond in time or does not speak this
+    /// protocol, or TLS or authentication fails.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future closes the connection.
     pub async fn connect(address: Address, config: &ClientConfig) -> Result<Connection, ClientError> {
         Self::connect_boxed(address, config).await
     }
@@ -221,11 +224,14 @@ impl Connection {
         self.inner.replace_at.lock().is_some_and(|at| at <= Instant::now())
     }
 
-    /// Appends batches. With acks 0 there is no response: returns `None` once the request was written.
+    /// Appends batches. With acks 0 the broker sends no response, so this returns `None` once the request is written.
     ///
     /// # Errors
-    /// Fails if the connection ended, the broker rejected the whole request, or `after` has passed. Errors of single
-    /// partitions are in the response.
+    /// Fails if the request is too large, the connection has ended, the broker rejects the whole request, or `after`
+    /// elapses. Per-partition errors are in the response.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the batches may or may not be appended. The connection stays usable.
     pub async fn produce(
         &self,
         request: &ProduceRequest,
@@ -240,19 +246,25 @@ impl Connection {
         self.decoded(ProduceResponse::decode(&body)).map(Some)
     }
 
-    /// Reads batches. Their bytes are slices of the response's frame.
+    /// Fetches batches, whose bytes are slices of the response frame.
     ///
     /// # Errors
     /// Same as [`produce`](Self::produce).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn fetch(&self, request: &FetchRequest, after: Duration) -> Result<FetchResponse, ClientError> {
         let body = self.call_with(Api::Fetch, after, |out| request.encode(out)).await?;
         self.decoded(FetchResponse::decode(body))
     }
 
-    /// Requests the metadata of nodes and topics.
+    /// Requests metadata about nodes and topics.
     ///
     /// # Errors
     /// Same as [`produce`](Self::produce).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn metadata(&self, request: &MetadataRequest, after: Duration) -> Result<MetadataResponse, ClientError> {
         let body = self.call_with(Api::Metadata, after, |out| request.encode(out)).await?;
         self.decoded(MetadataResponse::decode(&body))

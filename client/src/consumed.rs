@@ -17,7 +17,7 @@ use crate::unmarked::Unmarked;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumedRecord {
-    /// Name of the topic.
+    /// The topic's name.
     pub topic: Arc<str>,
     /// The partition.
     pub partition: PartitionIndex,
@@ -25,13 +25,13 @@ pub struct ConsumedRecord {
     pub offset: Offset,
     /// The epoch of the leader that appended the record, if the batch contains it.
     pub leader_epoch: Option<LeaderEpoch>,
-    /// Milliseconds since the Unix epoch.
+    /// The timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The key, if any.
     pub key: Option<Bytes>,
     /// The value. `None` means that the record is a tombstone.
     pub value: Option<Bytes>,
-    /// Names and values, in order.
+    /// The headers, in the order in which they were produced.
     pub headers: Vec<ConsumedHeader>,
     /// The set that contains this record until it is marked as done.
     pub(crate) unmarked: NotCompared<Option<Unmarked>>,
@@ -82,10 +82,11 @@ impl ConsumedRecord {
         self.headers.iter().rfind(|header| header.key == name)?.value.as_deref()
     }
 
-    /// Marks the record as done, so that the next commit of its group may cover it. Only a consumer with
-    /// [`Done::WhenMarked`](crate::Done::WhenMarked) looks at marks. A mark has no effect if the partition was revoked
-    /// since the record was returned, or a seek has moved it back to this record or an earlier one. A record before the
-    /// target of a seek still needs its mark.
+    /// Marks the record as processed, so that the group's next commit can include it. This only matters to a consumer
+    /// with [`Done::WhenMarked`](crate::Done::WhenMarked).
+    ///
+    /// The mark is ignored if the partition has since been revoked, or if you have since seeked back to this record or
+    /// an earlier one. Records before the target of a seek still need to be marked.
     pub fn mark_done(&self) {
         if let Some(unmarked) = &self.unmarked.0 {
             unmarked.remove(self.offset);
@@ -108,7 +109,7 @@ impl ConsumedRecord {
     }
 }
 
-/// A header of a record.
+/// A record header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsumedHeader {

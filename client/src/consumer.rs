@@ -24,16 +24,16 @@ use crate::unmarked::Marks;
 /// A consumer that reads the partitions you assign to it, without joining a group or committing offsets. It takes one
 /// batch from each partition in turn.
 ///
-/// Restarts of a broker, moves of a partition and lost connections only cause a delay. Every record from the start
-/// position on is returned once, in the order of its partition. While no broker can be reached, [`recv`](Self::recv)
-/// waits. Use a timeout to limit the wait.
+/// Every record from the start position onward is returned once, in order within its partition. Broker restarts,
+/// partition reassignments and lost connections only cause a delay. [`recv`](Self::recv) keeps waiting while no broker
+/// is reachable, so wrap it in a timeout if you need a limit.
 ///
-/// The markers of transactions have offsets, but are never returned. See [`ConsumerConfig::isolation`] for the records
-/// of open and of aborted transactions.
+/// Transaction markers take up offsets, but are never returned. [`ConsumerConfig::isolation`] decides whether you see
+/// the records of open and aborted transactions.
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. The stream continues after the
-/// error of one partition. It ends when all partitions have reached their [stops](Self::stop_at), or after
+/// The stream yields the results of [`recv`](Self::recv), and `next` is cancel-safe too. An error in one partition does
+/// not end it. It ends when every partition has reached its [stop offset](Self::stop_at), or after
 /// [`ClientError::NothingAssigned`].
 pub struct Consumer {
     pub(crate) shared: Arc<Shared>,
@@ -85,11 +85,14 @@ impl Consumer {
 
     /// Assigns partitions of a topic, and reads them from `start`. The offsets are looked up before this returns, so
     /// with [`StartAt::Latest`] you get every record that is produced afterwards. Partitions that were already assigned
-    /// move to `start`. Cancel-safe: all partitions move, or none.
+    /// move to `start`.
     ///
     /// # Errors
-    /// Fails if the topic or a partition does not exist, or no leader responded within the operation timeout. The
+    /// Fails if the topic or a partition does not exist, or no leader responds within the operation timeout. The
     /// assignment then stays unchanged.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, the assignment and the positions stay as they were.
     pub async fn assign(&mut self, topic: &str, partitions: Partitions, start: StartAt) -> Result<(), ClientError> {
         let known = self.shared.cluster.fresh_topic(topic).await?;
         let partitions = match partitions {
@@ -100,10 +103,13 @@ impl Consumer {
         self.start_at(&known.name, None, &partitions, start).await
     }
 
-    /// Adds partitions of a topic like [`assign`](Self::assign), each with its own start offset.
+    /// Assigns partitions like [`assign`](Self::assign), but gives each its own start offset.
     ///
     /// # Errors
     /// Same as [`assign`](Self::assign).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, the assignment and the positions stay as they were.
     pub async fn assign_offsets(
         &mut self,
         topic: &str,
@@ -115,7 +121,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Stops reading an assigned partition before the offset `stop`. A seek removes the stop.
+    /// Sets a stop offset for an assigned partition, so that only the records before `stop` are returned. Seeking in
+    /// the partition clears it.
     ///
     /// # Errors
     /// Fails if the partition is not assigned.
@@ -136,20 +143,25 @@ impl Consumer {
         self.forget(&gone);
     }
 
-    /// Moves an assigned partition to `to`, and discards its prefetched records. Cancel-safe: if you drop the future,
-    /// the position does not change.
+    /// Moves an assigned partition to `to`, and discards its prefetched records.
     ///
     /// # Errors
-    /// Fails if the partition is not assigned, or no leader responded within the operation timeout.
+    /// Fails if the partition is not assigned, or no leader responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, the position does not change.
     pub async fn seek(&mut self, topic_partition: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
         self.slot(topic_partition)?;
         self.start_at(&topic_partition.topic, None, &[topic_partition.partition], to).await
     }
 
-    /// Seeks in all assigned partitions of a topic, like [`seek`](Self::seek).
+    /// Moves all assigned partitions of a topic, like [`seek`](Self::seek).
     ///
     /// # Errors
-    /// Fails if no partition of the topic is assigned, or no leader responded within the operation timeout.
+    /// Fails if no partition of the topic is assigned, or no leader responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, none of the positions changes.
     pub async fn seek_all(&mut self, topic: &str, to: StartAt) -> Result<(), ClientError> {
         let partitions = self.shared.state.lock().partitions_of(topic);
         if partitions.is_empty() {
@@ -164,7 +176,7 @@ impl Consumer {
         self.positions.get(self.slot(topic_partition).ok()?).copied()
     }
 
-    /// Returns the partitions that are read now, paused ones included.
+    /// Returns the assigned partitions, including paused ones.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.statistics().partitions.into_iter().map(|partition| partition.topic_partition).collect()
@@ -203,7 +215,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Returns the counts of records and bytes, the lag of each partition, and the error that is being retried, if any.
+    /// Returns the record and byte counts, each partition's lag, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ConsumerStatistics {
         self.shared.state.lock().statistics(self.records, &self.positions)
@@ -289,20 +301,27 @@ impl Consumer {
         }
     }
 
-    /// Waits for the next record. Cancel-safe: no record is lost if the future is dropped.
+    /// Waits for the next record.
     ///
     /// # Errors
-    /// For a permanent error of one partition: its topic was deleted, its position is out of range, or a batch is
-    /// damaged. The next call continues with the other partitions. The failed one continues after a seek.
+    /// Fails with [`ClientError::NothingAssigned`] if there are no partitions to read. Also fails if a partition has a
+    /// permanent error, for example because its topic was deleted, its position is out of range or a batch is corrupt.
+    /// The next call then continues with the other partitions, and the failed one resumes after you seek.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future never loses a record.
     pub async fn recv(&mut self) -> Result<ConsumedRecord, ClientError> {
         poll_fn(|context| self.poll_recv(context)).await
     }
 
-    /// Waits for the next record like [`recv`](Self::recv), but returns `None` once every partition has reached its
-    /// [stop offset](Self::stop_at). This works even if compaction has removed the last record before the stop.
+    /// Waits for the next record like [`recv`](Self::recv), but returns `None` once all [stop offsets](Self::stop_at)
+    /// have been reached. This works even if compaction has removed the last record before a stop offset.
     ///
     /// # Errors
     /// Same as [`recv`](Self::recv).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future never loses a record.
     pub async fn recv_before_stop(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         while self.decoded.is_empty() && !self.stops.is_empty() {
             poll_fn(|context| self.poll_chunk(context)).await?;
@@ -310,11 +329,13 @@ impl Consumer {
         Ok(self.pop())
     }
 
-    /// Returns up to `records_max` records that have arrived, and at least one. Waits for the first. Cancel-safe like
-    /// [`recv`](Self::recv).
+    /// Waits for at least one record, and returns up to `records_max` of those that have arrived.
     ///
     /// # Errors
     /// Same as [`recv`](Self::recv).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future never loses a record.
     pub async fn poll(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ClientError> {
         let first = self.recv().await?;
         Ok(self.with_arrived(first, records_max))

@@ -68,7 +68,7 @@ pub struct StuckLetter {
     pub partition: PartitionIndex,
     /// The offset of the letter.
     pub offset: Offset,
-    /// The reason, as a sentence without a full stop.
+    /// The reason, as a sentence without a final period.
     pub reason: String,
 }
 
@@ -131,12 +131,16 @@ impl DeadLetters {
     }
 
     /// Moves up to `count_max` letters back to the queue, oldest first within each partition. Each job returns to its
-    /// original partition as a new record, and its letter is then deleted. If the future is dropped or fails, or if two
-    /// redrives run concurrently, a job may be sent twice, but it is never lost.
+    /// original partition as a new record, and its letter is then deleted. If a redrive fails, or two run concurrently,
+    /// a job may be sent twice, but it is never lost.
     ///
     /// # Errors
     /// Fails if you are not authorized, the dead-letter topic is compacted or not the [expected](Self::expect_topic)
-    /// one, or a leader did not respond in time.
+    /// one, or a leader does not respond in time.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the redrive stops partway. No job is lost, but the next redrive may send some of them
+    /// again.
     pub async fn redrive(self, count_max: u64) -> Result<Redrive, ClientError> {
         self.check_topic()?;
         if !self.ranges.is_empty() {
@@ -151,8 +155,11 @@ impl DeadLetters {
     /// Reads the letters and returns what [`redrive`](Self::redrive) would do, without changing anything.
     ///
     /// # Errors
-    /// Fails if you are not authorized, the dead-letter topic is not the expected one, or a leader did not respond in
+    /// Fails if you are not authorized, the dead-letter topic is not the expected one, or a leader does not respond in
     /// time.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn dry_run(self, count_max: u64) -> Result<Redrive, ClientError> {
         self.check_topic()?;
         self.run(None, count_max).await

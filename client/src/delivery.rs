@@ -14,14 +14,14 @@ use crate::error::ClientError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordMetadata {
-    /// The partition of the record.
+    /// The partition that the record was written to.
     pub partition: PartitionIndex,
     /// The record's offset. It is unknown with acks 0, or if the broker only knows that the record is somewhere in the
     /// log, and is then [`Offset::MAX`] or above.
     pub offset: Offset,
     /// The epoch of the leader that appended the record. [`LeaderEpoch::NONE`] with acks 0.
     pub leader_epoch: LeaderEpoch,
-    /// The durability level that the broker acknowledged. `None` if the offset has no meaning.
+    /// The durability level that the record had reached when it was acknowledged, or `None` if its offset is unknown.
     pub durability: Option<Durability>,
 }
 
@@ -69,8 +69,8 @@ impl Completion {
     }
 }
 
-/// A future that is ready when the record was acknowledged or has failed. Dropping it has no effect on the record, and
-/// [`Producer::flush`](crate::Producer::flush) still reports a failure.
+/// A future that resolves when a record has been acknowledged or has failed. Dropping it does not cancel the record,
+/// and [`Producer::flush`](crate::Producer::flush) still reports a failure.
 #[derive(Debug)]
 pub struct Delivery {
     completion: Arc<Completion>,
@@ -80,13 +80,13 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Returns whether the record is the first of its batch. All records of a batch are delivered, or none.
+    /// Returns whether the record is the first in its batch. A batch's records succeed or fail together.
     #[must_use]
     pub fn is_first_in_batch(&self) -> bool {
         self.index == 0
     }
 
-    /// Returns the partition of the record.
+    /// Returns the partition that the record is being sent to.
     #[must_use]
     pub fn partition(&self) -> PartitionIndex {
         self.completion.partition

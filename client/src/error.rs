@@ -26,7 +26,7 @@ pub enum ClientError {
     /// One side does not accept the other's certificate, or the peer does not speak TLS.
     #[error("TLS with {address} failed: {reason}")]
     Tls { address: Address, reason: String },
-    /// The broker rejected the login, or it requires TLS or authentication that the client does not have.
+    /// Authentication failed, or the broker requires TLS or credentials that the client was not configured with.
     #[error("cannot authenticate at {address}: {reason}")]
     Login { address: Address, reason: String },
     /// A connection ended with requests in flight. The broker may or may not have executed them.
@@ -35,7 +35,8 @@ pub enum ClientError {
     /// A broker did not respond in time. It may or may not have executed the request.
     #[error("{what} at {address} timed out after {after:?}")]
     Timeout { what: &'static str, address: Address, after: Duration },
-    /// A request was given up, because other nodes have taken over from its node. It may or may not have been executed.
+    /// The client gave up on a request because its node stopped responding and others took over. It may or may not have
+    /// been executed.
     #[error("the request was abandoned because its node stopped responding and other nodes took over")]
     Abandoned,
     /// A list of groups or transactional ids is incomplete, because nodes are down.
@@ -44,10 +45,10 @@ pub enum ClientError {
     /// The peer sent bytes that are not a frame of the native protocol.
     #[error("{address} is neither the native nor the Kafka port of an ouzel broker; check the port")]
     Frame { address: Address, source: Cause },
-    /// The body of a response does not have its specified format. This is a bug in the broker.
+    /// A response body is malformed. This is a bug in the broker.
     #[error("bad response from {address}: {source}")]
     Decode { address: Address, source: Cause },
-    /// A response does not fit its request. This is a bug in the broker.
+    /// A response does not match its request. This is a bug in the broker.
     #[error("bad response from {address}: {problem}")]
     Protocol { address: Address, problem: String },
     /// The broker rejected a whole request.
@@ -59,7 +60,8 @@ pub enum ClientError {
     /// The broker rejected a request about one group.
     #[error("{}", about("group", group, *code, message))]
     Group { group: String, code: ErrorCode, message: String },
-    /// The broker rejected a request about one transactional id, or the state of its transaction forbids a call.
+    /// The broker rejected a request about a transactional id, or the call is not allowed in the transaction's current
+    /// state.
     #[error("transactional id {id}: {}", refusal(*code, message))]
     Transaction { id: String, code: ErrorCode, message: String },
     /// The broker rejected one partition of a request.
@@ -77,8 +79,8 @@ pub enum ClientError {
     /// The record, with its overhead, is too large for any batch.
     #[error("record of {bytes} bytes exceeds the limit of {bytes_max}")]
     RecordTooLarge { bytes: usize, bytes_max: usize },
-    /// The broker rejected a batch because of its size. The limit is the topic's `max.message.bytes`, or that of a node
-    /// with little memory or a small journal.
+    /// The broker rejected a batch as too large. The limit is the topic's `max.message.bytes`, but may be lower on a
+    /// node with little memory or a small journal.
     #[error(
         "topic {topic} partition {partition}: a batch of {bytes} bytes is larger than the topic or the node allows"
     )]
@@ -86,7 +88,7 @@ pub enum ClientError {
     /// The records cannot be encoded as a batch.
     #[error("cannot build a batch for topic {topic} partition {partition}: {source}")]
     Batch { topic: String, partition: PartitionIndex, source: Cause },
-    /// A batch that was read is damaged. Reading stopped at `offset`. To continue, seek past it.
+    /// A fetched batch is corrupt, so reading stopped at `offset`. To continue, seek past it.
     #[error("topic {topic} partition {partition} offset {offset}: damaged batch: {source}")]
     Corrupt { topic: String, partition: PartitionIndex, offset: Offset, source: Cause },
     /// A record, or the batch that it is in, would take too much memory once it is decoded
@@ -96,23 +98,23 @@ pub enum ClientError {
         "topic {topic} partition {partition} offset {offset}: decoding takes more than the limit of {bytes_max} bytes"
     )]
     DecodeLimit { topic: String, partition: PartitionIndex, offset: Offset, bytes_max: usize },
-    /// A batch is compressed with a codec whose cargo feature is off. Reading stopped at `offset`.
+    /// A batch is compressed with a codec whose Cargo feature is disabled, so reading stopped at `offset`.
     #[error("topic {topic} partition {partition} offset {offset}: enable ouzel-client's `{codec}` cargo feature")]
     CodecDisabled { topic: String, partition: PartitionIndex, offset: Offset, codec: Codec },
     /// A value cannot be serialized.
     #[error("cannot serialize a value for topic {topic} as {format}: {source}")]
     Serialize { topic: String, format: &'static str, source: Cause },
-    /// The value of a record is missing, or is not of the expected type. Later records can still be read.
+    /// A record's value is missing, or is not of the expected type. You can still read the records after it.
     #[error("topic {topic} partition {partition} offset {offset}: cannot read the value as {expected}: {source}")]
     Deserialize { topic: String, partition: PartitionIndex, offset: Offset, expected: &'static str, source: Cause },
-    /// The records from this offset on are damaged on the broker's disk. To continue, seek past them. The broker's log
-    /// names their end.
+    /// The records starting at `offset` are damaged on the broker's disk. To continue, seek past them; the broker's log
+    /// says where they end.
     #[error(
         "topic {topic} partition {partition}: the records at offset {offset} are damaged on the broker's disk; seek past them"
     )]
     Damaged { topic: String, partition: PartitionIndex, offset: Offset },
-    /// The position is outside the log: its record was deleted or never existed. To continue, seek, or choose a policy
-    /// in the consumer's configuration.
+    /// The consumer's position is outside the log, because that record was deleted or does not exist yet. To continue,
+    /// seek, or configure an [`OutOfRange`](crate::OutOfRange) policy.
     #[error(
         "topic {topic} partition {partition}: offset {offset} is not in the log; call `seek`, or set `out_of_range`"
     )]
@@ -128,21 +130,21 @@ pub enum ClientError {
         "topic {topic} partition {partition}: the broker lost records that it had acknowledged before offset {end}"
     )]
     RecordsLost { topic: String, partition: PartitionIndex, end: Offset },
-    /// The broker has not confirmed the outcome of a job: its lock has expired, or its connection or its leader has
-    /// changed. The outcome may or may not be stored. The worker can continue.
+    /// The broker did not confirm a job's acknowledgement, because the lock expired, the connection was lost or the
+    /// leader changed. The job may be delivered again, and the worker can continue.
     #[error("topic {topic} partition {partition} offset {offset}: the job may be delivered again: {code}")]
     Unconfirmed { topic: String, partition: PartitionIndex, offset: Offset, code: ErrorCode },
-    /// A group has no offset of a partition, and its configuration does not say where to start. Commit an offset, or
-    /// choose a policy in the consumer's configuration.
+    /// The group has no committed offset for a partition, and the consumer is not configured to choose one. Commit an
+    /// offset, or set `offset_reset`.
     #[error("group {group} has no offset for topic {topic} partition {partition}; commit one, or set `offset_reset`")]
     NoCommittedOffset { group: String, topic: String, partition: PartitionIndex },
     /// A setting or argument is invalid.
     #[error("invalid {field}: {problem}")]
     InvalidConfig { field: &'static str, problem: String },
-    /// A consumer without assigned partitions was asked for records.
+    /// The call needs assigned partitions, but the consumer has none.
     #[error("nothing is assigned to this consumer; call `assign` first, or `until_assigned` in a group")]
     NothingAssigned,
-    /// The consumer does not read this partition.
+    /// The partition is not assigned to this consumer.
     #[error("topic {topic} partition {partition} is not assigned to this consumer")]
     NotAssigned { topic: String, partition: PartitionIndex },
     /// The producer was closed.
@@ -189,7 +191,7 @@ fn about(kind: &str, name: &str, code: ErrorCode, message: &str) -> String {
 }
 
 impl ClientError {
-    /// Returns whether the same request may succeed later without human help.
+    /// Returns whether the error is transient, so that the same request may succeed later.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
@@ -204,7 +206,7 @@ impl ClientError {
         }
     }
 
-    /// Returns whether TLS or the login has failed, or an ACL is missing. No such error is retriable.
+    /// Returns whether TLS or authentication failed, or an ACL is missing. These errors are never retriable.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         use ErrorCode::{

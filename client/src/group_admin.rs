@@ -25,62 +25,69 @@ use crate::listing::{Listing, NodeList};
 use crate::queue_admin::SHARE_GROUP_KIND;
 use crate::topic_partition::TopicPartition;
 
-/// A group in a list.
+/// A group, as returned by [`Admin::list_groups`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// Id of the group.
+    /// The group id.
     pub group_id: String,
-    /// `Classic`, `Consumer` or `Share`.
+    /// The group type: `Classic`, `Consumer` or `Share`.
     pub kind: String,
-    /// Protocol type, such as `consumer`.
+    /// The protocol type, such as `consumer`.
     pub protocol_type: String,
-    /// State, by Kafka's name.
+    /// The state as Kafka names it, such as `Stable` or `Empty`.
     pub state: String,
 }
 
-/// The target of an offset reset. It is always limited to the offsets that a partition has.
+/// The target of an offset reset. The result is always clamped to the partition's range of offsets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResetTo {
     /// The first record that the partition still has.
     Earliest,
-    /// The last stable offset: the end of the partition now, or the start of its oldest open transaction.
+    /// The last stable offset, which is the current end of the partition, or the start of its oldest open transaction.
     Latest,
-    /// This offset.
+    /// The given offset.
     Offset(Offset),
-    /// The first record whose timestamp is not before this one, in milliseconds since 1970.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
-    /// The committed offset plus this number, which may be negative. If no offset is committed, it counts from the
-    /// first record.
+    /// The committed offset plus this number, which may be negative. Without a committed offset, the shift starts from
+    /// the partition's first record.
     Shift(i64),
 }
 
-/// A planned change of one committed offset.
+/// A planned change to one committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OffsetReset {
-    /// The partition.
+    /// The topic and partition.
     pub topic_partition: TopicPartition,
-    /// The offset that is committed now.
+    /// The current committed offset, if there is one.
     pub from: Option<Offset>,
     /// The offset to commit.
     pub to: Offset,
 }
 
 impl Admin {
-    /// Returns groups sorted by id. `states` and `kinds` (`Classic`, `Consumer`, `Share`) filter them by Kafka's names,
-    /// in upper or lower case. An empty filter selects all groups. Cancel-safe.
+    /// Returns the groups, sorted by id. You can filter them by Kafka's names for their `states` and `kinds`
+    /// (`Classic`, `Consumer` or `Share`), ignoring case. An empty filter matches every group.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout, or a part of the list was missing for that long.
+    /// Fails if no broker responds within the operation timeout, or with [`ClientError::Incomplete`] if some
+    /// coordinators are unavailable for that long.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn list_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Vec<ListedGroup>, ClientError> {
         self.cluster().retried(|| async { self.available_groups(states, kinds).await?.complete() }).await
     }
 
-    /// Works like [`list_groups`](Self::list_groups). During an outage, returns the groups that still have a
-    /// coordinator, and names the missing part. Cancel-safe.
+    /// Lists groups like [`list_groups`](Self::list_groups), but tolerates an outage. The result has the groups whose
+    /// coordinators are available, and says which part is missing.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn available_groups(&self, states: &[&str], kinds: &[&str]) -> Result<Listing<ListedGroup>, ClientError> {
         let request = ListGroupsRequest { states_filter: states.into(), types_filter: kinds.into() };
         let ask = |connection| self.groups_of_node(connection, &request);
@@ -113,11 +120,14 @@ impl Admin {
         Ok(NodeList { items: groups.collect(), outcome: response.check(listed.error_code, None) })
     }
 
-    /// Returns the state of a group and its members with their partitions. Cancel-safe.
+    /// Returns a group's state, its members and their assignments.
     ///
     /// # Errors
-    /// Fails if the group does not exist ([`ErrorCode::GroupIdNotFound`]), or no broker responded within the operation
+    /// Fails if the group does not exist ([`ErrorCode::GroupIdNotFound`]), or no broker responds within the operation
     /// timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_for_group(group)).await
@@ -146,10 +156,13 @@ impl Admin {
         Ok(of_classic(&result))
     }
 
-    /// Deletes a group and its offsets. The request is sent only once: see [`Admin`].
+    /// Deletes a group and its offsets.
     ///
     /// # Errors
     /// Fails if the group does not exist or has members, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the group may or may not be deleted.
     pub async fn delete_group(&self, group: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let request = DeleteGroupsRequest { groups_names: [group].into() };
@@ -159,11 +172,14 @@ impl Admin {
     }
 
     /// Removes members from a consumer group by their member ids, so that their partitions are reassigned without
-    /// waiting for their sessions to expire. A member that has already left is not an error, and one that is still
-    /// running will join again. Cancel-safe, but the members may still be removed.
+    /// waiting for their sessions to expire. A member that has already left is ignored, and one that is still running
+    /// will rejoin.
     ///
     /// # Errors
-    /// Fails if the user may not read the group, or no broker responded within the operation timeout.
+    /// Fails if you may not read the group, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the members may or may not be removed. It is safe to call this again.
     pub async fn remove_members(&self, group: &str, member_ids: &[&str]) -> Result<(), ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_to_remove_members(group, member_ids)).await
@@ -179,23 +195,29 @@ impl Admin {
         codes.filter(|code| *code != KafkaError::UNKNOWN_MEMBER_ID).try_for_each(|code| check_group(group, code, None))
     }
 
-    /// Returns the committed offsets of a group. There are none if the group does not exist. A negative number that
-    /// another client has committed is left out, as in Java. Cancel-safe.
+    /// Returns a group's committed offsets, which are empty if the group does not exist. As in the Java client,
+    /// negative offsets that another client has committed are left out.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn committed_offsets(&self, group: &str) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.cluster().fetch_offsets(group)).await
     }
 
-    /// Computes an offset reset for a group without members. It covers all partitions of `topics`, or of all topics for
-    /// which the group has offsets if `topics` is empty. Changes nothing: call [`reset_offsets`](Self::reset_offsets)
-    /// for that. Cancel-safe.
+    /// Plans an offset reset for a group that has no members. The plan covers every partition of `topics` or, if that
+    /// is empty, of the topics that the group has offsets for. Nothing changes until you pass it to
+    /// [`reset_offsets`](Self::reset_offsets).
     ///
     /// # Errors
     /// Fails if the group has members ([`ErrorCode::NonEmptyGroup`]), a topic does not exist, no topic is given for a
-    /// group that does not exist, or no broker responded within the operation timeout.
+    /// group that does not exist, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn plan_offset_reset(
         &self,
         group: &str,
@@ -217,11 +239,14 @@ impl Admin {
         Ok(resets)
     }
 
-    /// Works like [`plan_offset_reset`](Self::plan_offset_reset) for some partitions. The other partitions of their
-    /// topics may be offline.
+    /// Plans an offset reset like [`plan_offset_reset`](Self::plan_offset_reset), but only for the given partitions, so
+    /// it works even if other partitions of their topics are offline.
     ///
     /// # Errors
-    /// Same as [`plan_offset_reset`](Self::plan_offset_reset), and if a partition does not exist.
+    /// Same as [`plan_offset_reset`](Self::plan_offset_reset). Also fails if a partition does not exist.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn plan_partition_reset(
         &self,
         group: &str,
@@ -298,14 +323,17 @@ impl Admin {
         Ok(starts.iter().zip(&ends).enumerate().map(|(index, bounds)| reset(index, bounds)).collect())
     }
 
-    /// Moves offsets of a group without members. A share group delivers all records from the new offsets on, also
-    /// finished ones. The request is sent only once: see [`Admin`].
+    /// Resets the offsets of a group that has no members. A share group then delivers every record from the new offsets
+    /// onward, including those that it had already finished.
     ///
-    /// A group that does not exist is created: as a share group if it has been given a setting of share groups and the
-    /// user may read its settings, and otherwise as a consumer group.
+    /// If the group does not exist, it is created. It becomes a share group if it already has a share group setting and
+    /// you may read its settings, and a consumer group otherwise.
     ///
     /// # Errors
     /// Fails if the group has members, a topic or partition does not exist, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the offsets may or may not be reset.
     pub async fn reset_offsets(&self, group: &str, resets: &[OffsetReset]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let offsets: Vec<_> = resets.iter().map(|reset| (reset.topic_partition.clone(), reset.to)).collect();
@@ -324,13 +352,17 @@ impl Admin {
         })
     }
 
-    /// Deletes the committed offsets of partitions that no member reads. The request is sent only once: see [`Admin`].
+    /// Deletes a group's committed offsets for partitions that none of its members is subscribed to.
     ///
-    /// A share group must have no members, and loses its state only in whole topics: name all their partitions.
+    /// A share group must have no members at all, and its offsets can only be deleted for whole topics, so list all of
+    /// their partitions.
     ///
     /// # Errors
     /// Fails if the group does not exist, a member reads one of the topics ([`ErrorCode::GroupSubscribedToTopic`]), a
     /// topic does not exist, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the offsets may or may not be deleted.
     pub async fn delete_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let to_partition = |at: &TopicPartition| OffsetDeletePartition { partition_index: index_of(at.partition) };

@@ -10,11 +10,12 @@ use crate::error::ClientError;
 use crate::group_calls::check_group_id;
 use crate::setters::setters;
 
-/// The topics that a member reads: named ones, and those whose names match a pattern, including topics created later.
+/// The topics that a group member reads, given by name, by a pattern or both. A pattern also matches topics that are
+/// created later.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Subscription {
-    /// Names of topics. See [`GroupConsumerConfig::wait_for_topics`] for a topic that does not exist.
+    /// The topic names. See [`GroupConsumerConfig::wait_for_topics`] for what happens if one does not exist.
     pub topics: Vec<String>,
     /// A regular expression in RE2 syntax. It must match the whole name.
     pub pattern: Option<String>,
@@ -51,26 +52,27 @@ impl Subscription {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum Done {
-    /// The next call for records, or for a commit. This suits a loop that finishes a record before it takes the next.
+    /// A record is done when you next poll or commit. This suits a loop that finishes each record before it takes the
+    /// next.
     #[default]
     AtNextCall,
-    /// The call of [`ConsumedRecord::mark_done`](crate::ConsumedRecord::mark_done). Records may be marked in any order
-    /// and in any task. A commit ends before the first record of each partition that is not marked.
+    /// A record is done when you call [`ConsumedRecord::mark_done`](crate::ConsumedRecord::mark_done), which you can do
+    /// in any order and from any task. Commits stop at the first unmarked record in each partition.
     WhenMarked,
 }
 
-/// Settings of one [`GroupConsumer`](crate::GroupConsumer).
+/// Settings for a [`GroupConsumer`](crate::GroupConsumer). Start from [`new`](Self::new), and chain the setters.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct GroupConsumerConfig {
-    /// The id of the group. The first member creates the group.
+    /// The group id. The group is created when its first member joins.
     pub group: String,
     /// The topics to read.
     pub subscription: Subscription,
     /// The id for static membership, like `group.instance.id`. A static member keeps its partitions if it restarts
     /// within the session timeout. Not set by default.
     pub instance_id: Option<String>,
-    /// The name of the broker's assignor. The broker's choice by default.
+    /// The server-side assignor to use, like `group.remote.assignor`. By default, the broker chooses.
     pub assignor: Option<String>,
     /// How long the member may take to give up revoked partitions, which it only does within `recv` or `poll`. Defaults
     /// to 5 minutes.
@@ -78,8 +80,8 @@ pub struct GroupConsumerConfig {
     /// The longest time between two polls, like `max.poll.interval.ms`. After that, the member leaves the group until
     /// it polls again. Defaults to 5 minutes.
     pub poll_interval_max: Duration,
-    /// Interval at which the offsets of done records are committed. `None` leaves commits to the program. Defaults to 5
-    /// s.
+    /// How often to commit the offsets of processed records, like `auto.commit.interval.ms`. `None` turns auto-commit
+    /// off. Defaults to 5 s.
     pub auto_commit_interval: Option<Duration>,
     /// When a record counts as processed. Defaults to [`Done::AtNextCall`].
     pub done: Done,
@@ -89,7 +91,7 @@ pub struct GroupConsumerConfig {
     /// Where to start if the group has no committed offset, or one that is out of range, like `auto.offset.reset`.
     /// Defaults to [`OutOfRange::Latest`].
     pub offset_reset: OutOfRange,
-    /// Settings of the fetches. `out_of_range` has no effect.
+    /// The fetch settings. Their `out_of_range` is ignored in favor of `offset_reset`.
     pub fetch: ConsumerConfig,
 }
 
@@ -105,7 +107,7 @@ setters!(GroupConsumerConfig {
 });
 
 impl GroupConsumerConfig {
-    /// Creates settings with the defaults.
+    /// Creates the default settings for a group and a subscription.
     pub fn new(group: impl Into<String>, subscription: Subscription) -> GroupConsumerConfig {
         GroupConsumerConfig {
             group: group.into(),

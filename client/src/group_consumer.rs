@@ -38,12 +38,12 @@ use membership::{Membership, MembershipId};
 use rebalance::Rebalance;
 pub(crate) use transactions::ConsumedOffsets;
 
-/// A consumer of the partitions that the group coordinator assigns to it.
+/// A consumer that reads the partitions that its group coordinator assigns to it.
 ///
-/// Heartbeats continue in the background while the program processes records. Partitions are assigned and revoked only
-/// within polls. A program that makes no such call for
-/// [`poll_interval_max`](GroupConsumerConfig#structfield.poll_interval_max) leaves the group until its next call.
-/// Restarts of a broker and moves of the group only cause a delay.
+/// Heartbeats continue in the background while you process records, but partitions are only assigned and revoked while
+/// you poll, with [`recv`](Self::recv), [`poll`](Self::poll) or the stream. If you don't poll for
+/// [`poll_interval_max`](GroupConsumerConfig#structfield.poll_interval_max), the consumer leaves the group until you
+/// poll again. Broker restarts and coordinator failovers only cause a delay.
 ///
 /// # Dropping
 /// Call [`close`](Self::close) to commit before you leave. A dropped consumer leaves its group in the background
@@ -52,9 +52,9 @@ pub(crate) use transactions::ConsumedOffsets;
 /// member keeps its partitions until its session times out.
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. Each poll is a poll. If an adapter
-/// takes records ahead, as `for_each_concurrent` and `ready_chunks` do, choose [`Done::WhenMarked`]. The stream ends
-/// after the error that ends the membership, and continues after all others.
+/// The stream yields the results of [`recv`](Self::recv), and `next` is cancel-safe too. Asking for an item counts as a
+/// poll, so choose [`Done::WhenMarked`] if an adapter reads ahead, as `for_each_concurrent` and `ready_chunks` do. The
+/// stream only ends after an error that ends the membership.
 pub struct GroupConsumer {
     config: GroupConsumerConfig,
     shared: Arc<Shared>,
@@ -121,18 +121,18 @@ impl GroupConsumer {
         }
     }
 
-    /// Sets the listener for changes of the assignment.
+    /// Sets a listener that is called when partitions are assigned, revoked or lost.
     pub fn set_listener(&mut self, listener: impl RebalanceListener) {
         self.listener = Some(Arc::new(Mutex::new(listener)));
     }
 
-    /// Returns the id of this member in its group.
+    /// Returns this consumer's member id.
     #[must_use]
     pub fn member_id(&self) -> String {
         self.shared.membership().member_id().to_owned()
     }
 
-    /// Returns the partitions that are read now, paused ones included.
+    /// Returns the assigned partitions, including paused ones.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         self.owned.keys().cloned().collect()
@@ -144,7 +144,7 @@ impl GroupConsumer {
         self.owned.contains_key(topic_partition).then(|| self.consumer.position(topic_partition)).flatten()
     }
 
-    /// Changes the subscription. The assignment changes later.
+    /// Replaces the subscription. The assignment follows in a later poll, once the group has rebalanced.
     ///
     /// # Errors
     /// Fails if `subscription` has neither a topic nor a pattern, or a name is invalid.
@@ -158,20 +158,27 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Continues to read a partition from `to`. Drops prefetched records.
+    /// Moves an assigned partition to `to`, and discards its prefetched records.
     ///
     /// # Errors
-    /// Fails if the member does not read the partition, or no leader responded within the operation timeout.
+    /// Fails if the partition is not assigned to this member, or no leader responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, the position does not change.
     pub async fn seek(&mut self, topic_partition: &TopicPartition, to: StartAt) -> Result<(), ClientError> {
         self.check_owned(topic_partition)?;
         self.consumer.seek(topic_partition, to).await
     }
 
-    /// Seeks in all partitions of a topic that the member reads now, like [`seek`](Self::seek). A new member has none
-    /// before [`until_assigned`](Self::until_assigned) or its first record.
+    /// Moves all assigned partitions of a topic, like [`seek`](Self::seek). A new member has no partitions yet, so wait
+    /// for [`until_assigned`](Self::until_assigned) or the first record.
     ///
     /// # Errors
-    /// Fails if the member reads no partition of the topic, or no leader responded within the operation timeout.
+    /// Fails if no partition of the topic is assigned to this member, or no leader responds within the operation
+    /// timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, none of the positions changes.
     pub async fn seek_all(&mut self, topic: &str, to: StartAt) -> Result<(), ClientError> {
         let partitions: Vec<_> = self.owned.keys().filter(|at| &*at.topic == topic).map(|at| at.partition).collect();
         if partitions.is_empty() {
@@ -184,7 +191,7 @@ impl GroupConsumer {
     /// meantime, or the member leaves its group.
     ///
     /// # Errors
-    /// Fails if the member does not read the partition.
+    /// Fails if the partition is not assigned to this member.
     pub fn pause(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
         self.check_owned(topic_partition)?;
         self.consumer.pause(topic_partition)
@@ -193,13 +200,13 @@ impl GroupConsumer {
     /// Resumes a paused partition at its position.
     ///
     /// # Errors
-    /// Fails if the member does not read the partition.
+    /// Fails if the partition is not assigned to this member.
     pub fn resume(&mut self, topic_partition: &TopicPartition) -> Result<(), ClientError> {
         self.check_owned(topic_partition)?;
         self.consumer.resume(topic_partition)
     }
 
-    /// Returns the counts of records and bytes, the lag of each partition, and the error that is being retried, if any.
+    /// Returns the record and byte counts, each partition's lag, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ConsumerStatistics {
         let mut statistics = self.consumer.statistics();
@@ -207,41 +214,53 @@ impl GroupConsumer {
         statistics
     }
 
-    /// Waits until the member reads a partition, without taking a record. A member that the group does not need waits
-    /// forever. Counts as a poll, and is cancel-safe too.
+    /// Waits until at least one partition is assigned, without taking a record. This counts as a poll. If the group has
+    /// more members than partitions, it may wait forever.
     ///
     /// # Errors
     /// Same as [`recv`](Self::recv).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: a rebalance in progress resumes on the next poll.
     pub async fn until_assigned(&mut self) -> Result<(), ClientError> {
         poll_fn(|context| self.poll_assigned(context)).await
     }
 
-    /// Waits for the next record. By default, the earlier records count as [done](crate::Done) with this call.
-    /// Cancel-safe: if the future is dropped, no record is lost, and a rebalance in progress is not repeated.
+    /// Waits for the next record. By default, calling this marks all earlier records as [done](crate::Done).
     ///
     /// # Errors
-    /// Fails if the client can no longer be a member: its instance id was taken over, the group is full, or the pattern
-    /// is invalid. Once for each named topic that does not exist. Also for a permanent error of one partition: see
-    /// [`Consumer::recv`].
+    /// Fails if the consumer can no longer be a member, for example because its instance id was taken over, the group
+    /// is full or the pattern is invalid. Fails once for each subscribed topic that does not exist, unless you set
+    /// `wait_for_topics`. Also reports a partition's permanent errors, like [`Consumer::recv`].
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future never loses a record, and a rebalance in progress resumes on the next poll.
     pub async fn recv(&mut self) -> Result<ConsumedRecord, ClientError> {
         poll_fn(|context| self.poll_recv(context)).await
     }
 
-    /// Returns up to `records_max` records that have arrived, and at least one. Waits for the first. Otherwise like
-    /// [`recv`](Self::recv).
+    /// Waits for at least one record like [`recv`](Self::recv), and returns up to `records_max` of those that have
+    /// arrived.
     ///
     /// # Errors
     /// Same as [`recv`](Self::recv).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, like [`recv`](Self::recv).
     pub async fn poll(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ClientError> {
         let first = self.recv().await?;
         Ok(self.consumer.with_arrived(first, records_max))
     }
 
-    /// Commits if auto-commit is on, gives all partitions back, and leaves the group. A static member leaves only for a
-    /// while.
+    /// Commits if auto-commit is on, gives up all partitions, and leaves the group. The coordinator reserves a static
+    /// member's partitions until its session times out.
     ///
     /// # Errors
-    /// Fails if the last commit failed. The member has still left the group.
+    /// Fails if the final commit fails, in which case the member has still left the group.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the final commit may or may not happen, and the member leaves the group in the
+    /// background.
     pub async fn close(mut self) -> Result<(), ClientError> {
         self.end_step().await;
         let committed = match self.config.auto_commit_interval {
@@ -253,8 +272,12 @@ impl GroupConsumer {
         committed
     }
 
-    /// Leaves the group without a commit, for a caller that could not process its last records. Dropping the consumer
-    /// does the same, but does not wait for the coordinator.
+    /// Leaves the group without committing, which is useful if you could not process the last records. Dropping the
+    /// consumer does the same, but does not wait for the coordinator. This never returns an error, because a member
+    /// that cannot reach the coordinator is removed when its session times out.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the member leaves the group in the background.
     pub async fn leave(mut self) {
         self.rebalance.abort();
         self.shared.close();

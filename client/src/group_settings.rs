@@ -13,23 +13,26 @@ use crate::group_calls::{check_group, check_group_id};
 /// A setting of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSetting {
-    /// Name of the setting, such as `share.delivery.count.limit`.
+    /// The setting's name, such as `share.delivery.count.limit`.
     pub key: String,
     /// The effective value.
     pub value: String,
-    /// Whether nobody has set the value for this group.
+    /// Whether the group inherits the value, instead of having its own.
     pub is_default: bool,
     /// Whether the value comes from a cluster-wide setting that replaces the built-in default.
     pub is_from_cluster: bool,
-    /// The reason why the broker does not obey this value, without a full stop.
+    /// An explanation of why the broker ignores this value, without a final period.
     pub warning: Option<String>,
 }
 
 impl Admin {
-    /// Returns all settings of a group, ordered by key. Cancel-safe.
+    /// Returns all of a group's settings, sorted by key. The group does not have to exist.
     ///
     /// # Errors
     /// Fails if the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn group_settings(&self, group: &str) -> Result<Vec<GroupSetting>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_for_group_settings(group)).await
@@ -54,10 +57,13 @@ impl Admin {
         Ok(settings.collect())
     }
 
-    /// Changes settings of a group, all of them or none. A value of `None` restores the default.
+    /// Changes a group's settings atomically. A value of `None` restores the default. The group does not have to exist.
     ///
     /// # Errors
     /// Fails if a key or a value is invalid, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, either all of the changes are applied or none.
     pub async fn alter_group(&self, group: &str, settings: &[(String, Option<String>)]) -> Result<(), ClientError> {
         check_group_id(group)?;
         let response = self.ask_to_alter(resource_type::GROUP, group, settings, false).await?;

@@ -32,7 +32,8 @@
 //!
 //! The client retries transient errors by itself, so a broker restart shows up as a pause rather than as a
 //! [`ClientError`]. A call that is *cancel-safe* can be dropped in `select!` or by a timeout without losing or
-//! duplicating a record, and the guide lists [what happens to each call](guide#cancellation-safety).
+//! duplicating a record. Every async method documents what happens if you drop its future, and the guide has
+//! [a summary](guide#cancellation-safety).
 #![forbid(unsafe_code)]
 
 mod access_admin;

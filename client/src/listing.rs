@@ -18,9 +18,9 @@ const NODE_WAIT: Duration = Duration::from_secs(3);
 /// A list that may be incomplete during an outage.
 #[derive(Debug, Clone)]
 pub struct Listing<T> {
-    /// The entries that the nodes have listed.
+    /// The entries that the available nodes returned.
     pub items: Vec<T>,
-    /// `None` if the list is complete.
+    /// The part that is missing, or `None` if the list is complete.
     pub missing: Option<MissingPart>,
 }
 
@@ -32,10 +32,10 @@ pub(crate) struct NodeList<T> {
 }
 
 impl<T> Listing<T> {
-    /// Returns the entries of a complete list.
+    /// Returns the entries, provided that the list is complete.
     ///
     /// # Errors
-    /// [`ClientError::Incomplete`] if a part is missing.
+    /// Fails with [`ClientError::Incomplete`] if a part is missing.
     pub fn complete(self) -> Result<Vec<T>, ClientError> {
         self.missing.map_or(Ok(self.items), |missing| Err(ClientError::Incomplete { missing }))
     }

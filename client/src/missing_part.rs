@@ -10,9 +10,9 @@ use ouzel_protocol::{NodeId, PartitionIndex};
 pub struct MissingPart {
     /// The internal topic that stores the entries.
     pub topic: &'static str,
-    /// Its partitions without a leader. Also empty if no ACL lets the client describe the topic.
+    /// That topic's leaderless partitions. This is also empty if you are not authorized to describe the topic.
     pub partitions: Vec<PartitionIndex>,
-    /// The nodes that run, but have not listed all of their entries.
+    /// The nodes that are running, but did not return all of their entries.
     pub nodes: Vec<NodeId>,
 }
 

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 /// A function that chooses a partition from the key, the value and the number of partitions.
 pub type CustomPartitioner = dyn Fn(Option<&[u8]>, Option<&[u8]>, u32) -> PartitionIndex + Send + Sync;
 
-/// The method by which partitions are chosen.
+/// The strategy that chooses a partition for records that don't specify one.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub enum Partitioner {
@@ -21,14 +21,14 @@ pub enum Partitioner {
     /// batches, and the choice does not depend on timing, as in the Java client since KIP-794.
     #[default]
     KeyOrSticky,
-    /// Uses one partition after another, with or without keys.
+    /// Cycles through the partitions, ignoring keys.
     RoundRobin,
     /// Calls the given function. A record fails if the topic does not have the chosen partition.
     Custom(Arc<CustomPartitioner>),
 }
 
 impl Partitioner {
-    /// Creates a partitioner from a function of key, value and number of partitions.
+    /// Creates a partitioner from a function that takes the key, the value and the partition count.
     pub fn custom(
         choose: impl Fn(Option<&[u8]>, Option<&[u8]>, u32) -> PartitionIndex + Send + Sync + 'static,
     ) -> Partitioner {

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 
-/// The bytes of a key, a value or a header, or null.
+/// The bytes of a key, a value or a header, which may be null.
 ///
-/// It is made of `&str`, `&[u8]` or any other reference to bytes, of `String`, `Vec<u8>`, [`Bytes`] or an array, or of
-/// an `Option` of these, whose `None` is null. No conversion copies a buffer.
+/// You can convert one from `&str`, `&[u8]` or any other reference to bytes, and from `String`, `Vec<u8>`, [`Bytes`] or
+/// an array. An `Option` of any of these works too, with `None` meaning null. Only an array is copied by the
+/// conversion.
 #[derive(Debug, Clone, Default)]
 pub struct Payload<'a>(Kind<'a>);
 
@@ -19,7 +20,7 @@ enum Kind<'a> {
 }
 
 impl Payload<'_> {
-    /// No bytes at all, which differs from empty bytes. As a value, it makes the record a tombstone.
+    /// The null payload, which is not the same as an empty one. A record with a null value is a tombstone.
     pub const NULL: Payload<'static> = Payload(Kind::Null);
 
     /// Returns the bytes, or `None` for null.

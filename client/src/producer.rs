@@ -21,26 +21,26 @@ use crate::statistics::ProducerStatistics;
 use handle::{Handle, NextFailure};
 use sink::SinkState;
 
-/// A producer of records. Clones share the buffer and the order.
+/// A producer, which batches records and sends them in the background. Clones are cheap, and share one buffer.
 ///
-/// Records of one partition keep the order of the `enqueue` and `send` calls, even after retries, because only one
-/// batch of a partition is in flight. If the connection is lost or the response is late, a batch is sent again. With
-/// [`idempotence`](ProducerConfig::idempotence), the default, the broker recognises the batch, and it is in the log
-/// once. Without idempotence, it may be there twice.
+/// Within a partition, records keep the order of your `enqueue` and `send` calls even after retries, because only one
+/// of its batches is in flight at a time. A batch is sent again if the connection is lost or the response is late. With
+/// [`idempotence`](ProducerConfig::idempotence), which is on by default, the broker recognizes the retry and stores the
+/// batch only once. Without it, you may get duplicates.
 ///
-/// After the last clone is dropped, the remaining records are still sent in the background. [`close`](Self::close)
-/// waits for them.
+/// When the last clone is dropped, the remaining records are still sent in the background. Call [`close`](Self::close)
+/// to wait for them.
 ///
 /// # Lost records
-/// At the durability levels `replicated` and `written`, a crash of the brokers can lose records that were already
-/// acknowledged. When a later batch reveals that, the batch is still delivered, but the next `send` or `enqueue` fails
-/// with [`ClientError::RecordsLost`] without taking its record, and so does the next `flush`. The producer's last
-/// batches are checked by [`verify`](Self::verify) and [`close`](Self::close).
+/// At the durability levels `replicated` and `written`, a broker crash can lose records that were already acknowledged.
+/// When a later batch reveals that, the batch is still delivered, but the next `send` or `enqueue` fails with
+/// [`ClientError::RecordsLost`] without taking its record, and so does the next `flush`. The producer's last batches
+/// are checked by [`verify`](Self::verify) and [`close`](Self::close).
 ///
 /// # As a `Sink`
-/// `feed`, `send_all` and `forward` act like [`enqueue`](Self::enqueue). The failure of any record is the error of the
-/// next use of the sink. Closing the sink only flushes, so clones stay usable. The sink is cancel-safe: a record that
-/// it has taken is delivered in its order, even if the future or the producer is dropped.
+/// `feed`, `send_all` and `forward` act like [`enqueue`](Self::enqueue). If a record fails, the next use of the sink
+/// returns its error. Closing the sink only flushes it, so clones stay usable. Once the sink has accepted a record, it
+/// is delivered in order even if you drop the future or the producer.
 pub struct Producer {
     handle: Arc<Handle>,
     sink: SinkState,
@@ -77,41 +77,48 @@ impl Producer {
     /// Produces a record and waits for its acknowledgement. For higher throughput, use [`enqueue`](Self::enqueue), or
     /// call this from many tasks.
     ///
-    /// Cancel-safe. If the record was already taken, it is still delivered.
-    ///
     /// # Errors
-    /// Fails if the record cannot be sent (the caller's mistake), or was not acknowledged within the delivery timeout.
+    /// Same as [`enqueue`](Self::enqueue). Also fails if the broker rejects the record, or does not acknowledge it
+    /// within the delivery timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the record is still delivered if it had already been buffered. You cannot tell whether
+    /// it had, so sending it again may duplicate it. To avoid that, call [`enqueue`](Self::enqueue) and keep the
+    /// [`Delivery`].
     pub async fn send(&self, record: Record<'_>) -> Result<RecordMetadata, ClientError> {
         self.enqueue(record).await?.await
     }
 
-    /// Copies a record into the batch of its partition, which fixes its order. Returns the future of its
-    /// acknowledgement. Waits while the buffer is full. For bulk loads it is cheapest to drop that future and to learn
-    /// of failures from [`flush`](Self::flush).
-    ///
-    /// Cancel-safe: if this call's future is dropped before it is ready, the record was not taken.
+    /// Copies a record into its partition's batch, which fixes its order, and waits if the buffer is full. You can
+    /// await the returned [`Delivery`] for the acknowledgement, but for bulk loads it is cheaper to drop it and let
+    /// [`flush`](Self::flush) report any failure.
     ///
     /// # Errors
-    /// Fails if the topic or partition does not exist, the record is too large, no broker could be asked about the
-    /// topic, or the producer is closed. Also once after earlier [records were lost](Self#lost-records).
+    /// Fails if the topic or partition does not exist, the record is too large, the topic's metadata cannot be fetched,
+    /// or the producer is closed. Also fails once after earlier [records were lost](Self#lost-records).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future before it completes, the record is not sent.
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         self.sink.before_enqueue().await;
         self.handle.enqueue(record).await
     }
 
     /// Sends all buffered records without lingering, and waits until each has been acknowledged or has failed.
-    /// Cancel-safe: the records are still delivered, and the next flush reports any failure.
     ///
     /// # Errors
-    /// The first failure of any clone's record since this clone was made or last reported one. Tasks that rely on their
-    /// own flush therefore need a clone each.
+    /// Returns the first failure of any clone's record since this clone was created or last reported one. If several
+    /// tasks rely on their own flush, give each its own clone.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: the records are still delivered, and the next flush reports any failure.
     pub async fn flush(&self) -> Result<(), ClientError> {
         self.sink.until_taken().await;
         self.handle.flush().await;
         self.report_failure()
     }
 
-    /// Returns the counts of records, bytes and retries of all clones, and the error that is being retried, if any.
+    /// Returns the record, byte and retry counts across all clones, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ProducerStatistics {
         self.handle.shared.accumulator.lock().statistics()
@@ -121,18 +128,26 @@ impl Producer {
     /// default durability level there are no such records, so this is just a flush.
     ///
     /// # Errors
-    /// Same as [`flush`](Self::flush), or [`ClientError::RecordsLost`]. If a partition could not be checked within the
-    /// operation timeout, the error says why, and its records may well be intact.
+    /// Same as [`flush`](Self::flush), and fails with [`ClientError::RecordsLost`] if records are missing. If a
+    /// partition cannot be checked within the operation timeout, the error says why, and its records may well be
+    /// intact.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: the records are still delivered, and the next call checks them again.
     pub async fn verify(&self) -> Result<(), ClientError> {
         self.flush().await?;
         verification::verify(&self.handle.shared).await
     }
 
-    /// Refuses further records from all clones, flushes, and [verifies](Self::verify) the records.
+    /// Stops all clones from accepting records, flushes, and then [verifies](Self::verify) the records.
     ///
     /// # Errors
-    /// Same as [`flush`](Self::flush), or [`ClientError::RecordsLost`]. A partition that cannot be checked is only
-    /// logged, because its records were acknowledged.
+    /// Same as [`flush`](Self::flush), and fails with [`ClientError::RecordsLost`] if records are missing. A partition
+    /// that cannot be checked is only logged, because its records were acknowledged.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the buffered records are still sent in the background, but you won't learn whether they
+    /// were delivered.
     pub async fn close(self) -> Result<(), ClientError> {
         self.sink.until_taken().await;
         self.handle.shared.close();

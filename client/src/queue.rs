@@ -39,18 +39,19 @@ use crate::group_calls::check_group_id;
 use crate::group_consumer::Assignment;
 use crate::shutdown::spawn_member;
 
-/// A worker of a share group. Any number of workers read the same partition, and each record is a [`Job`] that is
-/// locked for one of them. Each job is delivered at least once.
+/// A worker in a share group. Any number of workers can read the same partition, and each record becomes a [`Job`] that
+/// is locked for one of them. Every job is delivered at least once.
 ///
-/// A worker locks jobs only during a call for jobs. That call goes to all nodes with partitions of the worker. If
-/// several nodes deliver, the other jobs stay locked for the next calls. Restarts of a broker and new leaders only
-/// cause a delay, and another delivery of the running jobs.
+/// A worker only locks jobs when you ask for some. It then asks every node that leads one of its partitions, and if
+/// several of them respond, the extra jobs stay locked for your next calls. A broker restart or a leader change only
+/// causes a delay, although jobs that were in progress are delivered again.
 ///
-/// The start, the attempts, their back-off, the order and dead letters are settings of the group, at the broker.
+/// The start position, the number of attempts, retry backoff, ordering and dead letters are all group settings on the
+/// broker, which you can change with [`Admin::alter_group`](crate::Admin::alter_group).
 ///
 /// # As a `Stream`
-/// The items are the results of [`recv`](Self::recv), and `next` is cancel-safe too. The stream ends after the error
-/// that ends the membership, and continues after all others.
+/// The stream yields the results of [`recv`](Self::recv), and `next` is cancel-safe too. It only ends after an error
+/// that ends the membership.
 pub struct Queue {
     plan: watch::Sender<Plan>,
     arrivals: mpsc::UnboundedReceiver<Arrival>,
@@ -93,20 +94,26 @@ impl Queue {
         Ok(Queue { plan, arrivals, arrived: VecDeque::new(), failure: None, task, open })
     }
 
-    /// Waits for the next job. Cancel-safe: a job that arrives later stays locked for the next call.
+    /// Waits for the next job.
     ///
     /// # Errors
-    /// Fails if you are not authorized, or a batch cannot be read. Later calls try again, unless the coordinator has
-    /// refused the member.
+    /// Fails if you are not authorized, or a batch cannot be read. You can call this again afterwards, but if the
+    /// coordinator has rejected the worker, every call returns the same error.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: a job that arrives after you drop the future stays locked for your next call.
     pub async fn recv(&mut self) -> Result<Job, ClientError> {
         poll_fn(|context| self.poll_job(context, 1)).await
     }
 
     /// Waits for at least one job, and returns up to `jobs_max`. They are fetched in one request, so this is faster
-    /// than [`recv`](Self::recv) for short jobs. Cancel-safe.
+    /// than [`recv`](Self::recv) for short jobs.
     ///
     /// # Errors
     /// Same as [`recv`](Self::recv).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, like [`recv`](Self::recv).
     pub async fn poll(&mut self, jobs_max: usize) -> Result<Vec<Job>, ClientError> {
         let jobs_max = jobs_max.max(1);
         let mut jobs = vec![poll_fn(|context| self.poll_job(context, jobs_max)).await?];
@@ -121,11 +128,15 @@ impl Queue {
         self.plan.borrow().last_error()
     }
 
-    /// Sends the last acknowledgements, releases all other jobs, and leaves the group.
+    /// Sends any pending acknowledgements, releases all other jobs, and leaves the group. This never returns an error,
+    /// so await a job's [`Confirmation`] if you need to know that its acknowledgement was stored.
     ///
     /// Dropping the queue does the same in the background. If the runtime shuts down first, for example because `main`
     /// returned, the shutdown waits up to 2 seconds for the worker to leave, and the broker releases its jobs. Unsent
     /// acknowledgements are lost in that case, so those jobs are delivered again.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has the same effect as dropping the queue.
     pub async fn close(self) {
         drop(self.open);
         // If the task panicked, the panic was already reported.

@@ -27,30 +27,35 @@ const SETTING_PREFIXES: [&str; 3] = ["share.", "ouzel.share.", "errors.deadlette
 /// The position of a share group in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueuePosition {
-    /// The first unfinished offset. Later ones may have finished.
+    /// The offset of the first unfinished record. Some later records may already be finished.
     pub start: Offset,
-    /// The number of unfinished offsets; `None` while the partition has no leader.
+    /// The number of unfinished offsets, or `None` while the partition has no leader.
     pub lag: Option<u64>,
 }
 
 impl Admin {
-    /// Returns the positions of a share group. Cancel-safe.
+    /// Returns a share group's position in each of its partitions.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if the coordinator rejects the request, or no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn queue_positions(&self, group: &str) -> Result<BTreeMap<TopicPartition, QueuePosition>, ClientError> {
         check_group_id(group)?;
         self.cluster().retried(|| self.ask_for_positions(group)).await
     }
 
     /// Returns the topic of a queue, which is the one with the group's own name, if the group has a position in it.
-    /// Cancel-safe.
     ///
     /// A position in any other topic does not make that topic part of the queue. Any member creates one just by
     /// subscribing, even to a topic that it is not allowed to read.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn queue_topic(&self, group: &str) -> Result<Option<String>, ClientError> {
         let positions = empty_if_absent(self.queue_positions(group).await)?;
         Ok(positions.keys().any(|at| *at.topic == *group).then(|| group.to_owned()))
@@ -61,8 +66,11 @@ impl Admin {
     /// A group with members is left alone, because it starts its partitions by itself.
     ///
     /// # Errors
-    /// Fails if the topic does not exist, a consumer group has that id, or no broker responded within the operation
+    /// Fails if the topic does not exist, a consumer group has that id, or no broker responds within the operation
     /// timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the group may or may not be started. It is safe to call this again.
     pub async fn start_queue(&self, group: &str, topic: &str) -> Result<(), ClientError> {
         check_group_id(group)?;
         let count = self.partition_count(topic).await?;

@@ -14,39 +14,48 @@ use crate::error::ClientError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reassignment {
-    /// The name of the topic.
+    /// The topic's name.
     pub topic: String,
-    /// The index of the partition.
+    /// The partition index.
     pub partition: PartitionIndex,
-    /// The nodes that get a copy.
+    /// The nodes that are gaining a replica.
     pub adding: Vec<NodeId>,
-    /// The nodes that drop their copies at the end.
+    /// The nodes that will drop their replicas when the reassignment finishes.
     pub removing: Vec<NodeId>,
 }
 
 impl Admin {
-    /// Moves a partition to 1, 3 or 5 nodes, of which the first is the preferred leader. Returns once the move is
-    /// queued; [`reassignments`](Self::reassignments) lists it until it has ended. Balancing then leaves the partition
-    /// where it is. The cluster adds one node to a list of 2 or 4.
+    /// Moves a partition to 1, 3 or 5 nodes, the first of which is the preferred leader. If you list 2 or 4 nodes, the
+    /// cluster adds one. This returns once the reassignment is queued, and [`reassignments`](Self::reassignments) lists
+    /// it until it finishes. Automatic balancing then leaves the partition where it is.
     ///
     /// # Errors
-    /// Fails if the partition does not exist, the nodes are not a valid list, or the broker cannot be reached.
+    /// Fails if the partition does not exist, the list of nodes is invalid, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the reassignment may or may not be queued.
     pub async fn reassign(&self, topic: &str, partition: PartitionIndex, nodes: &[NodeId]) -> Result<(), ClientError> {
         self.alter_reassignment(topic, partition, Some(nodes.iter().map(|node| node.0.cast_signed()).collect())).await
     }
 
-    /// Cancels the move of a partition.
+    /// Cancels a partition's reassignment.
     ///
     /// # Errors
-    /// Fails if the partition has no move, or the broker cannot be reached.
+    /// Fails if the partition is not being reassigned, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the reassignment may or may not be cancelled.
     pub async fn cancel_reassignment(&self, topic: &str, partition: PartitionIndex) -> Result<(), ClientError> {
         self.alter_reassignment(topic, partition, None).await
     }
 
-    /// Returns all moves that have not ended, also those that the cluster has planned.
+    /// Returns all unfinished reassignments, including those that the cluster planned by itself.
     ///
     /// # Errors
     /// Fails if the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn reassignments(&self) -> Result<Vec<Reassignment>, ClientError> {
         let request = ListPartitionReassignmentsRequest::default();
         let response = self.cluster().retried(|| self.cluster().ask(version::REASSIGNMENTS, &request)).await?;

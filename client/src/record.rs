@@ -15,17 +15,17 @@ use crate::payload::Payload;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Record<'a> {
-    /// Name of the topic.
+    /// The topic's name.
     pub topic: Cow<'a, str>,
     /// The partition. `None` lets the partitioner choose.
     pub partition: Option<PartitionIndex>,
     /// The key. Null by default.
     pub key: Payload<'a>,
-    /// The value. Null, the default, makes the record a tombstone.
+    /// The value. It is null by default, which makes the record a tombstone.
     pub value: Payload<'a>,
-    /// Names and values, in order. A null name is sent as an empty one.
+    /// The headers, as names and values in order. A null name is sent as an empty one.
     pub headers: Vec<(Payload<'a>, Payload<'a>)>,
-    /// Milliseconds since the Unix epoch. `None` means the time of `enqueue`.
+    /// The timestamp, in milliseconds since the Unix epoch. `None` uses the time at which the record is enqueued.
     pub timestamp: Option<i64>,
 }
 

@@ -9,12 +9,16 @@ use crate::control::{code_of, index_of, version};
 use crate::error::ClientError;
 
 impl Admin {
-    /// Deletes the records before an offset in each of `partitions`. Returns their new first offsets, in the same
-    /// order. A repeated request deletes nothing more, so it is retried after a retriable error.
+    /// Deletes the records before the given offset in each of `partitions`, and returns their new log start offsets in
+    /// the same order.
     ///
     /// # Errors
-    /// Fails if the topic or a partition does not exist, an offset is beyond the end, the topic is internal or only
-    /// compacted, or no leader responded within the operation timeout. Other partitions may have lost their records.
+    /// Fails if the topic or a partition does not exist, an offset is past the end, the topic is internal or its
+    /// cleanup policy is only `compact`, or no leader responds within the operation timeout. Records may still have
+    /// been deleted from the other partitions.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, records may be deleted from any of the partitions. It is safe to call this again.
     pub async fn delete_records(
         &self,
         topic: &str,

@@ -13,18 +13,21 @@ use crate::error::ClientError;
 /// The nodes that store one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Replicas {
-    /// All of them, with the preferred leader first. Unlike the list that Kafka's clients see, this includes the extra
+    /// All replicas, with the preferred leader first. Unlike the list that Kafka clients see, this includes the extra
     /// replica of an even replication factor.
     pub nodes: Vec<NodeId>,
-    /// Those that run and keep up with the leader.
+    /// The in-sync replicas, which are running and keeping up with the leader.
     pub in_sync: Vec<NodeId>,
 }
 
 impl Admin {
-    /// Returns the replicas of each partition of a topic. A topic that the broker does not know has none.
+    /// Returns the replicas of each of a topic's partitions. The result is empty if the topic does not exist.
     ///
     /// # Errors
     /// Fails if you are not authorized for the topic, or the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn replicas(&self, topic_id: TopicId) -> Result<BTreeMap<PartitionIndex, Replicas>, ClientError> {
         let topics = Some(vec![MetadataRequestTopic { topic_id, name: None }].into());
         let request = MetadataRequest { topics, ..MetadataRequest::default() };

@@ -14,10 +14,14 @@ use crate::error::ClientError;
 
 #[doc(hidden)]
 impl Admin {
-    /// Creates a topic that is hidden from clients, or continues its restore.
+    /// Creates a topic that is hidden from clients, or resumes its restore.
     ///
     /// # Errors
-    /// Fails if the topic cannot be created, or is being restored from another backup.
+    /// Fails if the topic cannot be created or is being restored from another backup, or the retries exceed the
+    /// operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the topic may or may not be created. It is safe to call this again.
     pub async fn begin_restore(&self, request: &BeginRestoreRequest) -> Result<BeginRestoreResponse, ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;
@@ -27,11 +31,14 @@ impl Admin {
         self.cluster().retried(ask).await
     }
 
-    /// Appends batches at their own offsets, if the log ends where the request says. If an attempt's response is lost,
-    /// the next attempt finds that it does not.
+    /// Appends batches at their original offsets, provided that the log ends where the request expects. If a response
+    /// is lost, the retry therefore does not append them again.
     ///
     /// # Errors
-    /// Fails if the topic is not being restored, or a batch is invalid.
+    /// Fails if the topic is not being restored, a batch is invalid, or the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the batches may or may not be appended. It is safe to call this again.
     pub async fn import(&self, topic: &str, request: &ImportRequest) -> Result<ImportResponse, ClientError> {
         let ask = || async {
             let topic = self.cluster().topic_in_any_state(topic).await?;
@@ -46,7 +53,11 @@ impl Admin {
     /// Sets a group's positions in a topic that is being restored.
     ///
     /// # Errors
-    /// Fails if the topic is not being restored, the group is of another kind, or its coordinator has reached a limit.
+    /// Fails if the topic is not being restored, the group is of another kind, its coordinator has reached a limit, or
+    /// the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the positions may or may not be set. It is safe to call this again.
     pub async fn restore_group(&self, request: &RestoreGroupRequest) -> Result<RestoreGroupResponse, ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;
@@ -59,7 +70,10 @@ impl Admin {
     /// Makes a restored topic visible.
     ///
     /// # Errors
-    /// Fails if the topic has been deleted, or the gaps do not fit it.
+    /// Fails if the topic has been deleted, the gaps do not match it, or the retries exceed the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the topic may or may not become visible. It is safe to call this again.
     pub async fn finish_restore(&self, request: &FinishRestoreRequest) -> Result<(), ClientError> {
         let ask = || async {
             let connection = self.cluster().any_connection().await?;

@@ -21,9 +21,9 @@ use crate::setters::setters;
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ClientSecurity {
-    /// TLS for all connections.
+    /// The TLS settings, or `None` for unencrypted connections.
     pub tls: Option<Tls>,
-    /// The login of all connections. A client certificate in `tls` needs none.
+    /// The SASL credentials. You don't need any if `tls` has a client certificate.
     pub login: Option<Login>,
 }
 
@@ -52,8 +52,8 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Reads the settings from PEM files. Blocks. Without `ca_certificates`, the client trusts those of its host.
-    /// `identity` is the client's own certificate chain and its key.
+    /// Reads the TLS settings from PEM files, using blocking I/O. Without `ca_certificates`, the client trusts the
+    /// system's certificate authorities. `identity` is the client's own certificate chain and private key.
     ///
     /// # Errors
     /// Fails if a file cannot be read, or the key does not belong to the certificate.
@@ -64,13 +64,13 @@ impl Tls {
         Ok(Tls::new(tls::client_config(ca_certificates.map_err(unusable)?, identity.map_err(unusable)?)))
     }
 
-    /// Takes the settings of rustls.
+    /// Creates the TLS settings from a rustls configuration.
     #[must_use]
     pub fn new(config: Arc<rustls::ClientConfig>) -> Tls {
         Tls { config, server_name: None }
     }
 
-    /// Expects this name in the certificate of every broker, instead of the broker's host.
+    /// Verifies every broker's certificate against this name, instead of the broker's host name.
     #[must_use]
     pub fn with_server_name(self, name: &str) -> Tls {
         Tls { server_name: Some(name.to_owned()), ..self }
@@ -79,8 +79,11 @@ impl Tls {
     /// Runs the handshake on a socket that is connected to `host`.
     ///
     /// # Errors
-    /// Fails if TLS itself fails, the error has the kind [`InvalidData`](io::ErrorKind::InvalidData) and says what to
-    /// do. Other kinds mean that the connection was lost.
+    /// If TLS itself fails, the error has the kind [`InvalidData`](io::ErrorKind::InvalidData) and says what to do. Any
+    /// other kind means that the connection was lost.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future closes the socket.
     #[doc(hidden)]
     pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = self.server_name.as_deref().unwrap_or(host);
@@ -128,23 +131,25 @@ enum Credential {
 }
 
 impl Login {
-    /// Logs in with a password and SCRAM-SHA-256.
+    /// Authenticates with a password, using SCRAM-SHA-256.
     #[must_use]
     pub fn password(user: impl Into<String>, password: Secret) -> Login {
         let credential = Credential::Passwords { user: user.into(), passwords: vec![password] };
         Login { mechanism: Mechanism::default(), credential, allows_plaintext: false, accepted: Arc::default() }
     }
 
-    /// Logs in with a JWT of an identity provider (OAUTHBEARER). Needs TLS. The client calls `token` on its runtime
-    /// forevery new connection, so the function must return a token that is still valid, and must not block for long.
-    /// If a group member has to leave while that runtime shuts down, `token` is called from another thread.
+    /// Authenticates with a JWT from an identity provider (OAUTHBEARER), which requires TLS.
+    ///
+    /// The client calls `token` on its runtime for every new connection, so the function must return a token that is
+    /// still valid, and must not block for long. If a group member has to leave while that runtime is shutting down,
+    /// `token` is called from another thread.
     #[must_use]
     pub fn bearer(token: impl Fn() -> Result<Secret, String> + Send + Sync + 'static) -> Login {
         let credential = Credential::Bearer(Arc::new(token));
         Login { mechanism: Mechanism::OauthBearer, credential, allows_plaintext: false, accepted: Arc::default() }
     }
 
-    /// Chooses another mechanism for a password. PLAIN needs TLS.
+    /// Chooses a different SASL mechanism for a password. PLAIN requires TLS.
     #[must_use]
     pub fn with_mechanism(self, mechanism: Mechanism) -> Login {
         Login { mechanism, ..self }
@@ -157,7 +162,8 @@ impl Login {
         Login { allows_plaintext: true, ..self }
     }
 
-    /// Adds a password for brokers that refuse the earlier ones, as during a rotation. A bearer login ignores it.
+    /// Adds a fallback password to try if a broker rejects the earlier ones, which is useful during a rotation. A
+    /// bearer login ignores it.
     #[must_use]
     pub fn or_password(mut self, password: Secret) -> Login {
         if let Credential::Passwords { passwords, .. } = &mut self.credential

@@ -24,10 +24,14 @@ pub struct SourceValue {
 }
 
 impl Admin {
-    /// Returns the values of each changeable setting of a topic, or else of the cluster, in order of precedence.
+    /// Returns the values of each changeable setting in order of precedence, for a topic or, with `None`, for the
+    /// cluster.
     ///
     /// # Errors
     /// Fails if the topic does not exist, or the broker cannot be reached within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn setting_sources(
         &self,
@@ -61,10 +65,13 @@ impl Admin {
         Ok(settings.collect())
     }
 
-    /// Checks whether the broker would accept changes to the settings of a topic, or else of the cluster.
+    /// Checks whether the broker would accept changes to a topic's settings or, with `None`, to the cluster's.
     ///
     /// # Errors
     /// Fails if the broker would refuse them, or cannot be reached.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn validate_settings(
         &self,
@@ -80,6 +87,9 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the user may not describe the cluster's settings, or the broker cannot be reached.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     #[doc(hidden)]
     pub async fn all_topic_names(&self) -> Result<Vec<String>, ClientError> {
         let request = ListConfigResourcesRequest { resource_types: [resource_type::TOPIC].into() };

@@ -9,17 +9,17 @@ use crate::topic_partition::TopicPartition;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ProducerStatistics {
-    /// Records that were acknowledged.
+    /// The number of acknowledged records.
     pub acknowledged: u64,
-    /// Batches that were acknowledged.
+    /// The number of acknowledged batches.
     pub batches: u64,
-    /// Bytes of those batches, before compression.
+    /// The size of those batches, before compression.
     pub bytes: u64,
-    /// Records that have failed for good.
+    /// The number of records that failed permanently.
     pub failed: u64,
-    /// Attempts to send a batch that failed with a retriable error.
+    /// The number of attempts to send a batch that failed with a retriable error.
     pub retries: u64,
-    /// Bytes of [`buffer_bytes`](crate::ProducerConfig#structfield.buffer_bytes) that are in use now.
+    /// How much of [`buffer_bytes`](crate::ProducerConfig#structfield.buffer_bytes) is currently in use.
     pub buffered_bytes: usize,
     /// The error that the producer is retrying, such as a full disk or an unreachable broker. The next acknowledgement
     /// clears it.
@@ -32,11 +32,11 @@ pub struct ProducerStatistics {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ConsumerStatistics {
-    /// Records that were returned to the program.
+    /// The number of records returned to you.
     pub records: u64,
-    /// Bytes of batches that were fetched, as they were sent.
+    /// The size of the fetched batches, as they were sent over the network.
     pub bytes: u64,
-    /// Bytes of fetched batches that wait for the program now.
+    /// The size of the prefetched batches that you have not consumed yet.
     pub buffered_bytes: usize,
     /// The error that a fetch or heartbeat is retrying, such as an unreachable broker, or `None` if there is none.
     pub last_error: Option<ClientError>,
@@ -56,11 +56,12 @@ impl ConsumerStatistics {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct PartitionStatistics {
-    /// The partition.
+    /// The topic and partition.
     pub topic_partition: TopicPartition,
     /// The position. The next record has this offset or a higher one.
     pub position: Offset,
-    /// The end of the partition at its last fetch. `None` before the first one. A paused partition is not fetched.
+    /// The partition's end offset as of the last fetch, or `None` before the first one. It is not updated while the
+    /// partition is paused.
     pub end: Option<Offset>,
     /// Whether the partition is paused.
     pub is_paused: bool,

@@ -41,13 +41,14 @@ pub struct TestBroker {
     admin: String,
 }
 
-/// Settings of a [`TestBroker`].
+/// Settings for a [`TestBroker`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct TestBrokerConfig {
-    /// The `ouzel` program. The value of the variable `OUZEL_BIN`, or else `ouzel` on the `PATH`.
+    /// The path of the `ouzel` binary. Defaults to the `OUZEL_BIN` environment variable, or else `ouzel` on the `PATH`.
     pub program: PathBuf,
-    /// Keys and values, as `ouzel config --explain` lists them. Without any, the broker has one shard and 64 MiB.
+    /// The broker settings, with the keys that `ouzel config --explain` lists. By default, the broker has one shard and
+    /// 64 MiB of memory.
     pub settings: Vec<(String, String)>,
 }
 
@@ -76,7 +77,7 @@ impl Default for TestBrokerConfig {
 setters!(TestBrokerConfig { program: impl Into<PathBuf>, });
 
 impl TestBrokerConfig {
-    /// Adds a setting of the broker.
+    /// Adds a broker setting.
     #[must_use]
     pub fn setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.push((key.into(), value.into()));
@@ -107,19 +108,25 @@ impl TestBrokerConfig {
 }
 
 impl TestBroker {
-    /// Starts a broker, and waits until it accepts clients. The variable `OUZEL_BIN` names the `ouzel` program. Without
-    /// it, the program must be on the `PATH`.
+    /// Starts a broker, and waits until it accepts clients. The `ouzel` binary must be on the `PATH`, unless the
+    /// `OUZEL_BIN` environment variable points to it.
     ///
     /// # Errors
-    /// Fails if the program cannot be run, or the broker does not start. The error then contains the broker's log.
+    /// Fails if the binary cannot be run, or if the broker does not start, in which case the error includes its log.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future kills the broker and deletes its data.
     pub async fn start() -> io::Result<TestBroker> {
         TestBroker::start_with(TestBrokerConfig::default()).await
     }
 
-    /// Starts a broker like [`start`](Self::start), with other settings.
+    /// Starts a broker like [`start`](Self::start), with custom settings.
     ///
     /// # Errors
     /// Same as [`start`](Self::start).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, like [`start`](Self::start).
     pub async fn start_with(config: TestBrokerConfig) -> io::Result<TestBroker> {
         let directory = TempDir::with_prefix("ouzel-test-")?;
         let mut child = config.command(directory.path())?.spawn().map_err(|error| {
@@ -151,6 +158,9 @@ impl TestBroker {
     ///
     /// # Errors
     /// Same as [`Client::connect`].
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, like [`Client::connect`].
     pub async fn client(&self) -> Result<Client, ClientError> {
         Client::connect(self.address(), ClientConfig::default()).await
     }
@@ -161,7 +171,7 @@ impl TestBroker {
         &self.native
     }
 
-    /// Returns the address for Kafka's clients, as `HOST:PORT`.
+    /// Returns the address for Kafka clients, as `HOST:PORT`.
     #[must_use]
     pub fn kafka_address(&self) -> &str {
         &self.kafka

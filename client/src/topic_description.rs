@@ -3,17 +3,18 @@
 use ouzel_protocol::native::{DescribeTopicResponse, DescribedPartition, DescribedTier, RestoreStatus, TopicState};
 use ouzel_protocol::{LeaderEpoch, NodeId, Offset, PartitionIndex, ShardIndex, TopicId};
 
-/// The settings and the partitions of a topic.
+/// A topic's state, configs and partitions, as returned by [`Admin::describe_topic`](crate::Admin::describe_topic).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopicDescription {
-    /// Name of the topic.
+    /// The topic's name.
     pub name: String,
-    /// The id, which no later topic of the same name has.
+    /// The topic id. A topic that is recreated with the same name gets a different one.
     pub topic_id: TopicId,
     /// The state of the topic as a whole. A newer broker may report an [unknown](TopicState::Unknown) one.
     pub state: TopicState,
-    /// Key, value, and whether the value is the default.
+    /// Each config's key and value, and whether that value is the default. This is empty if you are not authorized to
+    /// describe the topic's configs.
     pub configs: Vec<(String, String, bool)>,
     /// The partitions, by index.
     pub partitions: Vec<PartitionDescription>,
@@ -26,7 +27,7 @@ pub struct TopicDescription {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PartitionDescription {
-    /// Index of the partition in its topic.
+    /// The partition index.
     pub index: PartitionIndex,
     /// The shard that owns the partition on its leader.
     pub shard: ShardIndex,
@@ -38,19 +39,19 @@ pub struct PartitionDescription {
     pub log_start: Offset,
     /// The high watermark: the offset after the last record that consumers can read.
     pub end_offset: Offset,
-    /// Size of the records on the leader's disk.
+    /// The size of the records on the leader's disk.
     pub bytes: u64,
-    /// Size of the records in the cluster's bucket. The newest of them may be on disk too.
+    /// The size of the records in tiered storage. The newest of them may be on disk too.
     pub remote_bytes: u64,
-    /// The offset after the last record in the bucket, if there is one.
+    /// The offset after the last record in tiered storage, if there is one.
     pub remote_end: Option<Offset>,
-    /// Number of segments.
+    /// The number of segments.
     pub segments: u32,
-    /// Timestamp of the newest record in the oldest segment, in milliseconds since the Unix epoch.
+    /// The timestamp of the newest record in the oldest segment, in milliseconds since the Unix epoch.
     pub oldest_ms: Option<i64>,
-    /// Timestamp of the newest record, in milliseconds since the Unix epoch.
+    /// The timestamp of the newest record, in milliseconds since the Unix epoch.
     pub newest_ms: Option<i64>,
-    /// Bytes that were written since the last compaction; all bytes if there was none.
+    /// The bytes written since the last compaction, or all of them if the partition has never been compacted.
     pub uncompacted_bytes: u64,
     /// The state in one word, such as `online`.
     pub state: String,

@@ -6,7 +6,7 @@ use ouzel_protocol::PartitionIndex;
 
 use crate::error::ClientError;
 
-/// A partition with the name of its topic.
+/// A topic name and a partition index, which together identify a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic.
@@ -16,7 +16,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Creates the name of a partition.
+    /// Creates a `TopicPartition` from a topic name and a partition index.
     pub fn new(topic: impl Into<Arc<str>>, partition: impl Into<PartitionIndex>) -> TopicPartition {
         TopicPartition { topic: topic.into(), partition: partition.into() }
     }

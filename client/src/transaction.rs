@@ -25,21 +25,20 @@ pub use commit_error::{CommitError, PendingCommit};
 pub use prepared::PreparedTransaction;
 use session::Session;
 
-/// A producer that writes in transactions, one at a time. A consumer with
-/// [`ReadCommitted`](crate::IsolationLevel::ReadCommitted) gets all records of a committed transaction, and none of any
-/// other.
+/// A producer that writes in transactions, one at a time. A [`ReadCommitted`](crate::IsolationLevel::ReadCommitted)
+/// consumer sees all records of a committed transaction, and none of an open or aborted one.
 ///
-/// The producer continues after an abort, after a timeout of its transaction, and after restarts of brokers. It is
-/// *fenced* for good if a newer producer takes its transactional id, if an operator aborts its transaction, or if the
-/// id expires after 7 idle days.
+/// You can keep using the producer after an abort, a transaction timeout or a broker restart. It is permanently
+/// *fenced* if a newer producer takes its transactional id, if an operator aborts its transaction, or if the id expires
+/// after 7 idle days.
 pub struct TransactionalProducer {
     session: Arc<Session>,
 }
 
-/// A transaction. It opens at the coordinator with its first record or offset, and its timeout starts then.
+/// A transaction in progress. The coordinator opens it at its first record or offset, which also starts its timeout.
 ///
-/// A transaction that is dropped aborts in the background, and the next one waits for that abort. If one of its calls
-/// or records fails, a transaction can only abort.
+/// If you drop a transaction, it aborts in the background, and the next one waits for that. Once any of its calls or
+/// records has failed, it can only abort.
 #[must_use = "a transaction that is dropped aborts"]
 pub struct Transaction<'a> {
     session: &'a Arc<Session>,
@@ -63,7 +62,7 @@ impl TransactionalProducer {
         Ok(TransactionalProducer { session: Arc::new(Session::start(cluster, id, config).await?) })
     }
 
-    /// Begins a transaction. Sends no request.
+    /// Begins a transaction, without contacting the broker.
     pub fn begin(&mut self) -> Transaction<'_> {
         // A transaction that was leaked is still open.
         self.session.abandon();
@@ -82,18 +81,20 @@ impl TransactionalProducer {
         &self.session.id
     }
 
-    /// Returns the number of acknowledged and failed records of all transactions, and the error that is being retried,
-    /// if any.
+    /// Returns the producer's counters across all of its transactions, and the error that is being retried, if any.
     #[must_use]
     pub fn statistics(&self) -> ProducerStatistics {
         self.session.producer.statistics()
     }
 
-    /// Waits for the end of the last transaction, such as the abort of a dropped one. A prepared transaction stays
-    /// open.
+    /// Waits for the last transaction to end, for example if you dropped it and it is still aborting. A prepared
+    /// transaction stays open.
     ///
     /// # Errors
-    /// Fails if the producer is fenced, or the coordinator did not respond within the operation timeout.
+    /// Fails if the producer is fenced, or the coordinator does not respond within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, a background abort continues, but a commit with an unknown outcome is not retried again.
     pub async fn close(self) -> Result<(), ClientError> {
         self.session.abandon();
         self.session.finish().await
@@ -116,14 +117,15 @@ impl Drop for Transaction<'_> {
 }
 
 impl Transaction<'_> {
-    /// Adds a record to the transaction, as [`Producer::enqueue`](crate::Producer::enqueue) does. An acknowledged
-    /// record is in the log, but not yet committed.
-    ///
-    /// Cancel-safe: if this call's future is dropped before it is ready, the record was not taken.
+    /// Adds a record to the transaction, like [`Producer::enqueue`](crate::Producer::enqueue). An acknowledged record
+    /// is in the log, but is not committed yet.
     ///
     /// # Errors
-    /// Same as [`Producer::enqueue`](crate::Producer::enqueue). Also if an earlier record has failed, the producer is
-    /// fenced, or the transaction before this one cannot be ended.
+    /// Same as [`Producer::enqueue`](crate::Producer::enqueue). Also fails if an earlier record has failed, the
+    /// producer is fenced, or the previous transaction cannot be ended.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future before it completes, the record is not sent.
     pub async fn enqueue(&self, record: Record<'_>) -> Result<Delivery, ClientError> {
         self.note(self.open().await)?;
         let delivery = self.note(self.session.producer.enqueue(record).await)?;
@@ -131,10 +133,13 @@ impl Transaction<'_> {
         Ok(delivery)
     }
 
-    /// Sends all records of the transaction, and waits until they are acknowledged or have failed. Cancel-safe.
+    /// Sends the transaction's buffered records, and waits until each has been acknowledged or has failed.
     ///
     /// # Errors
-    /// The first failure of the transaction.
+    /// Returns the transaction's first failure, after which it can only abort.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: the records are still delivered, and the next flush or commit reports any failure.
     pub async fn flush(&self) -> Result<(), ClientError> {
         if self.stamp.initialized() {
             self.note(self.session.producer.flush().await)?;
@@ -156,42 +161,50 @@ impl Transaction<'_> {
     /// After any abort, call [`GroupConsumer::rewind_to_committed`].
     ///
     /// # Errors
-    /// Fails if the consumer commits automatically.
+    /// Fails if the consumer has auto-commit on, or uses [`Done::WhenMarked`](crate::Done::WhenMarked).
     pub fn consumed(&self, consumer: &GroupConsumer) -> Result<(), ClientError> {
         self.note(consumer.consumed_offsets())?.merge_into(&mut self.consumed.lock());
         Ok(())
     }
 
-    /// Sends the remaining records and the offsets, and commits. The commit is durable when this returns. Consumers see
-    /// it shortly afterwards. A transaction without records and offsets sends no request.
-    ///
-    /// Not cancel-safe: if the future is dropped, the transaction commits or aborts as a whole in the background, and
-    /// the caller does not learn the outcome.
+    /// Sends the remaining records and offsets, and commits the transaction. The commit is durable when this returns,
+    /// and consumers see it shortly afterwards. An empty transaction does not contact the broker.
     ///
     /// # Errors
-    /// See [`CommitError`].
+    /// Returns a [`CommitError`] that says whether the transaction was aborted, the producer was fenced, or the outcome
+    /// is unknown.
+    ///
+    /// # Cancel safety
+    /// Not cancel-safe: if you drop the future, the transaction either commits or aborts in the background, and you
+    /// won't learn which.
     pub async fn commit(self) -> Result<(), CommitError> {
         if self.write_all().await? { self.session.commit().await } else { Ok(()) }
     }
 
-    /// Aborts. Records that were not sent yet fail. If the future is dropped, the abort continues in the background.
+    /// Aborts the transaction, failing any records that have not been sent yet.
     ///
     /// # Errors
-    /// Fails if the producer is fenced, or the coordinator did not respond within the operation timeout. The
+    /// Fails if the producer is fenced, or the coordinator does not respond within the operation timeout. The
     /// transaction never commits in either case.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the abort continues in the background.
     pub async fn abort(self) -> Result<(), ClientError> {
         self.abort_if_open().await
     }
 
-    /// Sends the remaining records and the offsets, and leaves the transaction open. With the result, any process can
-    /// call [`Client::commit_prepared`](crate::Client::commit_prepared). If the future is dropped, the transaction
-    /// aborts.
+    /// Sends the remaining records and offsets, but leaves the transaction open, so that any process can pass the
+    /// result to [`Client::commit_prepared`](crate::Client::commit_prepared).
     ///
-    /// A prepared transaction still aborts at its timeout, and when a new producer takes the transactional id. Until it
-    /// has ended, further transactions of this producer fail.
+    /// A prepared transaction still aborts if it times out, or if a new producer takes the transactional id. Until it
+    /// has ended, this producer's next transactions fail.
     ///
     /// # Errors
-    /// [`CommitError::Aborted`] or [`CommitError::Fenced`].
+    /// Fails with [`CommitError::Aborted`] if a record or an offset could not be written, or with
+    /// [`CommitError::Fenced`].
+    ///
+    /// # Cancel safety
+    /// Not cancel-safe: if you drop the future, the transaction aborts.
     pub async fn prepare(self) -> Result<PreparedTransaction, CommitError> {
         let producer = self.write_all().await?.then(|| self.session.prepare());
         Ok(PreparedTransaction { id: Arc::clone(&self.session.id), producer })

@@ -18,16 +18,16 @@ use crate::group_calls::partition_at;
 use crate::listing::{Listing, NodeList};
 use crate::transaction::{check_transaction, check_transactional_id, name_denial};
 
-/// A transactional id in a list.
+/// A transactional id, as returned by [`Admin::transactions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionListing {
     /// The transactional id.
     pub id: String,
-    /// The producer id that belongs to it now.
+    /// Its current producer id.
     pub producer_id: ProducerId,
     /// The phase of its last transaction.
     pub phase: TransactionPhase,
-    /// The node of its coordinator.
+    /// The node that coordinates it.
     pub node: NodeId,
 }
 
@@ -36,43 +36,53 @@ pub struct TransactionListing {
 pub struct TransactionDescription {
     /// The transactional id.
     pub id: String,
-    /// The producer id that belongs to it now.
+    /// Its current producer id.
     pub producer_id: ProducerId,
     /// The epoch of that producer id.
     pub epoch: ProducerEpoch,
     /// The phase of its last transaction.
     pub phase: TransactionPhase,
-    /// Time after which the coordinator aborts an open transaction.
+    /// How long a transaction may stay open before the coordinator aborts it.
     pub timeout: Duration,
-    /// Start of the transaction in milliseconds since the Unix epoch. `None` if no transaction is in progress.
+    /// When the transaction started, in milliseconds since the Unix epoch, or `None` if none is in progress.
     pub started_ms: Option<i64>,
     /// The topics and partitions of the transaction in progress, sorted.
     pub partitions: Vec<(String, PartitionIndex)>,
 }
 
 impl Admin {
-    /// Returns the transactional ids of all nodes, sorted. Cancel-safe.
+    /// Returns all transactional ids in the cluster, sorted.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout, or a part of the list was missing for that long.
+    /// Fails if no broker responds within the operation timeout, or with [`ClientError::Incomplete`] if some
+    /// coordinators are unavailable for that long.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn transactions(&self) -> Result<Vec<TransactionListing>, ClientError> {
         self.transactions_in(&[]).await
     }
 
-    /// Returns the transactional ids in one of these phases, sorted; all ids if no phase is given. The nodes select
-    /// them, which is much faster if there are many idle ids. Cancel-safe.
+    /// Returns the transactional ids that are in one of `phases`, sorted, or all of them if `phases` is empty. The
+    /// brokers do the filtering, which is much faster when there are many idle ids.
     ///
     /// # Errors
     /// Same as [`transactions`](Self::transactions).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn transactions_in(&self, phases: &[TransactionPhase]) -> Result<Vec<TransactionListing>, ClientError> {
         self.cluster().retried(|| async { self.available_transactions(phases).await?.complete() }).await
     }
 
-    /// Works like [`transactions_in`](Self::transactions_in). During an outage, returns the ids that still have a
-    /// coordinator, and names the missing part. Cancel-safe.
+    /// Lists transactional ids like [`transactions_in`](Self::transactions_in), but tolerates an outage. The result has
+    /// the ids whose coordinators are available, and says which part is missing.
     ///
     /// # Errors
-    /// Fails if no broker responded within the operation timeout.
+    /// Fails if no broker responds within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn available_transactions(
         &self,
         phases: &[TransactionPhase],
@@ -108,23 +118,29 @@ impl Admin {
         Ok(NodeList { items, outcome: response.check(listed.error_code, None) })
     }
 
-    /// Returns the state of a transactional id. Cancel-safe.
+    /// Returns the state of a transactional id.
     ///
     /// # Errors
     /// Fails if the id does not exist ([`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound)), or its
-    /// coordinator did not respond within the operation timeout.
+    /// coordinator does not respond within the operation timeout.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe, because it changes nothing.
     pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, ClientError> {
         check_transactional_id(id)?;
         self.cluster().describe_transaction(id).await.map_err(|error| name_denial(error, id, Operation::Describe))
     }
 
-    /// Aborts the open transaction of an id in all of its partitions, and fences its producer. Returns `true` once the
-    /// abort is decided, even if a partition without a leader is still missing its marker. Returns `false` if no
-    /// transaction is open, or if it ends first. The request to abort is sent only once: see [`Admin`].
+    /// Aborts a transactional id's open transaction, and fences its producer. Returns `true` once the abort is decided,
+    /// even if a leaderless partition is still missing its marker. Returns `false` if no transaction is open, or if it
+    /// ends first. The abort request itself is only sent once.
     ///
     /// # Errors
     /// Same as [`describe_transaction`](Self::describe_transaction). Also fails if you may not alter the cluster, or if
     /// the transaction is in an [unknown](TransactionPhase::Unknown) phase.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the transaction may or may not be aborted.
     pub async fn abort_transaction(&self, id: &str) -> Result<bool, ClientError> {
         let described = self.describe_transaction(id).await?;
         if described.phase == TransactionPhase::Unknown {

@@ -45,10 +45,13 @@ pub struct OpenStream {
 }
 
 impl OpenStream {
-    /// Connects, sends the Hello and logs in. Cancel-safe: dropping the future closes the socket.
+    /// Connects, sends the Hello and authenticates.
     ///
     /// # Errors
     /// Same as [`Connection::connect`](crate::wire::Connection::connect).
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future closes the socket.
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenStream, ClientError> {
         Self::connect_boxed(address, config).await
     }
@@ -77,8 +80,8 @@ impl OpenStream {
     }
 }
 
-/// A stream of Kafka's protocol after ApiVersions and the login. This type is for tools that write their own frames.
-/// The broker may be any that has this protocol.
+/// A Kafka protocol stream that has completed ApiVersions and authentication, for tools that write their own frames. It
+/// works with any Kafka-compatible broker.
 #[derive(Debug)]
 pub struct OpenKafkaStream {
     /// The stream.
@@ -88,11 +91,14 @@ pub struct OpenKafkaStream {
 }
 
 impl OpenKafkaStream {
-    /// Connects, sends ApiVersions and logs in. Cancel-safe: dropping the future closes the socket.
+    /// Connects, sends ApiVersions and authenticates.
     ///
     /// # Errors
     /// Same as [`Connection::connect`](crate::wire::Connection::connect). Kafka's protocol does not announce that a
     /// login is required: without one, the broker closes the connection at the next request.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: dropping the future closes the socket.
     pub async fn connect(address: &Address, config: &ClientConfig) -> Result<OpenKafkaStream, ClientError> {
         Self::connect_boxed(address, config).await
     }

@@ -21,7 +21,8 @@ use crate::transaction::TransactionStamp;
 /// Longest wait for a new member epoch before a commit is retried.
 const EPOCH_WAIT: Duration = Duration::from_millis(500);
 
-/// An interface to commit offsets for a group member. Clones share its state.
+/// A handle that commits offsets on behalf of a group member, for example from another task. Clones are cheap, and
+/// commit for the same member.
 #[derive(Clone)]
 pub struct OffsetCommitter {
     shared: Arc<Shared>,
@@ -99,7 +100,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Returns an object that commits offsets for this member until the member loses its partitions.
+    /// Returns a handle that can commit offsets for this member until it loses its partitions.
     #[must_use]
     pub fn committer(&self) -> OffsetCommitter {
         OffsetCommitter::new(
@@ -110,11 +111,14 @@ impl GroupConsumer {
         )
     }
 
-    /// Commits all records that are [done](crate::Done), by default all returned ones. The offsets are durable when
-    /// this returns. If the future is dropped, they may or may not be committed.
+    /// Commits the offsets of all records that are [done](crate::Done), which by default means every record returned so
+    /// far. The offsets are durable when this returns.
     ///
     /// # Errors
     /// Same as [`OffsetCommitter::commit`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the offsets may or may not be committed. The next commit includes them again.
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         self.recall_failed_commits();
         let offsets: Vec<_> = self.uncommitted().collect();
@@ -123,8 +127,8 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits like [`commit`](Self::commit), but in the background. The task returns the result. It continues if its
-    /// handle is dropped.
+    /// Commits like [`commit`](Self::commit), but in a background task. Await the returned handle for the result, or
+    /// drop it to let the commit finish on its own.
     pub fn commit_in_background(&mut self) -> JoinHandle<Result<(), ClientError>> {
         let offsets: Vec<_> = self.uncommitted().collect();
         self.committed.extend(offsets.iter().cloned());
@@ -159,14 +163,17 @@ impl OffsetCommitter {
         OffsetCommitter { shared, group, membership_id, order }
     }
 
-    /// Commits offsets. The offset of a partition is that of the next record to read. The offsets are durable when this
-    /// returns. If the future is dropped, they may or may not be committed.
+    /// Commits the given offsets, each of which is the next offset to read in its partition. They are durable when this
+    /// returns.
     ///
     /// # Errors
-    /// Fails if the member was fenced or has lost the partitions meanwhile ([`ErrorCode::UnknownMemberId`],
-    /// [`ErrorCode::FencedMemberEpoch`]). Their new owner then reads the records again. Also fails if a topic does not
-    /// exist, or was replaced by another one with the same name; offsets of the other topics are still committed. Also
-    /// fails if no broker responded within the operation timeout.
+    /// Fails with [`ErrorCode::UnknownMemberId`] or [`ErrorCode::FencedMemberEpoch`] if the member was fenced or has
+    /// lost the partitions, whose new owner then reads the records again. Fails if a topic was deleted or recreated,
+    /// although the other topics' offsets are still committed. Also fails if no broker responds within the operation
+    /// timeout.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the offsets may or may not be committed.
     pub async fn commit(&self, offsets: &[(TopicPartition, Offset)]) -> Result<(), ClientError> {
         let number = self.number();
         self.commit_as(number, offsets).await

@@ -5,28 +5,29 @@ use std::pin::Pin;
 use super::commits::OffsetCommitter;
 use crate::topic_partition::TopicPartition;
 
-/// The future of a listener's call.
+/// The future that a [`RebalanceListener`] method returns.
 pub type ListenerFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A listener for assigned, revoked and lost partitions. Its methods begin only within polls, and no record is returned
-/// while one runs. If the program drops such a call, the method continues in the background.
+/// Callbacks for when partitions are assigned, revoked or lost. They are only started while you poll or close the
+/// consumer, and no record is returned while one is running. If you cancel the poll, the callback continues in the
+/// background.
 pub trait RebalanceListener: Send + 'static {
-    /// Handles newly assigned partitions. They are read from the group's committed offsets.
+    /// Handles newly assigned partitions, which will be read from the group's committed offsets.
     fn assigned<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let _ = partitions;
         Box::pin(std::future::ready(()))
     }
 
-    /// Handles revoked partitions. They are given back when the returned future is ready; until then nobody else reads
-    /// them. No more of their records are returned, and auto-commit has committed their positions. The program can
-    /// commit other offsets with `offsets`.
+    /// Handles partitions that are being revoked. No more of their records will be returned, and if auto-commit is on,
+    /// their positions have been committed. Nobody else reads them until the returned future completes, so you can
+    /// still commit other offsets through `offsets`.
     fn revoked<'a>(&'a mut self, partitions: &'a [TopicPartition], offsets: &'a OffsetCommitter) -> ListenerFuture<'a> {
         let _ = (partitions, offsets);
         Box::pin(std::future::ready(()))
     }
 
-    /// Handles lost partitions. The member was fenced, and others may already read them. Their offsets can no longer be
-    /// committed.
+    /// Handles partitions that were lost because the member was fenced. Other members may already be reading them, so
+    /// their offsets can no longer be committed.
     fn lost<'a>(&'a mut self, partitions: &'a [TopicPartition]) -> ListenerFuture<'a> {
         let _ = partitions;
         Box::pin(std::future::ready(()))

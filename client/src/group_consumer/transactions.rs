@@ -23,13 +23,16 @@ pub(crate) struct ConsumedOffsets {
 }
 
 impl GroupConsumer {
-    /// Moves all partitions back to the committed offsets of the group, so the records of an aborted transaction are
-    /// returned again. A partition without an offset moves to the position at which this member began to read it. Waits
-    /// while a transaction may still change an offset. Cancel-safe: all partitions move, or none.
+    /// Moves all partitions back to the group's committed offsets, so that you receive an aborted transaction's input
+    /// records again. A partition without a committed offset moves to where this member started reading it. If a
+    /// transaction could still change an offset, this waits for it to end.
     ///
     /// # Errors
-    /// Fails if the offsets were not stable within the operation timeout, or no broker responded. No partition has
-    /// moved.
+    /// Fails if the offsets do not become stable, or no broker responds, within the operation timeout. The positions
+    /// then stay as they were.
+    ///
+    /// # Cancel safety
+    /// Cancel-safe: if you drop the future, none of the positions changes.
     pub async fn rewind_to_committed(&mut self) -> Result<(), ClientError> {
         let (cluster, group, owned) = (&self.shared.cluster, &self.group, &self.owned);
         let known = cluster.retried(|| cluster.fetch_offsets_of(group, owned)).await?;

@@ -15,15 +15,15 @@ use crate::consumed::ConsumedRecord;
 use crate::error::ClientError;
 use crate::topic_partition::TopicPartition;
 
-/// One delivery of a record from a [`Queue`](crate::Queue). It has the fields and methods of its [`ConsumedRecord`].
+/// One delivery of a record from a [`Queue`](crate::Queue). It dereferences to its [`ConsumedRecord`].
 ///
-/// While a job and its queue live, its lock is renewed in the background. So a job that hangs stays locked: give the
-/// work a timeout. A dropped job is released. Jobs may end in any order and in any task.
+/// The lock is renewed in the background for as long as the job and its queue exist, so put a timeout on work that
+/// could hang. Dropping a job releases it. You can finish jobs in any order and from any task.
 #[must_use = "a dropped job is released"]
 pub struct Job(LockedRecord);
 
-/// A future that is ready when the broker has stored the outcome of a [`Job`]. Dropping it has no effect on the job.
-/// Its only error is [`ClientError::Unconfirmed`].
+/// A future that resolves when the broker has stored a [`Job`]'s acknowledgement, or fails with
+/// [`ClientError::Unconfirmed`]. Dropping it does not cancel the acknowledgement.
 #[derive(Debug)]
 pub struct Confirmation {
     at: TopicPartition,
@@ -54,7 +54,7 @@ impl Job {
         Job(locked)
     }
 
-    /// Returns the number of this attempt, from 1. After a new leader, a number may be repeated.
+    /// Returns the number of this delivery attempt, starting at 1. A number may repeat after a leader change.
     #[must_use]
     pub fn delivery_count(&self) -> u16 {
         self.0.delivery_count
@@ -65,7 +65,7 @@ impl Job {
         self.acknowledge(AcknowledgeType::Accept)
     }
 
-    /// Gives the job back for another attempt, after the back-off of the group. After the last attempt, this acts as
+    /// Releases the job for another attempt, after the group's backoff. On the last attempt, this acts like
     /// [`reject`](Self::reject).
     pub fn release(self) -> Confirmation {
         self.acknowledge(AcknowledgeType::Release)

@@ -7,7 +7,7 @@ use super::session::{Session, Verdict};
 use crate::cluster::Cluster;
 use crate::error::ClientError;
 
-/// The reason why a commit is not confirmed.
+/// The reason why a commit failed, or could not be confirmed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
@@ -23,9 +23,12 @@ pub enum CommitError {
     Fenced,
 }
 
-/// A commit whose outcome is unknown. The transaction can no longer be aborted on request. If this value is dropped,
-/// the producer repeats the commit before its next transaction. That may end in an abort of which nobody learns, so a
-/// program that consumes must call [`retry`](Self::retry), or rewind its consumer, before it goes on.
+/// A commit whose outcome is unknown. You can no longer abort the transaction, but you can [`retry`](Self::retry) the
+/// commit to find out what happened.
+///
+/// If you drop this value after [`Transaction::commit`](crate::Transaction::commit), the producer retries before its
+/// next transaction, but won't tell you if that ends in an abort. A program that also consumes must therefore either
+/// retry or rewind its consumer before it continues.
 pub struct PendingCommit(Box<(Subject, ClientError)>);
 
 enum Subject {
@@ -54,10 +57,13 @@ impl PendingCommit {
         &self.0.1
     }
 
-    /// Repeats the commit, until the operation timeout.
+    /// Retries the commit for up to the operation timeout.
     ///
     /// # Errors
-    /// See [`CommitError`].
+    /// Returns a [`CommitError`], which has a new `PendingCommit` if the outcome is still unknown.
+    ///
+    /// # Cancel safety
+    /// Not cancel-safe: dropping the future is like dropping the `PendingCommit`, so you won't learn the outcome.
     pub async fn retry(self) -> Result<(), CommitError> {
         match self.0.0 {
             Subject::Own(session, verdict) => session.resolve(verdict).await,

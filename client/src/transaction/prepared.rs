@@ -13,9 +13,9 @@ use crate::error::ClientError;
 /// The numbers in the text of a transaction without records and offsets.
 const EMPTY: (i64, i16) = (-1, -1);
 
-/// A transaction whose records and offsets are durable, and which waits for its commit.
+/// A transaction whose records and offsets are durable, and that is waiting to be committed.
 ///
-/// Its text is `PRODUCER_ID:EPOCH:TRANSACTIONAL_ID`. Store it with `to_string`, and read it with `parse`.
+/// You can store it with `to_string`, which gives `PRODUCER_ID:EPOCH:TRANSACTIONAL_ID`, and read it back with `parse`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreparedTransaction {
     pub(super) id: Arc<str>,
